@@ -200,7 +200,7 @@ impl Engine {
         }
         let among = hosts.clone().map(|hosts| Among {
             offers: Offers::new(hosts.clone(), matching.clone(), ports.spawn.clone()),
-            claims: Claims::new(hosts.clone(), metadata.clone()),
+            claims: Claims::new(hosts.clone(), metadata.clone(), ports.spawn.clone()),
             hosts,
         });
         let running = Running::default();

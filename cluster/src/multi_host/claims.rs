@@ -17,18 +17,21 @@ use proto::meridian::internal::v1::{YieldRequest, host_service_client::HostServi
 use replicator::ids::ShardId;
 use tonic::transport::Channel;
 
+use crate::ports::Spawner;
+
 /// Asks other hosts before shards are taken. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Claims {
     hosts: Hosts,
     metadata: Metadata,
+    spawn: Spawner,
     /// Shards that are new on this host, until the others have released them.
     given: Arc<Mutex<BTreeMap<ShardId, Shared<BoxFuture<'static, bool>>>>>,
 }
 
 impl Claims {
-    pub(crate) fn new(hosts: Hosts, metadata: Metadata) -> Self {
-        Self { hosts, metadata, given: Arc::default() }
+    pub(crate) fn new(hosts: Hosts, metadata: Metadata, spawn: Spawner) -> Self {
+        Self { hosts, metadata, spawn, given: Arc::default() }
     }
 
     /// This host is the new owner of these shards.
@@ -36,7 +39,7 @@ impl Claims {
         if shards.is_empty() {
             return;
         }
-        let yielded = self.clone().yielded(shards.to_vec()).boxed().shared();
+        let yielded = for_many(&self.spawn, self.clone().yielded(shards.to_vec()));
         let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
         given.extend(shards.iter().map(|shard| (*shard, yielded.clone())));
     }
@@ -92,8 +95,37 @@ impl Claims {
     }
 }
 
+/// Work for whose result many wait. A task of its own finishes it. Otherwise it would stand still, with the locks that it
+/// holds, when the shards that wait are let go while another one still has its share.
+fn for_many(spawn: &Spawner, work: impl Future<Output = bool> + Send + 'static) -> Shared<BoxFuture<'static, bool>> {
+    #[expect(clippy::disallowed_methods, reason = "the task below polls it to its end")]
+    let shared = work.boxed().shared();
+    spawn(Box::pin(shared.clone().map(drop)));
+    shared
+}
+
 /// How long a host may take to release shards. It only finishes their writes.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// How long to wait before a shard is taken back from another host. Gossip reaches all hosts in this time.
 const RESPITE: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_claim_for_which_nobody_waits_any_more_gives_its_locks_back() {
+        #[expect(clippy::disallowed_methods, reason = "a test is a world of its own")]
+        let spawn: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
+        let namespaces = Arc::new(tokio::sync::Mutex::new(()));
+        let held = Arc::clone(&namespaces).lock_owned().await;
+        let never_asked = for_many(&spawn, async move {
+            tokio::task::yield_now().await;
+            drop(held);
+            true
+        });
+        assert_eq!(never_asked.clone().now_or_never(), None, "a shard begins to wait, and is let go");
+        assert!(tokio::time::timeout(PATIENCE, namespaces.lock()).await.is_ok());
+    }
+}
