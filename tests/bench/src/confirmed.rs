@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use serde::Serialize;
-use tests::quorum::Quorum;
+use tests::{quorum::Quorum, wait};
 use tokio::task::block_in_place;
 
 use crate::{
@@ -71,12 +71,14 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         for durability in ["local", "remote"] {
             let policy = ["policy", "shop", "--mode", "automatic", "--durability", durability];
             let _ = block_in_place(|| quorum.at_a(&policy).ok());
-            // Until the other cluster is known to have everything.
-            tokio::time::sleep(Duration::from_secs(5)).await;
+            let is_confirmed =
+                || quorum.at_a(&["policy", "shop", "-o", "json"]).json()["policies"][0]["confirmed_by"] == "b";
+            block_in_place(|| wait::until_eq(&(durability == "remote"), is_confirmed));
             let queue = format!("{durability}-{round_trip_ms}");
             let place = Place { namespace: "shop".to_owned(), queue };
             let load = Load { place, workflows: options.workflows, concurrency: options.concurrency };
             let outcome = load.run(quorum.a.address(0)).await?;
+            ensure!(block_in_place(is_confirmed) == (durability == "remote"), "the cluster went on alone");
             #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
             speeds.push(Speed {
                 workflows_per_second: options.workflows as f64 / outcome.elapsed.as_secs_f64(),

@@ -154,7 +154,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
             });
         }
     }
-    let Outcome { workflows, acknowledged, lost, doubled, differing, repeated, fatal } = load.end().await?;
+    let Outcome { workflows, acknowledged, lost, doubled, differing, repeated, fatal, .. } = load.end().await?;
     let undisturbed = undisturbed.noticed(&workflows);
     let noticed = |host: &Host<Window>| Host {
         service: host.service,

@@ -63,6 +63,8 @@ pub(crate) struct Figures {
     harmless: usize,
     undue_moves: usize,
     workflows_finished: usize,
+    /// Workflows that only the lost cluster had, and that went on when it was back.
+    workflows_stranded: usize,
     signals_acknowledged: usize,
     signals_lost: usize,
     signals_doubled: usize,
@@ -79,6 +81,7 @@ impl Figures {
         ensure!(slowest <= self.bound_ms, "a round took {slowest:.0} ms");
         ensure!(self.undue_moves == 0, "the namespace moved without need");
         ensure!(self.signals_doubled == 0 && self.signals_lost == 0, "signals were lost or doubled");
+        ensure!(self.durability == "local" || self.workflows_stranded == 0, "a confirmed start was missing");
         ensure!(self.fatal_errors.is_empty(), "errors reached clients");
         Ok(())
     }
@@ -145,6 +148,8 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         }
     });
     let policy = ["policy", "shop", "--mode", "automatic", "--detection", detection, "--durability", durability];
+    // A slow cluster would keep the namespace for longer than a round takes.
+    let policy = [&policy[..], &["--minimum-stay", "1s"]].concat();
     let _ = block_in_place(|| quorum.at_a(&policy).ok());
     let addresses = [quorum.a.address(0).to_owned(), quorum.b.address(0).to_owned()];
     let place = Place { namespace: "shop".to_owned(), queue: "outages".to_owned() };
@@ -152,6 +157,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     start_idle(&Raw::connect(&addresses[0]).await?, "shop", &signalled[0]).await?;
     let rate = Rate { per_second: 20.0, workers: 4, pause: Duration::from_millis(5) };
     let load = Steady::start(addresses, place, &signalled, rate).await?;
+    load.wait_for_stranded();
 
     let faults = if options.store { [Fault::StoreLost, Fault::StoreSlow] } else { [Fault::Killed, Fault::Stopped] };
     let (mut first_ms, mut second_ms, mut client_gap_ms) = (Vec::new(), Vec::new(), Vec::new());
@@ -175,7 +181,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let undue_moves = block_in_place(|| harmless(&quorum, options))?;
     let (killed, lost_store) = if options.store { (Vec::new(), first_ms) } else { (first_ms, Vec::new()) };
     let (stopped, slow_store) = if options.store { (Vec::new(), second_ms) } else { (second_ms, Vec::new()) };
-    let Outcome { workflows, acknowledged, lost, doubled, fatal, .. } = load.end().await?;
+    let Outcome { workflows, acknowledged, lost, doubled, stranded, fatal, .. } = load.end().await?;
     Ok(Figures {
         detection,
         durability,
@@ -187,6 +193,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         harmless: options.harmless,
         undue_moves,
         workflows_finished: workflows.len(),
+        workflows_stranded: stranded,
         signals_acknowledged: acknowledged,
         signals_lost: lost,
         signals_doubled: doubled,

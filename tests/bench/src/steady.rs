@@ -51,6 +51,8 @@ pub(crate) struct Outcome {
     pub(crate) differing: usize,
     /// Calls of clients and workers that were repeated, as SDKs do by themselves.
     pub(crate) repeated: usize,
+    /// Workflows that were not found for a while after their start ([`Steady::wait_for_stranded`]).
+    pub(crate) stranded: usize,
     /// Errors that reached a client or worker and that no SDK repeats or takes for a lost task.
     pub(crate) fatal: Vec<String>,
 }
@@ -59,6 +61,8 @@ pub(crate) struct Outcome {
 struct Shared {
     over: AtomicBool,
     repeated: AtomicUsize,
+    /// `None`: a workflow that is not found is an error.
+    stranded: Mutex<Option<BTreeSet<usize>>>,
     fatal: Mutex<Vec<String>>,
     /// When the first workflow task was taken under each failover version.
     first_tasks: Mutex<BTreeMap<i64, SystemTime>>,
@@ -128,6 +132,7 @@ impl Steady {
         let shared = Arc::new(Shared {
             over: AtomicBool::default(),
             repeated: AtomicUsize::default(),
+            stranded: Mutex::default(),
             fatal: Mutex::default(),
             first_tasks: Mutex::default(),
             runs: Mutex::new(runs.iter().map(run).collect()),
@@ -149,6 +154,11 @@ impl Steady {
         }
         let starting = tokio::spawn(start_at(rate.per_second, addresses.clone(), place.clone(), shared.clone()));
         Ok(Self { addresses, place, shared, workers, signalling, starting })
+    }
+
+    /// Clusters will be lost with workflows that no other one has. Count these, and wait until they are back.
+    pub(crate) fn wait_for_stranded(&self) {
+        lock(&self.shared.stranded).get_or_insert_default();
     }
 
     /// From now on the longest time between two signals of a run counts.
@@ -189,7 +199,8 @@ impl Steady {
         let (acknowledged, lost, doubled) = check_signals(&clients, &self.place.namespace, &self.shared).await?;
         let fatal = lock(&self.shared.fatal).clone();
         let repeated = self.shared.repeated.load(Ordering::Relaxed);
-        Ok(Outcome { workflows, acknowledged, lost, doubled, differing, repeated, fatal })
+        let stranded = lock(&self.shared.stranded).as_ref().map_or(0, BTreeSet::len);
+        Ok(Outcome { workflows, acknowledged, lost, doubled, differing, repeated, stranded, fatal })
     }
 }
 
@@ -229,7 +240,7 @@ async fn start_at(
         let (client, place, shared) = (clients[number % 2].clone(), place.clone(), shared.clone());
         driven.spawn(async move {
             let began = Instant::now();
-            match drive(client, &place, number).await {
+            match drive(client, &place, number, &shared).await {
                 Ok(()) => {}
                 Err(error) => shared.fatal(format!("{error:#}")),
             }
@@ -239,10 +250,18 @@ async fn start_at(
     Ok(driven.join_all().await)
 }
 
-async fn drive(mut client: Client, place: &Place, number: usize) -> anyhow::Result<()> {
+async fn drive(mut client: Client, place: &Place, number: usize, shared: &Shared) -> anyhow::Result<()> {
     let id = format!("{}-{number}", place.queue);
     let run = start(&mut client, place, &id, input_of(&id)).await.with_context(|| format!("start {id}"))?;
-    let found = result(&mut client, place, &id, run).await.with_context(|| format!("result of {id}"))?;
+    let mut found = result(&mut client, place, &id, run.clone()).await;
+    let is_missing = |error: &anyhow::Error| error.downcast_ref().map(Status::code) == Some(Code::NotFound);
+    let until = Instant::now() + 6 * PATIENCE;
+    while found.as_ref().is_err_and(is_missing) && Instant::now() < until {
+        let Some(_) = lock(&shared.stranded).as_mut().map(|stranded| stranded.insert(number)) else { break };
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        found = result(&mut client, place, &id, run.clone()).await;
+    }
+    let found = found.with_context(|| format!("result of {id}"))?;
     ensure!(found == result_for(input_of(&id)), "wrong result of {id}");
     Ok(())
 }
@@ -329,12 +348,22 @@ async fn signal(clients: [Raw; 2], namespace: String, id: String, shared: Arc<Sh
         }
         let name = format!("{id}-{number}");
         let fields = json!({"namespace": namespace, "signalName": name, "requestId": name});
-        let request = merged(request::signal(&id), fields);
+        let run = part(&id, number / SIGNALS_OF_A_RUN);
+        if 0 < number
+            && number % SIGNALS_OF_A_RUN == 0
+            && let Err(error) = start_idle(&clients[1], &namespace, &run).await
+        {
+            return shared.fatal(error);
+        }
+        let request = merged(request::signal(&run), fields);
         let mut at = number;
         while let Err(refusal) = clients[at % 2].call("SignalWorkflowExecution", request.clone()).await {
             let is_late = matches!(refusal.code, Code::Cancelled | Code::DeadlineExceeded);
             if !is_late && !RETRIED.contains(&refusal.code) {
                 shared.fatal(format!("signal: {refusal}"));
+                if shared.is_over() {
+                    return;
+                }
             }
             shared.repeated();
             at += 1;
@@ -343,6 +372,11 @@ async fn signal(clients: [Raw; 2], namespace: String, id: String, shared: Arc<Sh
         shared.acknowledged(&id, name);
         tokio::time::sleep(shared.pause).await;
     }
+}
+
+/// The workflow that takes a part of the signals that are meant for `id`.
+fn part(id: &str, number: usize) -> String {
+    if number == 0 { id.to_owned() } else { format!("{id}, part {number}") }
 }
 
 /// A run's history as it is at an address: its bytes, and its events.
@@ -397,7 +431,10 @@ async fn check_signals(clients: &[Raw; 2], namespace: &str, shared: &Shared) -> 
     let (mut acknowledged, mut lost, mut doubled) = (0, 0, 0);
     let runs = std::mem::take(&mut *lock(&shared.runs));
     for (id, run) in runs {
-        let events = alike(clients, namespace, &id).await?.unwrap_or_default();
+        let mut events = Vec::new();
+        for number in 0..run.signals.len().div_ceil(SIGNALS_OF_A_RUN) {
+            events.extend(alike(clients, namespace, &part(&id, number)).await?.unwrap_or_default());
+        }
         let name =
             |event: &Value| event["workflowExecutionSignaledEventAttributes"]["signalName"].as_str().map(str::to_owned);
         let found: Vec<String> = events.iter().filter_map(name).collect();
@@ -408,6 +445,9 @@ async fn check_signals(clients: &[Raw; 2], namespace: &str, shared: &Shared) -> 
     }
     Ok((acknowledged, lost, doubled))
 }
+
+/// A run refuses more than 10,000 signals. So another one takes its place before that.
+const SIGNALS_OF_A_RUN: usize = 9_000;
 
 /// As long as SDKs wait for an answer before they ask again.
 const PATIENCE: Duration = Duration::from_secs(10);
