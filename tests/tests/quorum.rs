@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use scratch_postgres::link::Link;
 use serde_json::json;
 use tests::{
     cli, pages,
@@ -41,6 +42,25 @@ fn a_cluster_that_dies_is_replaced_and_comes_back_as_the_standby() {
     let _ = quorum.at_b(&["failover", "shop", "--to", "a"]).ok();
     quorum.until_active("a");
     let _ = start(quorum.b.address(0), "at-home").ok();
+}
+
+#[test]
+fn a_cluster_whose_database_dies_is_replaced_and_takes_the_namespace_back_later() {
+    let database = scratch_postgres::Server::start(&["fsync=off"]);
+    let link = Link::to_postgres(database.folder());
+    let clusters = pair::start_forwarding_all_on_linked_postgres("quorum-store", &link, &database, &database.create());
+    let quorum = Quorum::of("quorum-store", clusters);
+    let _ = quorum.at_a(&AUTOMATIC).ok();
+    let _ = start(quorum.a.address(0), "before").ok();
+
+    database.kill();
+    quorum.until_active("b");
+    wait::until("b to answer", || start(quorum.b.address(0), "after").success.then_some(()).ok_or("refused"));
+
+    database.restart();
+    let home = ["failover", "shop", "--to", "a"];
+    wait::until("a to take it back", || quorum.at_b(&home).success.then_some(()).ok_or("refused"));
+    let _ = cli::temporal(quorum.a.address(0), &["workflow", "describe", "-n", "shop", "-w", "after"]).ok();
 }
 
 #[test]

@@ -7,7 +7,7 @@ use replicator::{ids::NamespaceId, time::Timestamp, version::ClusterName};
 use crate::{
     decisions::{Decisions, Governed},
     policy::Mode,
-    reports::Reports,
+    reports::{Reports, Trouble},
     timing::Steady,
 };
 
@@ -52,8 +52,8 @@ impl Moment<'_> {
         let found =
             |why: String, to, is_return| Some(Finding { namespace, name: governed.name.clone(), why, to, is_return });
         let stay = self.wall.since(governed.since);
-        if let Some((trouble, is_silent)) = self.trouble(holder, governed.policy.patience()) {
-            let to = match is_silent || governed.policy.minimum_stay <= stay {
+        if let Some((trouble, is_down)) = self.trouble(holder, governed.policy.patience()) {
+            let to = match is_down || governed.policy.minimum_stay <= stay {
                 true => self.successor(namespace, governed),
                 false => Err(format!("it came to cluster {holder} only {} s ago", stay.as_secs())),
             };
@@ -65,7 +65,7 @@ impl Moment<'_> {
         is_time.then(|| found(format!("cluster {first} is well again"), Ok(first.clone()), true)).flatten()
     }
 
-    /// What is wrong with a cluster, once that has lasted for as long as `patience`, and whether it says nothing any more.
+    /// What is wrong with a cluster, once that has lasted for as long as `patience`, and whether it serves nobody.
     fn trouble(&self, cluster: &ClusterName, patience: Duration) -> Option<(String, bool)> {
         let peer = self.decisions.cluster(cluster)?;
         let (report, ago) = match self.reports.of(peer.id, self.now) {
@@ -75,8 +75,8 @@ impl Moment<'_> {
         if patience <= ago && self.reports.have_let_go(cluster, self.voters, self.now) {
             return Some((format!("cluster {cluster} has not answered for {} s", ago.as_secs()), true));
         }
-        let (trouble, lasted) = report?.trouble.as_ref()?;
-        (patience <= *lasted + ago).then(|| (format!("cluster {cluster}: {trouble}"), false))
+        let Trouble { text, lasted, is_down } = report?.trouble.as_ref()?;
+        (patience <= *lasted + ago).then(|| (format!("cluster {cluster}: {text}"), *is_down))
     }
 
     fn successor(&self, namespace: NamespaceId, governed: &Governed) -> Result<ClusterName, String> {
@@ -112,8 +112,8 @@ impl Moment<'_> {
             return Some(absence);
         }
         let report = self.reports.fresh(self.decisions.cluster(cluster)?.id, self.now)?;
-        if let Some((trouble, _)) = &report.trouble {
-            return Some(trouble.clone());
+        if let Some(trouble) = &report.trouble {
+            return Some(trouble.text.clone());
         }
         match report.standings.get(&namespace) {
             None => Some("it does not know the namespace".into()),

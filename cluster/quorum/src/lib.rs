@@ -53,7 +53,7 @@ pub use judgement::Finding;
 pub use member::{Identity, Member, Output};
 pub use order::{Order, What};
 pub use policy::{Durability, Mode, Policy};
-pub use reports::{Partner, Report, Standing};
+pub use reports::{Partner, Report, Standing, Trouble};
 pub use stored::belonged;
 pub use tenure::{Denied, Tenure};
 pub use timing::Steady;

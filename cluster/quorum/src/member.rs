@@ -34,7 +34,7 @@ use crate::{
     log::Log,
     order::{Move, Order, What},
     pursuit::Pursuit,
-    reports::{Report, Reports, Standing},
+    reports::{Report, Reports, Standing, Trouble},
     stored::{self, Stored},
     tenure::Tenure,
     timing::{ELECTION_TICKS, HEARTBEAT_TICKS, RENEWAL, Steady, TICK},
@@ -320,7 +320,7 @@ impl Member {
     }
 
     /// How this cluster is, and how it stands with the namespaces that it knows.
-    pub fn handle_state(&mut self, trouble: Option<(String, Duration)>, standings: BTreeMap<NamespaceId, Standing>) {
+    pub fn handle_state(&mut self, trouble: Option<Trouble>, standings: BTreeMap<NamespaceId, Standing>) {
         (self.own.trouble, self.own.standings) = (trouble, standings);
         self.look_at_pairings();
     }

@@ -15,7 +15,7 @@ pub struct Policy {
     pub order: Vec<ClusterName>,
     /// Notice trouble within a few seconds, at the price of moves that a little patience would have saved.
     pub is_fast: bool,
-    /// How long it stays in a cluster that answers, whatever another one would offer.
+    /// How long it stays in a cluster that still serves, whatever another one would offer.
     pub minimum_stay: Duration,
     /// Whether it goes back to the first cluster of the order when that is well again.
     pub returns: bool,

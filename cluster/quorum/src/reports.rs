@@ -25,10 +25,21 @@ pub struct Report {
     pub applied: u64,
     /// Clusters to which it has promised something that still runs.
     pub promised: Vec<ClusterName>,
-    /// What keeps its cluster from serving as it should, and for how long.
-    pub trouble: Option<(String, Duration)>,
+    /// What keeps its cluster from serving as it should.
+    pub trouble: Option<Trouble>,
     /// How the cluster stands with each namespace about which the quorum decides.
     pub standings: BTreeMap<NamespaceId, Standing>,
+}
+
+/// What keeps a cluster from serving as it should.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Trouble {
+    /// For people.
+    pub text: String,
+    /// For how long the cluster has not been well.
+    pub lasted: Duration,
+    /// It can write nothing. Otherwise it is only slow.
+    pub is_down: bool,
 }
 
 /// How a cluster stands with a namespace.
@@ -56,7 +67,7 @@ pub struct Partner {
 
 impl From<&Report> for wire::Report {
     fn from(report: &Report) -> Self {
-        let (trouble, troubled_for) = report.trouble.clone().unwrap_or_default();
+        let Trouble { text, lasted, is_down } = report.trouble.clone().unwrap_or_default();
         let standing = |(id, standing): (&NamespaceId, &Standing)| wire::Standing {
             namespace_id: namespace_bytes(*id),
             obstacle: standing.obstacle.clone().unwrap_or_default(),
@@ -64,8 +75,9 @@ impl From<&Report> for wire::Report {
         Self {
             applied: report.applied,
             promised: report.promised.iter().map(ToString::to_string).collect(),
-            trouble,
-            troubled_for: Some(proto_duration(troubled_for)),
+            trouble: text,
+            troubled_for: Some(proto_duration(lasted)),
+            is_down,
             standings: report.standings.iter().map(standing).collect(),
         }
     }
@@ -86,7 +98,11 @@ impl TryFrom<&wire::Report> for Report {
         Ok(Self {
             applied: report.applied,
             promised: names(&report.promised),
-            trouble: given(&report.trouble).map(|text| (text, duration(report.troubled_for.as_ref()))),
+            trouble: given(&report.trouble).map(|text| Trouble {
+                text,
+                lasted: duration(report.troubled_for.as_ref()),
+                is_down: report.is_down,
+            }),
             standings,
         })
     }

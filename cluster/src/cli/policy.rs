@@ -25,7 +25,7 @@ pub struct SetPolicy {
     /// How soon trouble counts. `fast` moves within five seconds, and sometimes without need.
     #[arg(long, value_enum, default_value_t = Detection::Normal, requires = "mode")]
     detection: Detection,
-    /// How long it stays in a cluster that answers, whatever another one offers.
+    /// How long it stays in a cluster that still serves, whatever another one offers.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = time::parse, requires = "mode")]
     minimum_stay: Duration,
     /// Let it go back to the first cluster of the order when that is well again.

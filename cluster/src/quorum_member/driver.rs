@@ -13,7 +13,7 @@ use bytes::Bytes;
 use frontend::Clock;
 use metadata::Namespaces;
 use proto::meridian::quorum::v1 as wire;
-use quorum::{Identity, Member, MemberId, Output, Peer, Standing, Steady, Tenure, What, timing::TICK};
+use quorum::{Identity, Member, MemberId, Output, Peer, Standing, Steady, Tenure, Trouble, What, timing::TICK};
 use replicator::{
     ids::{Life, NamespaceId},
     version::{ClusterName, FailoverVersion},
@@ -42,7 +42,7 @@ pub(super) enum Event {
     /// An operator gave a namespace to this cluster without the quorum.
     Force(NamespaceId, FailoverVersion),
     /// How the cluster is.
-    State(Option<(String, Duration)>, BTreeMap<NamespaceId, Standing>),
+    State(Option<Trouble>, BTreeMap<NamespaceId, Standing>),
     /// The shards wait for the wanted partner of a namespace.
     Paired(NamespaceId),
     /// What was to be written is written. `None`: somebody else has the member.
@@ -258,7 +258,7 @@ impl Driver {
         let decisions = member.decisions();
         let seen = decisions.members.keys().map(|id| {
             let heard = member.heard(*id);
-            let trouble = heard.and_then(|(report, _)| report.trouble.as_ref()).map(|(text, _)| text.clone());
+            let trouble = heard.and_then(|(report, _)| report.trouble.as_ref()).map(|trouble| trouble.text.clone());
             (*id, member.is_voter(*id), heard.map(|(_, ago)| ago), trouble)
         });
         let now = Steady((self.parts.steady)());

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorum::{Partner, Standing, Tenure};
+use quorum::{Partner, Standing, Tenure, Trouble};
 use replicator::{ids::NamespaceId, version::ClusterName};
 use store::Store;
 use tokio::{sync::watch, time::timeout};
@@ -83,10 +83,11 @@ struct Pulse {
 
 impl Pulse {
     /// What is wrong, and for how long.
-    async fn feel(&mut self) -> Option<(String, Duration)> {
+    async fn feel(&mut self) -> Option<Trouble> {
         let began = (self.steady)();
         let written = timeout(LONGEST, self.store.put_document(DOCUMENT, self.version, Bytes::new())).await;
         let took = (self.steady)().saturating_sub(began);
+        let is_down = !matches!(written, Ok(Ok(_)));
         let trouble = match written {
             Ok(Ok(Some(version))) => {
                 self.version = Some(version);
@@ -108,7 +109,7 @@ impl Pulse {
             }
             Some(text) => {
                 let since = *self.failing_since.get_or_insert(began);
-                Some((text, (self.steady)().saturating_sub(since)))
+                Some(Trouble { text, lasted: (self.steady)().saturating_sub(since), is_down })
             }
         }
     }

@@ -135,7 +135,9 @@ impl Host {
     }
 
     pub(super) fn tick(&mut self, now: Timestamp) {
-        let (steady, sick) = (self.clock(now), self.sick_since.map(|since| ("sick".to_owned(), now.since(since))));
+        // A store that is slow for long dies.
+        let trouble = |lasted| quorum::Trouble { text: "sick".to_owned(), lasted, is_down: 8 <= lasted.as_secs() };
+        let (steady, sick) = (self.clock(now), self.sick_since.map(|since| trouble(now.since(since))));
         let mut standings: BTreeMap<NamespaceId, Standing> = BTreeMap::new();
         if self.versions.is_some() {
             for (number, copies) in self.copies.iter_mut().enumerate() {
