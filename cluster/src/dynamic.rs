@@ -6,7 +6,7 @@ use std::{
 };
 
 use config::{Change, Config, Dynamic, DynamicFile, Notice, Problem, Setting};
-use frontend::Limits;
+use frontend::{Allowed, Limits};
 use history::History;
 use matching::Matching;
 use replicator::workflow::limits::{self, HistoryLimit, RunLimits};
@@ -63,6 +63,12 @@ impl DynamicConfig {
     pub(crate) fn hosts(&self) -> Box<dyn Fn(&str) -> bool + Send + Sync> {
         let now = self.now.clone();
         Box::new(move |host| lock(&now).allows_host(host))
+    }
+
+    /// Where callbacks and the requests of Nexus operations may go, now.
+    pub(crate) fn allowed(&self) -> Allowed {
+        let now = self.now.clone();
+        Arc::new(move || lock(&now).destinations())
     }
 
     /// How large runs may grow now.
@@ -157,6 +163,8 @@ fn run_limits(dynamic: &Dynamic) -> limits::Limits {
             ),
             pending_activities: count(Setting::PendingActivities, usual.pending_activities),
             pending_children: count(Setting::PendingChildren, usual.pending_children),
+            pending_operations: count(Setting::PendingOperations, usual.pending_operations),
+            callbacks: count(Setting::Callbacks, usual.callbacks),
             pending_signals: count(Setting::PendingSignals, usual.pending_signals),
             pending_cancels: count(Setting::PendingCancels, usual.pending_cancels),
             blob: count(Setting::BlobSize, usual.blob),

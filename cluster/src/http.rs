@@ -8,6 +8,7 @@ use http_api::{HttpApi, refusal};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use nexus::serving::Route;
 use tls::{Refused, Secured, Server};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -20,6 +21,7 @@ use tonic::{Code, service::Routes, transport::server::Connected};
 
 use crate::{
     console::{Answer, Console},
+    nexus_calls::{self, NexusService},
     ports::Spawner,
 };
 
@@ -37,6 +39,8 @@ pub(crate) struct Api {
     pub(crate) tls: Option<(Server, Refused)>,
     /// Calls under way. When it is closed, there are no new ones.
     pub(crate) calls: TaskTracker,
+    /// Answers the callers of Nexus handlers, and callbacks.
+    pub(crate) nexus: NexusService,
     /// Pages for operators.
     pub(crate) console: Console,
 }
@@ -117,7 +121,15 @@ impl Api {
         if self.calls.is_closed() {
             return refusal(Code::Unavailable, "the server is stopping");
         }
-        self.calls.track_future(self.methods.answer(request)).await
+        let Some(route) = Route::of(request.uri().path()) else {
+            return self.calls.track_future(self.methods.answer(request)).await;
+        };
+        let (head, body) = request.into_parts();
+        let answer = match self.methods.admit(&head, false) {
+            Ok(()) => self.calls.track_future(self.nexus.answer(route, head, body)).await,
+            Err(status) => Err(nexus_calls::error_of(&status).into()),
+        };
+        answer.unwrap_or_else(|error| nexus::serving::refusal(&error)).map(Full::new)
     }
 }
 

@@ -19,6 +19,7 @@ mod entrance;
 mod errands;
 mod failover;
 mod joining;
+mod nexus_calls;
 mod notifications;
 mod operations;
 mod quorum_member;

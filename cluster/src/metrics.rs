@@ -128,6 +128,8 @@ pub struct Families {
     pub sharditem_acquisition_lost_count: IntCounter,
     /// Namespaces that became active here.
     pub namespace_promotions: IntCounter,
+    /// Requests of runs to Nexus handlers and to the receivers of callbacks.
+    pub nexus_outbound_requests: IntCounterVec,
     /// How long writes were held back by handovers.
     pub handover_pause_seconds: HistogramVec,
     /// Handovers by how they ended.
@@ -137,6 +139,11 @@ pub struct Families {
 }
 
 impl Metrics {
+    /// Count a request to a Nexus handler or to the receiver of a callback.
+    pub(crate) fn nexus_request(&self, namespace: &str, method: &str, outcome: &str) {
+        self.families.nexus_outbound_requests.with_label_values(&[namespace, method, outcome]).inc();
+    }
+
     /// With all counts at zero. Every series has the cluster's name.
     #[must_use]
     pub fn new(cluster: &str) -> Self {
@@ -543,6 +550,12 @@ impl Families {
                 let help = "Namespaces that became active here";
                 registered(registry, IntCounter::new("namespace_promotions", help).expect(CONSTANT))
             },
+            nexus_outbound_requests: counter(
+                registry,
+                "nexus_outbound_requests",
+                "Requests to Nexus handlers, and callbacks",
+                &["namespace", "method", "outcome"],
+            ),
             handover_pause_seconds: times(
                 registry,
                 "handover_pause_seconds",

@@ -15,7 +15,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use frontend::{Entrance, Limits};
+use frontend::{Allowed, Entrance, Limits};
 use hyper_util::rt::TokioIo;
 use membership::Socket;
 use replicator::{time::Timestamp, workflow::limits};
@@ -59,6 +59,8 @@ pub struct Ports {
     pub limits: Limits,
     /// How large runs may grow, at first.
     pub run_limits: limits::Limits,
+    /// Where callbacks and the requests of Nexus operations may go, now.
+    pub allowed: Allowed,
     /// What operators call this machine.
     pub host: String,
     /// What stands before the public port.
@@ -80,6 +82,7 @@ impl Ports {
             inside: secured(|_| None),
             limits: Arc::new(|_, _| None),
             run_limits: limits::Limits::default(),
+            allowed: Arc::new(Arc::default),
             host: host(),
             entrance: Entrance::default(),
             gossip: None,

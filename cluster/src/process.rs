@@ -37,6 +37,7 @@ use crate::{
     failed::Failed,
     http::{self as pages, Api, Pages, Site, TEXT},
     listen::Listeners,
+    nexus_calls::NexusService,
     ports::{LARGEST_HEADERS, Ports},
     security::{self, Security},
     signals::Signals,
@@ -152,6 +153,7 @@ impl Member {
         let dynamic = span.in_scope(|| DynamicConfig::begin(&config))?;
         let mut ports = Ports::real(span.clone());
         (ports.limits, ports.run_limits) = (dynamic.limits(), dynamic.run_limits());
+        ports.allowed = dynamic.allowed();
         (ports.connect, ports.inside) = (security.to_peers(), security.to_hosts());
         let gossip = listeners.gossip.zip(config.host);
         ports.gossip = gossip.map(|(socket, host)| security.gossip(socket, host.gossip_address(), ports.seed));
@@ -169,7 +171,8 @@ impl Member {
             let policy = Policy { version: SERVER_VERSION, headers, origins, allows_host: dynamic.hosts() };
             let console =
                 Console::new(cluster.routes(), Arc::from(dynamic.hosts()), tls.is_some(), ports.spawn.clone());
-            Api { methods: HttpApi::new(cluster.routes(), policy), tls, calls: calls.clone(), console }
+            let nexus = NexusService { frontend: cluster.frontend.clone(), metadata: cluster.metadata.clone() };
+            Api { nexus, methods: HttpApi::new(cluster.routes(), policy), tls, calls: calls.clone(), console }
         });
         let sites = [
             (listeners.http, Site { pages: health_pages(&cluster), api }),

@@ -16,6 +16,7 @@ use proto::{
         failover::v1::failover_service_server::FailoverServiceServer,
         internal::v1::{host_service_server::HostServiceServer, shard_service_server::ShardServiceServer},
         membership::v1::membership_service_server::MembershipServiceServer,
+        nexus::v1::nexus_service_server::NexusServiceServer,
         quarantine::v1::quarantine_service_server::QuarantineServiceServer,
         quorum::v1::{member_service_server::MemberServiceServer, quorum_service_server::QuorumServiceServer},
         status::v1::status_service_server::StatusServiceServer,
@@ -40,6 +41,7 @@ use crate::{
     errands::Errands,
     failover::{Failovers, running::Driver},
     multi_host::{AllShards, Everywhere, Inside, PassedOn, ShardsHere},
+    nexus_calls::NexusService,
     notifications::Notifications,
     operations::Operations,
     ports::Ports,
@@ -167,11 +169,13 @@ impl Services {
         };
         (ports.spawn)(Box::pin(quorum.clone().keep_company()));
         let drills = Drills::new(ground.store.clone(), metadata.clusters().clone(), notifications);
+        let nexus = NexusServiceServer::new(NexusService { frontend: frontend.clone(), metadata: metadata.clone() });
         let everybody = Routes::new(WorkflowService::new(frontend.clone()))
             .add_service(doors.before(operator))
             .add_service(InterceptedService::new(of_peers, check))
             .add_service(doors.before(StatusServiceServer::new(lags)))
             .add_service(doors.before(members))
+            .add_service(doors.before(nexus.max_decoding_message_size(LONGEST_MESSAGE)))
             .add_service(doors.before(errands.max_decoding_message_size(LONGEST_MESSAGE)))
             .add_service(doors.before(QuarantineServiceServer::new(operations.clone())))
             .add_service(doors.before(DivergenceServiceServer::new(operations.clone())))

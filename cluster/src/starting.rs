@@ -45,6 +45,7 @@ use crate::{
     joining,
     metrics::Metrics,
     multi_host::{self as inside, AllShards, Claims, Follower, Offers, Wants},
+    nexus_calls::Courier,
     notifications::{self, Notifications},
     ports::Ports,
     quorum_member::{self, Quorum, Ways},
@@ -95,6 +96,7 @@ impl Cluster {
         let namespaces = NamespaceCalls::new(ground.metadata.namespaces().clone(), offer());
         let namespaces = namespaces.moved_by(mover(engine.quorum.clone()));
         let frontend = frontend(&ground, &engine, &namespaces, config, &ports, &mut entropy);
+        engine.courier.begin(frontend.clone());
         if let Some(jobs) = engine.jobs.take() {
             (ports.spawn)(Box::pin(frontend.clone().carry_out_batches(jobs)));
         }
@@ -177,6 +179,8 @@ pub(crate) struct Engine {
     pub(crate) in_peace: Arc<OnceLock<Failovers>>,
     /// Deletes what is left of removed namespaces.
     pub(crate) removals: Removals,
+    /// Carries what runs want of Nexus handlers.
+    courier: Arc<Courier>,
     /// Batch jobs that shards offer.
     jobs: Option<mpsc::UnboundedReceiver<WorkflowKey>>,
     /// What it needs to share them with other hosts.
@@ -209,6 +213,7 @@ impl Engine {
             Some(among) => Arc::new(among.offers.clone()),
             None => Arc::new(Sink(matching.clone())),
         };
+        let courier = Arc::new(Courier::new(metadata.clone(), ground.metrics.clone(), config, ports));
         let history = History::new(
             config.persistence.num_history_shards,
             history::Ports {
@@ -232,6 +237,7 @@ impl Engine {
                 backlog_limit: backlog_limit(config.persistence.backlog),
                 run_limits: ports.run_limits.clone(),
                 call_elsewhere: Some(call_elsewhere(hosts.clone(), metadata.clone())),
+                courier: Some(courier.clone()),
                 claim: among.as_ref().map(|among| among.claims.claim()),
             },
         );
@@ -263,6 +269,7 @@ impl Engine {
             ways,
             in_peace,
             removals: Removals::default(),
+            courier,
             jobs: Some(jobs),
             among,
         })
@@ -344,6 +351,7 @@ fn frontend(
             Redirection::AllApis => Policy::AllApis,
         },
         limits: ports.limits.clone(),
+        allowed: ports.allowed.clone(),
         meter: Arc::new(ground.metrics.clone()),
         origins: entrance::origins(metadata.clusters().clone()),
         clock: ports.now.clone(),
@@ -502,6 +510,8 @@ fn offer() -> Offer {
         sync_update: true,
         async_update: true,
         workflow_pause: true,
+        standalone_activities: true,
+        standalone_nexus_operation: true,
         ..Default::default()
     };
     Offer { capabilities, schedules: true }

@@ -119,6 +119,14 @@ defects! {
     ScheduleActsTwice,
     /// How an activity without a workflow ended is forgotten if that took it more than one attempt.
     OutcomeIsForgotten,
+    /// A promoted cluster does not send the Nexus requests and callbacks that are due.
+    OutboundIsForgotten,
+    /// The end of a Nexus operation that only a losing branch has is not given to the winner.
+    CompletionIsLeftBehind,
+    /// A workflow that continues as new loses its callbacks.
+    CallbacksAreNotCarried,
+    /// A callback that comes before the events of its caller is refused for good.
+    EarlyCompletionIsRefused,
     /// A batch job that another cluster goes on with begins anew.
     BatchBeginsAnew,
     /// Peers' tasks bring runs of a removed namespace back.

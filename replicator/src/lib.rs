@@ -21,6 +21,7 @@ pub mod search;
 
 pub mod activity;
 pub mod batch;
+pub mod nexus;
 
 pub mod schedule;
 

@@ -240,6 +240,12 @@ pub enum Ask {
     Unschedule,
     /// Start an activity of that name, without a workflow.
     Activity,
+    /// Ask that activity to stop.
+    CancelActivity,
+    /// Start a Nexus operation of that name without a workflow, at this one of the handlers of the first namespace.
+    Operation(u32),
+    /// End it.
+    TerminateOperation,
     /// Begin a batch job of that name. It signals several workflows.
     Batch,
 }
@@ -368,6 +374,9 @@ impl fmt::Display for Wish {
             Ask::Reset => write!(f, "client of {from} resets {workflow} in {namespace}"),
             Ask::Schedule => write!(f, "client of {from} schedules {workflow} in {namespace}"),
             Ask::Activity => write!(f, "client of {from} starts the activity {workflow} in {namespace}"),
+            Ask::CancelActivity => write!(f, "client of {from} cancels the activity {workflow} in {namespace}"),
+            Ask::Operation(_) => write!(f, "client of {from} starts the operation {workflow} in {namespace}"),
+            Ask::TerminateOperation => write!(f, "client of {from} ends the operation {workflow} in {namespace}"),
             Ask::Batch => write!(f, "client of {from} begins the batch job {workflow} in {namespace}"),
             Ask::Unschedule => write!(f, "client of {from} ends the schedule {workflow} in {namespace}"),
             Ask::Delete => write!(f, "client of {from} deletes {workflow} in {namespace}"),

@@ -12,7 +12,8 @@ use proto::temporal::api::{
     command::v1::{
         CancelWorkflowExecutionCommandAttributes, Command, CompleteWorkflowExecutionCommandAttributes,
         ContinueAsNewWorkflowExecutionCommandAttributes, FailWorkflowExecutionCommandAttributes,
-        RecordMarkerCommandAttributes, ScheduleActivityTaskCommandAttributes,
+        RecordMarkerCommandAttributes, RequestCancelNexusOperationCommandAttributes,
+        ScheduleActivityTaskCommandAttributes, ScheduleNexusOperationCommandAttributes,
         SignalExternalWorkflowExecutionCommandAttributes, StartChildWorkflowExecutionCommandAttributes,
         StartTimerCommandAttributes, command::Attributes,
     },
@@ -24,7 +25,7 @@ use proto::temporal::api::{
     workflowservice::v1::StartActivityExecutionRequest,
 };
 use replicator::{
-    history::event::{self, TieNews},
+    history::event::{self, OperationNews, TieNews},
     time::proto_duration,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -63,6 +64,8 @@ pub enum Do {
     ChildIn(Abroad),
     /// Signal a workflow of another namespace, and wait until it has the signal or cannot get it.
     TellIn(Abroad),
+    /// Call a Nexus handler of a namespace, and wait for the end of the operation. The number names one of [`HANDLERS`].
+    Operation(Abroad),
     /// So many timers side by side, at multiples of a tenth of a second, and wait for all.
     Lattice(u32),
     /// The workflow has a schedule, and ends with this run of it.
@@ -177,6 +180,7 @@ impl Program {
                 Do::Tell(to) => tell(number, *to, "", &facts, &mut commands),
                 Do::ChildIn(there) => child(number, there.number, &tenant_name(there.namespace), &facts, &mut commands),
                 Do::TellIn(there) => tell(number, there.number, &tenant_name(there.namespace), &facts, &mut commands),
+                Do::Operation(there) => operation(number, *there, &facts, &mut commands),
                 Do::Timer(time) => timer(number.to_string(), *time, &facts, &mut commands),
                 Do::Lattice(count) => {
                     let all = (1..=*count)
@@ -258,6 +262,7 @@ impl Program {
                     "tell" => Do::Tell(number),
                     "child-in" => Do::ChildIn(Abroad::read(number)),
                     "tell-in" => Do::TellIn(Abroad::read(number)),
+                    "nexus" => Do::Operation(Abroad::read(number)),
                     "repeat" => Do::Repeat(number),
                     "fail" => Do::Fail,
                     _ => return None,
@@ -297,6 +302,7 @@ impl fmt::Display for Program {
                 Do::Tell(to) => write!(f, "tell:{to} ")?,
                 Do::ChildIn(there) => write!(f, "child-in:{there} ")?,
                 Do::TellIn(there) => write!(f, "tell-in:{there} ")?,
+                Do::Operation(there) => write!(f, "nexus:{there} ")?,
                 Do::Repeat(runs) => write!(f, "repeat:{runs} ")?,
                 Do::Fail => f.write_str("fail ")?,
             }
@@ -323,10 +329,12 @@ struct Facts<'a> {
     fired: Vec<&'a str>,
     /// The run, as its first event names it.
     run: &'a str,
-    /// Children and signals to others by their names, and the events that began them.
+    /// Children, operations and signals to others by their names, and the events that began them.
     begun: Vec<(i64, &'a str)>,
     /// Such events of which the end is known.
     over: Vec<i64>,
+    /// Scheduled events of operations that were asked to stop.
+    stopped: Vec<i64>,
 }
 
 impl<'a> Facts<'a> {
@@ -363,7 +371,17 @@ impl<'a> Facts<'a> {
                 }
                 Some(Event::TimerStartedEventAttributes(a)) => facts.timers.push(&a.timer_id),
                 Some(Event::TimerFiredEventAttributes(a)) => facts.fired.push(&a.timer_id),
-                _ => {}
+                Some(Event::NexusOperationScheduledEventAttributes(a)) => {
+                    facts.begun.push((event.event_id, &a.service))
+                }
+                Some(Event::NexusOperationCancelRequestedEventAttributes(a)) => {
+                    facts.stopped.push(a.scheduled_event_id)
+                }
+                other => {
+                    if let Some((scheduled, OperationNews::Closed(_))) = other.and_then(event::of_operation) {
+                        facts.over.push(scheduled.0);
+                    }
+                }
             }
         }
         facts
@@ -413,7 +431,7 @@ fn child(step: usize, size: u32, namespace: &str, facts: &Facts<'_>, commands: &
 }
 
 /// The name of a child: no other run has a child of that name.
-fn child_name(run: &str, step: usize) -> String {
+pub(crate) fn child_name(run: &str, step: usize) -> String {
     let number = run.bytes().fold(step as u64 + 1, |sum, byte| sum.wrapping_mul(1_000_003) ^ u64::from(byte));
     workflow_name(CHILDREN + (number % u64::from(CHILDREN)) as u32)
 }
@@ -433,6 +451,44 @@ fn tell(step: usize, to: u32, namespace: &str, facts: &Facts<'_>, commands: &mut
         commands.push(command(CommandType::SignalExternalWorkflowExecution, attributes));
     }
     is_over.unwrap_or_default()
+}
+
+/// The operations that handlers have. Most are named by the program of the workflow that they start.
+pub const HANDLERS: [&str; 6] = [AT_ONCE, "act:1", "timer:2000 again act:1", "timer:500 fail", STOPPED, NEVER];
+/// It is over with the answer to its start, and its result is its request id.
+pub const AT_ONCE: &str = "at once";
+/// Its caller asks it to stop.
+pub const STOPPED: &str = "timer:8000";
+/// It starts, and nobody calls back. Its caller waits for so long.
+pub const NEVER: &str = "never";
+pub(crate) const OPERATION_TIME: Duration = Duration::from_secs(3);
+
+/// Call a handler. Whether the operation is over.
+fn operation(step: usize, there: Abroad, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+    let (service, handler) = (format!("service {step}"), HANDLERS[there.number as usize % HANDLERS.len()]);
+    let Some(&(scheduled_event_id, _)) = facts.begun.iter().find(|(_, begun)| *begun == service) else {
+        let attributes = ScheduleNexusOperationCommandAttributes {
+            endpoint: tenant_name(there.namespace),
+            service,
+            operation: handler.into(),
+            schedule_to_close_timeout: (handler == NEVER).then(|| proto_duration(OPERATION_TIME)),
+            ..ScheduleNexusOperationCommandAttributes::default()
+        };
+        commands.push(command(
+            CommandType::ScheduleNexusOperation,
+            Attributes::ScheduleNexusOperationCommandAttributes(attributes),
+        ));
+        return false;
+    };
+    let is_over = facts.over.contains(&scheduled_event_id);
+    if handler == STOPPED && !is_over && !facts.stopped.contains(&scheduled_event_id) {
+        let attributes = RequestCancelNexusOperationCommandAttributes { scheduled_event_id };
+        commands.push(command(
+            CommandType::RequestCancelNexusOperation,
+            Attributes::RequestCancelNexusOperationCommandAttributes(attributes),
+        ));
+    }
+    is_over
 }
 
 /// Start a timer. Whether it has fired.
@@ -557,7 +613,7 @@ mod tests {
 
     #[test]
     fn a_program_is_read_as_it_is_written() {
-        let text = "act:2 timer:300 signals:1 mark again act:1 pay:7 pass:3 lattice:4 child:2 tell:5 child-in:10002 tell-in:3 fail end";
+        let text = "act:2 timer:300 signals:1 mark again act:1 pay:7 pass:3 lattice:4 child:2 tell:5 child-in:10002 tell-in:3 nexus:10001 fail end";
         assert_eq!(Program::parse(text).unwrap().to_string(), text);
         assert_eq!(Program::parse("dance"), None);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::{
     plan::{Ask, Kind, NetworkShape, Plan, Step, StoreShape, What, Wish, WorkerShape},
-    program::{Abroad, Do, Program},
+    program::{Abroad, Do, HANDLERS, Program},
     random::{Random, Range},
 };
 
@@ -91,6 +91,7 @@ pub fn plan(seed: u64) -> Plan {
     if is_restored {
         plan.steps.retain(|step| !matches!(&step.what, What::Client(wish) if wish.call == Ask::Delete));
     }
+    add_operations(&mut plan, &mut Random::of(seed, "operations", 0));
     plan.steps.sort_by_key(|step| step.at);
     plan.is_paired = may_be_paired(&plan) && Random::of(seed, "partners", 0).chance(300_000);
     plan
@@ -363,6 +364,39 @@ fn add_families(plan: &mut Plan, random: &mut Random) {
             if random.chance(60_000) {
                 plan.steps.push(Step { at: at + random.duration(Range::millis(0, 10_000)), what: wish(call) });
             }
+        }
+    }
+}
+
+/// Workflows and clients that call Nexus handlers, of their own namespace and of others.
+fn add_operations(plan: &mut Plan, random: &mut Random) {
+    // A caller waits for ever for a handler that is lost for good.
+    let may_lose = plan.steps.iter().any(|step| matches!(step.what, What::Restore(..) | What::Remove(_)));
+    if may_lose || plan.old_wire.contains(&true) || !random.chance(250_000) {
+        return;
+    }
+    let namespaces = plan.namespaces.len();
+    for workflow in CALLERS..CALLERS + 1 + random.below(4) as u32 {
+        let handler = |random: &mut Random| random.index(HANDLERS.len()) as u32;
+        let step = |random: &mut Random| match random.below(6) {
+            0 => Do::Timer(Duration::from_secs(1)),
+            _ => Do::Operation(Abroad { namespace: random.index(namespaces) as u32, number: handler(random) }),
+        };
+        let (begin, ends) = match random.below(8) {
+            0 => (Ask::Activity, vec![Ask::CancelActivity]),
+            1 | 2 => (Ask::Operation(handler(random)), vec![Ask::TerminateOperation]),
+            _ => (
+                Ask::Start(Program((0..1 + random.index(4)).map(|_| step(random)).collect())),
+                vec![Ask::Cancel, Ask::Terminate, Ask::Signal],
+            ),
+        };
+        let (from, namespace) = (random.index(plan.clusters()), random.index(namespaces));
+        let wish = |call| What::Client(Wish { from, namespace, workflow, call });
+        let at = random.duration(Range(Duration::from_secs(2), plan.duration));
+        plan.steps.push(Step { at, what: wish(begin) });
+        if random.chance(400_000) {
+            let at = at + random.duration(Range::millis(0, 3_000));
+            plan.steps.push(Step { at, what: wish(random.pick(&ends).clone()) });
         }
     }
 }
@@ -693,6 +727,8 @@ const FAMILY: u32 = 100;
 
 /// The workflows that call others in another namespace.
 const NEIGHBOUR: u32 = 110;
+/// The first of the callers of Nexus handlers.
+const CALLERS: u32 = 210;
 /// The workflow of a split, none of the others.
 const SPLIT: u32 = 99;
 /// How long clients and faults go on.

@@ -151,6 +151,26 @@ pub mod command {
         })
     }
 
+    /// Call the operation `charge` of the service `bank` at a Nexus endpoint.
+    #[must_use]
+    pub fn operation(endpoint: &str, fields: Value) -> Value {
+        let input = crate::raw::payload(&json!(7));
+        let attributes = json!({"endpoint": endpoint, "service": "bank", "operation": "charge", "input": input});
+        json!({
+            "commandType": "COMMAND_TYPE_SCHEDULE_NEXUS_OPERATION",
+            "scheduleNexusOperationCommandAttributes": merged(attributes, fields),
+        })
+    }
+
+    /// Ask a Nexus operation to stop.
+    #[must_use]
+    pub fn cancel_operation(scheduled: i64) -> Value {
+        json!({
+            "commandType": "COMMAND_TYPE_REQUEST_CANCEL_NEXUS_OPERATION",
+            "requestCancelNexusOperationCommandAttributes": {"scheduledEventId": scheduled},
+        })
+    }
+
     /// Fail the workflow.
     #[must_use]
     pub fn fail() -> Value {

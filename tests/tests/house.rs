@@ -48,6 +48,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         ],
     ),
     ("http_api", &["proto"]),
+    ("nexus", &["proto", "replicator"]),
     (
         "cluster",
         &[
@@ -60,6 +61,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "matching",
             "membership",
             "metadata",
+            "nexus",
             "proto",
             "quorum",
             "replicator",

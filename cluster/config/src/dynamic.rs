@@ -5,10 +5,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use crate::{
+    destinations::Destinations,
     encoding::text,
     file,
     hosts::{HOSTS, Hosts},
@@ -94,6 +96,10 @@ pub enum Setting {
     PendingSignals,
     /// Cancel requests to other workflows that a run may have pending; 0: any number.
     PendingCancels,
+    /// Nexus operations that a run may have pending.
+    PendingOperations,
+    /// Callbacks that a run may have.
+    Callbacks,
     /// Whether workflows may call those of other namespaces.
     OtherNamespaces,
     /// Calls a second that the task queues of a host answer.
@@ -110,7 +116,7 @@ impl Setting {
         match self {
             Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::OtherNamespaces => false,
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
-            Self::ReadPartitions | Self::WritePartitions => true,
+            Self::ReadPartitions | Self::WritePartitions | Self::PendingOperations | Self::Callbacks => true,
             Self::BlobSize | Self::BlobWarning | Self::MemoSize | Self::MemoWarning => true,
             Self::HistorySize | Self::HistorySizeWarning | Self::HistorySizeSuggestion => true,
             Self::HistoryCount | Self::HistoryCountWarning | Self::HistoryCountSuggestion => true,
@@ -125,6 +131,7 @@ impl Setting {
                 0..=1_000_000_000
             }
             Self::ReadPartitions | Self::WritePartitions => 1..=100,
+            Self::PendingOperations | Self::Callbacks => 0..=1_000_000_000,
             _ => 1..=1_000_000_000,
         }
     }
@@ -146,6 +153,7 @@ pub struct Dynamic {
     values: BTreeMap<(Setting, Option<String>), u64>,
     /// The `Host` headers with which the API is answered over HTTP; `None`: any.
     hosts: Option<Hosts>,
+    destinations: Arc<Destinations>,
 }
 
 impl Dynamic {
@@ -178,6 +186,7 @@ impl Dynamic {
 
     fn read(mut root: Section<'_>, report: &mut Report) -> Option<Self> {
         let (mut values, mut hosts) = (BTreeMap::new(), None);
+        let mut destinations = Destinations::default();
         for name in root.names().collect::<Vec<_>>() {
             let entries = root.sections(name, report);
             if name.eq_ignore_ascii_case(HOSTS) {
@@ -187,8 +196,14 @@ impl Dynamic {
                 }
                 continue;
             }
+            if let Some(key) = Destinations::KEYS.iter().find(|key| key.eq_ignore_ascii_case(name)) {
+                for entry in entries? {
+                    destinations.read(key, entry, report)?;
+                }
+                continue;
+            }
             let Some((_, setting)) = SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
-                let known = SETTINGS.iter().map(|(known, _)| *known).chain([HOSTS]);
+                let known = SETTINGS.iter().map(|(known, _)| *known).chain([HOSTS]).chain(Destinations::KEYS);
                 let text = match nearest(name, known) {
                     Some(known) => format!("has no effect here; is {known} meant?"),
                     None => "has no effect here".to_owned(),
@@ -204,7 +219,7 @@ impl Dynamic {
             }
         }
         root.finish(report);
-        Some(Self { values, hosts })
+        Some(Self { values, hosts, destinations: Arc::new(destinations) })
     }
 
     /// Namespaces with settings of their own.
@@ -223,13 +238,21 @@ impl Dynamic {
         });
         let said = |dynamic: &Self| dynamic.hosts.as_ref().map(ToString::to_string);
         let of_hosts = Change { key: HOSTS, namespace: None, before: said(self), after: said(next) };
-        change.chain([of_hosts]).filter(|change| change.before != change.after).collect()
+        let outward = self.destinations.shown().into_iter().zip(next.destinations.shown());
+        let outward = outward.map(|((key, before), (_, after))| Change { key, namespace: None, before, after });
+        change.chain([of_hosts]).chain(outward).filter(|change| change.before != change.after).collect()
     }
 
     /// Whether the API is answered over HTTP with this `Host` header.
     #[must_use]
     pub fn allows_host(&self, host: &str) -> bool {
         self.hosts.as_ref().is_none_or(|hosts| hosts.allow(host))
+    }
+
+    /// Where callbacks and the requests of Nexus operations may go.
+    #[must_use]
+    pub fn destinations(&self) -> Arc<Destinations> {
+        self.destinations.clone()
     }
 
     /// A setting for a namespace, if the file has it.
@@ -289,7 +312,7 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
 }
 
 /// Keys, in any case of letters.
-const SETTINGS: [(&str, Setting); 24] = [
+const SETTINGS: [(&str, Setting); 26] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -310,6 +333,8 @@ const SETTINGS: [(&str, Setting); 24] = [
     ("limit.numPendingChildExecutions.error", Setting::PendingChildren),
     ("limit.numPendingSignals.error", Setting::PendingSignals),
     ("limit.numPendingCancelRequests.error", Setting::PendingCancels),
+    ("component.nexusoperations.limit.operation.concurrency", Setting::PendingOperations),
+    ("system.maxCallbacksPerWorkflow", Setting::Callbacks),
     ("system.enableCrossNamespaceCommands", Setting::OtherNamespaces),
     ("matching.rps", Setting::MatchingRps),
     ("matching.numTaskqueueReadPartitions", Setting::ReadPartitions),

@@ -26,6 +26,7 @@ mod authorization;
 mod backlog;
 mod cluster;
 mod database;
+mod destinations;
 mod dynamic;
 mod frontend;
 mod global;
@@ -50,6 +51,7 @@ pub use crate::{
     cluster::Cluster,
     config::{Config, parse},
     database::{Database, DatabaseTls},
+    destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
     encoding::{text, unmarked},
     file::{LoadError, MAX_FILE_BYTES, load, load_witness},

@@ -170,7 +170,7 @@ mod tests {
             status_service_server::{StatusService, StatusServiceServer},
         },
         temporal::api::operatorservice::v1::{
-            ListClustersRequest, ListNexusEndpointsRequest, ListSearchAttributesRequest,
+            ListClustersRequest, ListSearchAttributesRequest,
             operator_service_client::OperatorServiceClient,
             operator_service_server::{OperatorService, OperatorServiceServer},
         },
@@ -201,10 +201,11 @@ mod tests {
     #[tokio::test]
     async fn a_method_is_answered_or_refused_by_name() {
         let frontend = World::alone(|request, _| panic!("{request:?}")).frontend;
-        let service = OperatorServiceServer::new(Open);
-        let mut client = OperatorServiceClient::new(serve(Doors::new(frontend).before(service)));
-        let refused = client.list_nexus_endpoints(ListNexusEndpointsRequest::default()).await.unwrap_err();
-        assert_eq!((refused.code(), refused.message()), (Code::Unimplemented, "ListNexusEndpoints is not implemented"));
+        let mut client = tonic::client::Grpc::new(serve(Doors::new(frontend).before(OperatorServiceServer::new(Open))));
+        client.ready().await.unwrap();
+        let path = "/temporal.api.operatorservice.v1.OperatorService/ListDreams".parse().unwrap();
+        let refused = client.unary(tonic::Request::new(Bytes::new()), path, hosts::BytesCodec).await.unwrap_err();
+        assert_eq!((refused.code(), refused.message()), (Code::Unimplemented, "ListDreams is not implemented"));
     }
 
     #[tokio::test]

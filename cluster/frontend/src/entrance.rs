@@ -106,7 +106,8 @@ impl Rpc {
     pub(crate) fn is_deed(&self) -> bool {
         let looks = ["Count", "Deliver", "Describe", "Get", "Greet", "List", "Poll", "Query", "Scan", "Stream", "Tell"];
         let is_look = looks.iter().any(|verb| self.name.starts_with(verb));
-        let is_of_task = matches!(self.scope, Scope::Token(_)) || self.name.contains("Heartbeat");
+        let is_of_task = matches!(self.scope, Scope::Token(_))
+            || ["Heartbeat", "RespondNexus"].iter().any(|part| self.name.contains(part));
         Some(Role::WRITER) <= self.role && !is_look && !is_of_task
     }
 }
@@ -143,6 +144,11 @@ mod tests {
             "DeleteNamespace",
             "AddSearchAttributes",
             "RemoveSearchAttributes",
+            "CreateNexusEndpoint",
+            "UpdateNexusEndpoint",
+            "DeleteNexusEndpoint",
+            "DispatchNexusTask",
+            "CompleteNexusOperation",
             "AddOrUpdateRemoteCluster",
             "RemoveRemoteCluster",
             "SetDraining",
@@ -163,6 +169,6 @@ mod tests {
         for quiet in ["PollWorkflowTaskQueue", "RespondWorkflowTaskCompleted", "RecordActivityTaskHeartbeatById"] {
             assert!(!is_deed(quiet), "{quiet}");
         }
-        assert_eq!(deeds[7].path(), "meridian.membership.v1.MembershipService/SetDraining");
+        assert_eq!(deeds[12].path(), "meridian.membership.v1.MembershipService/SetDraining");
     }
 }

@@ -82,6 +82,14 @@ impl Error {
         Self::Status(Box::new(status(Code::AlreadyExists, message, &detail)))
     }
 
+    /// The same for a Nexus operation.
+    #[must_use]
+    pub(crate) fn of_operation(self) -> Self {
+        let Self::Refused(Failure::AlreadyStarted { start_request_id, run, .. }) = self else { return self };
+        let detail = detail::NexusOperationExecutionAlreadyStartedFailure { start_request_id, run_id: run.to_string() };
+        status(Code::AlreadyExists, "nexus operation execution already started".into(), &detail).into()
+    }
+
     /// The thing does not exist.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::Refused(Failure::NotFound(message.into()))

@@ -374,6 +374,7 @@ impl World {
             limits,
             meter: Arc::new(Uncounted),
             lease,
+            allowed: Arc::new(Arc::default),
             origins: Arc::new(|extensions| extensions.get::<Origin>().cloned().unwrap_or_default()),
             clock,
             hosts: None,

@@ -39,6 +39,9 @@ use crate::{
 /// Tells the time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
+/// Tells where callbacks may go now.
+pub type Allowed = Arc<dyn Fn() -> Arc<config::Destinations> + Send + Sync>;
+
 /// Draws new ids.
 pub type Uuids = Arc<dyn Fn() -> Uuid + Send + Sync>;
 
@@ -83,6 +86,8 @@ pub struct Parts {
     pub policy: Policy,
     /// Rate limits.
     pub limits: Limits,
+    /// Where callbacks may go.
+    pub allowed: Allowed,
     /// Counts calls.
     pub meter: Arc<dyn Meter>,
     /// Tells where calls come from.

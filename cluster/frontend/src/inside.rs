@@ -46,7 +46,7 @@ impl Frontend {
         match request.kind() {
             Kind::Workflow | Kind::Sticky => poll_workflow_task::start_for(self, run, request).await,
             Kind::Activity => poll_activity::start_for(self, run, request).await,
-            Kind::Unspecified => Err(Error::invalid("kind is not set")),
+            Kind::Nexus | Kind::Unspecified => Err(Error::invalid("kind is none that a shard starts")),
         }
     }
 
@@ -61,7 +61,7 @@ impl Frontend {
         let kind = match request.kind() {
             Kind::Workflow => QueueKind::Workflow,
             Kind::Sticky => QueueKind::Sticky,
-            Kind::Activity | Kind::Unspecified => return Err(malformed(Malformed("kind"))),
+            Kind::Activity | Kind::Nexus | Kind::Unspecified => return Err(malformed(Malformed("kind"))),
         };
         let until = self.now() + duration(request.patience.as_ref());
         let question = Question::Written { response: request.response, normal: request.normal_queue };

@@ -43,6 +43,7 @@ mod batches;
 mod fake;
 mod handlers;
 mod inside;
+mod nexus;
 mod permission;
 mod pipeline;
 mod routing;
@@ -54,10 +55,11 @@ pub use crate::{
     door::{Door, Doors},
     entrance::{Audit, Decider, Deed, Entrance, Origin, Origins},
     errors::Error,
-    frontend::{About, Clock, Frontend, Parts, Uuids},
+    frontend::{About, Allowed, Clock, Frontend, Parts, Uuids},
     lease::{Lease, NoLease},
     lists::Lists,
     namespaces::{Namespaces, Registry},
+    nexus::Asker,
     rates::Limits,
     redirection::{Peers, Policy},
     routing::LAST_WORD,

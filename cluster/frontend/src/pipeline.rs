@@ -104,7 +104,7 @@ impl Frontend {
     /// Have a call answered in the cluster where it belongs. Clusters may disagree about which one that is. So there
     /// are two tries: the second one goes to the cluster that the first one named. If another cluster has newer
     /// information, this one waits a moment for it.
-    async fn place(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
+    pub(crate) async fn place(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         if caller.rpc.place == Place::Wherever {
             return self.here(caller, namespace).await;
         }
@@ -193,8 +193,9 @@ impl Frontend {
             | Home::Batch(_)
             | Home::Activity(_)
             | Home::ActivityOf(..)
+            | Home::Operation(_)
             | Home::Task => Service::History,
-            Home::Queue(_) | Home::Question => Service::Matching,
+            Home::Queue(_) | Home::Question | Home::Root(_) | Home::NexusTask(_) => Service::Matching,
             Home::Any | Home::Shard => return handlers::run(self, caller, namespace).await,
         };
         let count = Count::begin(self, service, caller.rpc, namespace.map_or(UNKNOWN, |namespace| &namespace.name));

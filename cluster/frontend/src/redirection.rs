@@ -22,7 +22,7 @@ use crate::{
     caller::{Caller, FORWARDED, FORWARDED_BY, FORWARDED_NAMESPACE, FORWARDED_VERSION},
     errors::Error,
     frontend::Frontend,
-    rpcs::{Place, WORKFLOW},
+    rpcs::Place,
 };
 
 /// Returns the channel to a cluster, if it is connected.
@@ -42,6 +42,7 @@ pub enum Policy {
 impl Policy {
     fn covers(self, place: Place) -> bool {
         match (self, place) {
+            (_, Place::Always) => true,
             (_, Place::Here) | (Self::Noop, _) => false,
             (Self::SelectedApis, place) => place == Place::ActiveFirst,
             (Self::AllApis, Place::Active | Place::ActiveFirst | Place::Wherever) => true,
@@ -83,8 +84,7 @@ impl Frontend {
         if let Some(deadline) = caller.deadline {
             request.set_timeout(deadline.since(self.now()).min(LONGEST_TIMEOUT));
         }
-        let path =
-            PathAndQuery::try_from(format!("/{}/{}", WORKFLOW.name, caller.rpc.name)).expect("names are letters");
+        let path = PathAndQuery::try_from(format!("/{}", caller.rpc.path())).expect("names are letters");
         let span = calls::hop(caller.rpc.name, cluster.as_str(), request.metadata_mut());
         let mut client = Grpc::new(channel).max_decoding_message_size(usize::MAX);
         let answer = async {
@@ -181,6 +181,7 @@ const LONGEST_TIMEOUT: Duration = Duration::from_secs(99_999_999);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rpcs::WORKFLOW;
 
     #[test]
     fn what_each_policy_passes_on() {
@@ -206,6 +207,10 @@ mod tests {
                 "ResetWorkflowExecution",
                 "DeleteWorkflowExecution",
                 "QueryWorkflow",
+                "StartNexusOperationExecution",
+                "RequestCancelNexusOperationExecution",
+                "TerminateNexusOperationExecution",
+                "DeleteNexusOperationExecution",
             ],
         );
         let local = [

@@ -15,7 +15,7 @@ use replicator::{
     ids::{NamespaceId, WorkflowKey},
     io::Failure,
     namespace::Namespace,
-    schedule,
+    nexus, schedule,
 };
 use tokio::{select, time::sleep};
 use tonic::Status;
@@ -135,13 +135,17 @@ impl What {
         Ok(match caller.rpc.home {
             Home::Any | Home::Shard => None,
             Home::Workflow(path) => workflow_at(path, request)?.map(workflow),
-            Home::Schedule(_) | Home::Batch(_) | Home::Activity(_) | Home::ActivityOf(..) => {
+            Home::Schedule(_) | Home::Batch(_) | Home::Activity(_) | Home::ActivityOf(..) | Home::Operation(_) => {
                 workflow_named(caller.rpc, request).map(workflow)
             }
             Home::Task => TaskToken::decode(&token()?).ok().map(|token| Self::Workflow(token.workflow)),
             Home::Question => {
                 QueryToken::decode(&token()?).ok().map(|token| Self::Queue(token.namespace, token.task_queue))
             }
+            Home::NexusTask(number) => {
+                QueryToken::decode(&field(request, number)?).ok().map(|token| Self::Queue(namespace, token.task_queue))
+            }
+            Home::Root(number) => Some(Self::Queue(namespace, text(&field(request, number)?, QUEUE_NAME)?)),
             Home::Queue(number) => {
                 let queue = field(request, number)?;
                 let (name, normal) = (text(&queue, QUEUE_NAME)?, text(&queue, NORMAL_NAME)?);
@@ -171,6 +175,7 @@ pub(crate) fn workflow_named(rpc: &Rpc, request: &Bytes) -> Option<String> {
         Home::Schedule(field) => Some(schedule::workflow_id(&text(request, field).ok()?)),
         Home::Batch(field) => Some(batch::workflow_id(&text(request, field).ok()?)),
         Home::Activity(field) => Some(activity::workflow_id(&text(request, field).ok()?)),
+        Home::Operation(field) => Some(nexus::workflow_id(&text(request, field).ok()?)),
         Home::ActivityOf(workflow, activity) => match text(request, workflow).ok()? {
             none if none.is_empty() => Some(activity::workflow_id(&text(request, activity).ok()?)),
             workflow => Some(workflow),

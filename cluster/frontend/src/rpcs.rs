@@ -58,6 +58,8 @@ pub(crate) enum Place {
     Active,
     /// The active one, unless no calls are forwarded.
     ActiveFirst,
+    /// The active one in any case: the caller cannot know which one that is.
+    Always,
     /// Both at the same time: this one and the active one may have work. The handler does that.
     Wherever,
 }
@@ -93,6 +95,8 @@ pub(crate) enum Home {
     Activity(u32),
     /// The same for the second of these fields, unless the first has the id of a workflow: then the activity is of that.
     ActivityOf(u32, u32),
+    /// The one that has the shard of the standalone Nexus operation whose id is in this field.
+    Operation(u32),
     /// The one that has the shard of the batch job whose id is in this field.
     Batch(u32),
     /// The one that has the shard of the workflow of the task token.
@@ -101,6 +105,10 @@ pub(crate) enum Home {
     Queue(u32),
     /// The one that sent the query of the query token.
     Question,
+    /// The one that has the root of the task queue in this field. Requests to Nexus handlers wait there.
+    Root(u32),
+    /// The one that gave out the Nexus task whose token is in this field.
+    NexusTask(u32),
 }
 
 /// A service at the public port.
@@ -137,7 +145,9 @@ const fn here(name: &'static str, scope: Scope, role: Option<Role>) -> Rpc {
 pub(crate) static WORKFLOW: Service = Service {
     name: "temporal.api.workflowservice.v1.WorkflowService",
     rpcs: {
-        use Home::{Activity, ActivityOf, Any, Batch, Question, Queue, Schedule, Task, Workflow};
+        use Home::{
+            Activity, ActivityOf, Any, Batch, NexusTask, Operation, Question, Queue, Root, Schedule, Task, Workflow,
+        };
         use Place::{Active, ActiveFirst, Wherever};
         use Scope::{Begins, Cluster, Field, Name, Token};
         const ID: Home = Workflow(&[2]);
@@ -197,6 +207,17 @@ pub(crate) static WORKFLOW: Service = Service {
             rpc("DeleteActivityExecution", Active, Field(1), Activity(2), WRITE),
             rpc("ListActivityExecutions", Active, Field(1), Any, READ),
             rpc("CountActivityExecutions", Active, Field(1), Any, READ),
+            rpc("PollNexusTaskQueue", Wherever, Field(1), Root(3), WRITE).for_work(),
+            rpc("RespondNexusTaskCompleted", Wherever, Field(1), NexusTask(3), WRITE),
+            rpc("RespondNexusTaskFailed", Wherever, Field(1), NexusTask(3), WRITE),
+            rpc("StartNexusOperationExecution", ActiveFirst, Begins(1), Operation(4), WRITE),
+            rpc("DescribeNexusOperationExecution", Active, Field(1), Operation(2), READ),
+            rpc("PollNexusOperationExecution", Active, Field(1), Operation(2), READ),
+            rpc("RequestCancelNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE),
+            rpc("TerminateNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE),
+            rpc("DeleteNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE),
+            rpc("ListNexusOperationExecutions", Active, Field(1), Any, READ),
+            rpc("CountNexusOperationExecutions", Active, Field(1), Any, READ),
             rpc("ResetStickyTaskQueue", Active, Field(1), EXECUTION, WRITE),
             rpc("ShutdownWorker", Wherever, Field(1), Any, WRITE),
             rpc("DescribeTaskQueue", Active, Field(1), Queue(2), READ),
@@ -223,7 +244,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services of operators and of other clusters.
-pub(crate) static OTHERS: [Service; 12] = {
+pub(crate) static OTHERS: [Service; 13] = {
     use Scope::{Cluster, Name};
     const fn of_shard(name: &'static str) -> Rpc {
         rpc(name, Place::Here, Scope::Cluster, Home::Shard, ADMIN).and_peers()
@@ -239,6 +260,20 @@ pub(crate) static OTHERS: [Service; 12] = {
                 here("AddSearchAttributes", Name(2), ADMIN),
                 here("RemoveSearchAttributes", Name(2), ADMIN),
                 here("ListSearchAttributes", Name(1), READ),
+                here("CreateNexusEndpoint", Cluster, ADMIN),
+                here("UpdateNexusEndpoint", Cluster, ADMIN),
+                here("DeleteNexusEndpoint", Cluster, ADMIN),
+                here("GetNexusEndpoint", Cluster, ADMIN),
+                here("ListNexusEndpoints", Cluster, ADMIN),
+            ],
+        },
+        Service {
+            name: NEXUS,
+            rpcs: &[
+                rpc("DispatchNexusTask", Place::Always, Scope::Begins(1), Home::Root(2), WRITE).and_peers(),
+                rpc("CompleteNexusOperation", Place::Always, Scope::Field(1), Home::Workflow(&[2, 2]), WRITE)
+                    .and_peers(),
+                here("TellEndpoints", Cluster, ADMIN).and_peers(),
             ],
         },
         Service {
@@ -326,6 +361,13 @@ pub(crate) static OTHERS: [Service; 12] = {
     ]
 };
 
+const NEXUS: &str = "meridian.nexus.v1.NexusService";
+
+/// The method of this name, if the frontend has its handler.
+pub(crate) fn handled(name: &str) -> Option<&'static Rpc> {
+    WORKFLOW.find(name).or_else(|| service(NEXUS)?.find(name).filter(|rpc| rpc.place == Place::Always))
+}
+
 /// The full name of the service that has a method.
 pub(crate) fn service_of(rpc: &'static Rpc) -> &'static str {
     let has = |service: &&Service| service.rpcs.iter().any(|known| std::ptr::eq(known, rpc));
@@ -371,7 +413,8 @@ mod tests {
             let (namespace, token) = (number("namespace"), number("task_token"));
             match rpc.scope {
                 Scope::Name(field) | Scope::Field(field) | Scope::Begins(field) => {
-                    assert_eq!((namespace, token), (Some(field), None), "{}", rpc.name);
+                    let of_nexus = if let Home::NexusTask(token) = rpc.home { Some(token) } else { None };
+                    assert_eq!((namespace, token), (Some(field), of_nexus), "{}", rpc.name);
                 }
                 Scope::Token(field) => assert_eq!((namespace, token), (Some(field), Some(TOKEN)), "{}", rpc.name),
                 Scope::Cluster => assert_eq!(token, None, "{}", rpc.name),
@@ -389,7 +432,9 @@ mod tests {
                         messages.iter().fold(message, |message, number| &api.messages[&field_type(message, *number).1]);
                     assert_eq!(field_type(holder, *id), ("workflow_id".into(), String::new()), "{}", rpc.name);
                 }
-                Home::Queue(field) => {
+                Home::NexusTask(field) => assert_eq!(token, Some(field), "{}", rpc.name),
+                Home::Operation(field) => assert_eq!(field_type(message, field).0, "operation_id", "{}", rpc.name),
+                Home::Queue(field) | Home::Root(field) => {
                     let expected = ("task_queue".into(), ".temporal.api.taskqueue.v1.TaskQueue".into());
                     assert_eq!(field_type(message, field), expected, "{}", rpc.name);
                 }

@@ -25,7 +25,7 @@ use crate::{
     caller::{self, Caller},
     errors::unimplemented,
     frontend::Frontend,
-    rpcs::{Rpc, WORKFLOW},
+    rpcs::{Rpc, WORKFLOW, handled},
 };
 
 /// `temporal.api.workflowservice.v1.WorkflowService`
@@ -101,7 +101,7 @@ impl Service<Request<Body>> for InsideService {
     }
 
     fn call(&mut self, request: Request<Body>) -> Answer {
-        let Some(rpc) = WORKFLOW.find(method(&request)) else {
+        let Some(rpc) = handled(method(&request)) else {
             return refuse(unimplemented(method(&request)), request);
         };
         let unary = Unary { frontend: self.frontend.clone(), rpc, is_inside: true };

@@ -15,8 +15,8 @@ use proto::temporal::{
 use replicator::{
     ids::{ClusterId, NamespaceId, RunKey, WorkflowKey},
     io::{
-        self, CallId, CommitOutcome, Failure, Frame, HistoryWrite, Load, LoadId, Loaded, Output, Reply, Request,
-        RequestId, StreamEvent, StreamKey, Transaction, TransactionId,
+        self, Call, CallId, CommitOutcome, Delivery, Failure, Frame, HistoryWrite, Load, LoadId, Loaded, OutboundId,
+        Output, Reply, Request, RequestId, StreamEvent, StreamKey, Transaction, TransactionId,
     },
     namespace::Namespace,
     shard::{Confirmation, Shard, Standing},
@@ -87,6 +87,8 @@ enum Answer {
     Gone(WorkflowKey, RequestId),
     /// Another workflow has answered.
     Called(CallId, Option<io::Answer>),
+    /// A request to a Nexus handler or to the receiver of a callback is over.
+    Delivered(OutboundId, Box<Delivery>),
 }
 
 /// Whether the shard stays here.
@@ -239,6 +241,7 @@ impl Driver {
             }
             Answer::NotOurs => self.release(),
             Answer::Called(id, answer) => self.shard.handle_called(now, id, answer),
+            Answer::Delivered(id, delivery) => self.shard.handle_delivery(now, id, *delivery),
             Answer::Gone(workflow, id) => {
                 self.followed.remove(&id);
                 if self.callers.remove(&id).is_some() {
@@ -264,6 +267,11 @@ impl Driver {
                 }
                 if !span.is_disabled() {
                     self.followed.insert(id, (request.workflow.clone(), span));
+                }
+                if let (Call::CompleteWorkflowTask(..) | Call::StartOperation(_), Some(courier)) =
+                    (&request.call, &self.ports.courier)
+                {
+                    self.shard.know_endpoints(courier.endpoints());
                 }
                 self.shard.handle_request(now, id, *request);
             }
@@ -346,6 +354,12 @@ impl Driver {
                 Output::Call(id, request) => {
                     let answer = self.neighbours.call(*request);
                     self.underway.push(Box::pin(async move { Answer::Called(id, answer.await) }));
+                }
+                Output::Outbound(id, request) => {
+                    if let Some(courier) = self.ports.courier.clone() {
+                        let delivery = courier.send(id.run.workflow.namespace, request);
+                        self.underway.push(Box::pin(async move { Answer::Delivered(id, Box::new(delivery.await)) }));
+                    }
                 }
                 Output::Dispatch(dispatch) => self.ports.sink.offer(dispatch),
                 Output::Withdraw(run, scheduled) => self.ports.sink.withdraw(run, scheduled),

@@ -11,8 +11,11 @@ use metadata::clusters::View;
 use replicator::{
     history::branch::BranchRange,
     ids::{EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
-    io::{Answer, Dispatch, Failure, HandoverProgress, Load, Loaded, Reply, Report, Request, RunView},
+    io::{
+        Answer, Delivery, Dispatch, Failure, HandoverProgress, Load, Loaded, Outbound, Reply, Report, Request, RunView,
+    },
     namespace::Namespace,
+    nexus::Endpoints,
     shard::{Confirmation, Standing},
     stream::BacklogLimit,
     time::Timestamp,
@@ -56,6 +59,15 @@ pub enum Occasion {
     Renewal,
 }
 
+/// Carries the requests of runs to Nexus handlers and to the receivers of callbacks.
+pub trait Courier: Send + Sync {
+    /// The endpoints that there are now.
+    fn endpoints(&self) -> Arc<Endpoints>;
+
+    /// Send a request of a run of this namespace, once. That takes some seconds at most.
+    fn send(self: Arc<Self>, from: NamespaceId, request: Box<Outbound>) -> BoxFuture<'static, Delivery>;
+}
+
 /// Everything that the shards need from the world.
 #[derive(Clone)]
 pub struct Ports {
@@ -84,6 +96,8 @@ pub struct Ports {
     /// Calls a workflow whose shard is on another host, or whose namespace is active in another cluster. `None`: there are
     /// neither.
     pub call_elsewhere: Option<CallElsewhere>,
+    /// `None`: there are no endpoints, and callbacks stay due.
+    pub courier: Option<Arc<dyn Courier>>,
     /// Whether a shard may be taken. `None`: there are no other hosts, so shards are taken at once.
     pub claim: Option<Claim>,
 }

@@ -221,6 +221,7 @@ impl World {
             backlog_limit: BacklogLimit::default(),
             run_limits: Default::default(),
             call_elsewhere: None,
+            courier: None,
             claim,
         };
         let history = History::new(SHARDS, ports);

@@ -88,7 +88,7 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
                 Kind::Workflow => DispatchQueue::Workflow(task.queue),
                 Kind::Sticky => DispatchQueue::Sticky(task.queue, task.normal_queue),
                 Kind::Activity => DispatchQueue::Activity(task.queue),
-                Kind::Unspecified => return Err(Malformed("kind")),
+                Kind::Nexus | Kind::Unspecified => return Err(Malformed("kind")),
             };
             let dispatch = Dispatch {
                 run: read_run(task.run)?,
@@ -108,8 +108,8 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
 pub struct Want {
     /// Namespace of the queue.
     pub namespace: NamespaceId,
-    /// Whether activities wait in it, or workflow tasks and queries.
-    pub is_activity: bool,
+    /// What waits in it.
+    pub kind: Kind,
     /// Its name.
     pub queue: String,
     /// How many more would get work there at once.
@@ -119,8 +119,12 @@ pub struct Want {
 /// The message form of lacking pollers.
 #[must_use]
 pub fn want(want: Want) -> wire::Want {
-    let kind = if want.is_activity { Kind::Activity } else { Kind::Workflow };
-    wire::Want { namespace_id: want.namespace.to_string(), kind: kind.into(), queue: want.queue, pollers: want.pollers }
+    wire::Want {
+        namespace_id: want.namespace.to_string(),
+        kind: want.kind.into(),
+        queue: want.queue,
+        pollers: want.pollers,
+    }
 }
 
 /// Read the message form of lacking pollers.
@@ -130,16 +134,15 @@ pub fn want(want: Want) -> wire::Want {
 /// [`Malformed`].
 pub fn read_want(want: wire::Want) -> Result<Want, Malformed> {
     let namespace = NamespaceId::parse(&want.namespace_id).map_err(|_| Malformed("namespace_id"))?;
-    let is_activity = match want.kind() {
-        Kind::Workflow => false,
-        Kind::Activity => true,
+    let kind = match want.kind() {
+        kind @ (Kind::Workflow | Kind::Activity | Kind::Nexus) => kind,
         // A sticky queue has no parts.
         Kind::Sticky | Kind::Unspecified => return Err(Malformed("kind")),
     };
     if want.queue.is_empty() {
         return Err(Malformed("queue"));
     }
-    Ok(Want { namespace, is_activity, queue: want.queue, pollers: want.pollers })
+    Ok(Want { namespace, kind, queue: want.queue, pollers: want.pollers })
 }
 
 #[cfg(test)]
@@ -169,8 +172,8 @@ mod tests {
     #[test]
     fn what_is_wanted_is_understood() {
         let namespace = example().workflow.namespace;
-        for is_activity in [false, true] {
-            let wanted = Want { namespace, is_activity, queue: "q".into(), pollers: 3 };
+        for kind in [Kind::Workflow, Kind::Activity, Kind::Nexus] {
+            let wanted = Want { namespace, kind, queue: "q".into(), pollers: 3 };
             assert_eq!(read_want(want(wanted.clone())), Ok(wanted.clone()));
             let sticky = wire::Want { kind: Kind::Sticky.into(), ..want(wanted.clone()) };
             assert_eq!(read_want(sticky), Err(Malformed("kind")));

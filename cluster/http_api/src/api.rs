@@ -109,7 +109,11 @@ where
     }
 
     /// Refuse what comes from where no answers are expected. `is_known`: it comes from a page of an allowed origin.
-    fn admit(&self, head: &Parts, is_known: bool) -> Result<(), Status> {
+    ///
+    /// # Errors
+    ///
+    /// `PermissionDenied`, with the reason.
+    pub fn admit(&self, head: &Parts, is_known: bool) -> Result<(), Status> {
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let host = head.uri.authority().map(|authority| authority.as_str()).or(header(HOST.as_str()));
         if !(self.policy.allows_host)(host.unwrap_or_default()) {

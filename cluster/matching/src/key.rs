@@ -27,6 +27,8 @@ pub enum QueueKind {
     Sticky,
     /// Activities.
     Activity,
+    /// Requests to Nexus handlers. They wait like queries: only for as long as their callers do.
+    Nexus,
 }
 
 impl QueueKey {

@@ -8,7 +8,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use proto::temporal::api::{query::v1::WorkflowQuery, workflowservice::v1::RespondQueryTaskCompletedRequest};
+use proto::{
+    meridian::nexus::v1::dispatch_response::Answer as NexusAnswer,
+    temporal::api::{
+        nexus::v1::Request as NexusRequest, query::v1::WorkflowQuery,
+        workflowservice::v1::RespondQueryTaskCompletedRequest,
+    },
+};
 use replicator::{
     ids::{EventId, NamespaceId, RunKey},
     io::{DirectQuery, Dispatch},
@@ -68,7 +74,13 @@ type Found = Result<Match, PollRefused>;
 struct PendingQuery {
     namespace: NamespaceId,
     asked: Arc<Question>,
-    answer: oneshot::Sender<Result<QueryAnswer, QueryError>>,
+    answer: oneshot::Sender<Result<Answer, QueryError>>,
+}
+
+/// What a worker answers.
+enum Answer {
+    Query(QueryAnswer),
+    Nexus(Box<NexusAnswer>),
 }
 
 /// A query for a worker.
@@ -83,15 +95,18 @@ pub enum Question {
         /// The queue that the run was started on.
         normal: String,
     },
+    /// A request to a Nexus handler, whose caller waits until then.
+    Nexus(Box<NexusRequest>, Timestamp),
 }
 
 impl Question {
-    /// The queue that the run was started on, whose host has the query.
+    /// The queue that the run was started on, whose host has the query. Empty if it is about no run.
     #[must_use]
     pub fn normal(&self) -> &str {
         match self {
             Self::Run(_, direct) => &direct.task_queue,
             Self::Written { normal, .. } => normal,
+            Self::Nexus(..) => "",
         }
     }
 }
@@ -268,6 +283,30 @@ impl Matching {
         question: Question,
         deadline: Timestamp,
     ) -> Result<QueryAnswer, QueryError> {
+        match self.ask(queue, question, deadline).await? {
+            Answer::Query(answer) => Ok(answer),
+            Answer::Nexus(_) => Err(QueryError::Timeout),
+        }
+    }
+
+    /// The same for a request to a Nexus handler.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::query`].
+    pub async fn dispatch(
+        &self,
+        queue: QueueKey,
+        request: NexusRequest,
+        deadline: Timestamp,
+    ) -> Result<NexusAnswer, QueryError> {
+        match self.ask(queue, Question::Nexus(Box::new(request), deadline), deadline).await? {
+            Answer::Nexus(answer) => Ok(*answer),
+            Answer::Query(_) => Err(QueryError::Timeout),
+        }
+    }
+
+    async fn ask(&self, queue: QueueKey, question: Question, deadline: Timestamp) -> Result<Answer, QueryError> {
         let (answer, mut receiver) = oneshot::channel();
         let namespace = queue.namespace;
         let asked = Arc::new(question);
@@ -296,6 +335,15 @@ impl Matching {
 
     /// A worker answers a query of a namespace. Returns whether a caller waited for it.
     pub fn answer_query(&self, namespace: NamespaceId, id: QueryId, answer: QueryAnswer) -> bool {
+        self.answer(namespace, id, Answer::Query(answer))
+    }
+
+    /// The same for a request to a Nexus handler.
+    pub fn answer_dispatch(&self, namespace: NamespaceId, id: QueryId, answer: NexusAnswer) -> bool {
+        self.answer(namespace, id, Answer::Nexus(Box::new(answer)))
+    }
+
+    fn answer(&self, namespace: NamespaceId, id: QueryId, answer: Answer) -> bool {
         self.change(|state, _| {
             let is_known = state.queries.get(&id).is_some_and(|query| query.namespace == namespace);
             let Some(query) = is_known.then(|| state.queries.remove(&id)).flatten() else { return false };

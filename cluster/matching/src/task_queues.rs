@@ -40,7 +40,7 @@ pub struct TaskQueues {
     /// The queue of every poll that waits.
     polls: BTreeMap<PollerId, Arc<QueueKey>>,
     /// How many of them each namespace has, with activities (`true`) counted separately.
-    polls_of: BTreeMap<(NamespaceId, bool), usize>,
+    polls_of: BTreeMap<(NamespaceId, QueueKind), usize>,
     /// Every query that was asked and is not over.
     queries: BTreeMap<QueryId, Query>,
     /// Deferred tasks, by when they come back.
@@ -674,7 +674,7 @@ impl TaskQueues {
     }
 }
 
-fn forget_poll(polls_of: &mut BTreeMap<(NamespaceId, bool), usize>, key: &QueueKey) {
+fn forget_poll(polls_of: &mut BTreeMap<(NamespaceId, QueueKind), usize>, key: &QueueKey) {
     let count = polls_of.get_mut(&method(key)).expect("a poll that waits is counted");
     *count -= 1;
     if *count == 0 {
@@ -683,8 +683,8 @@ fn forget_poll(polls_of: &mut BTreeMap<(NamespaceId, bool), usize>, key: &QueueK
 }
 
 /// The number of polls is limited for each namespace and kind of call.
-fn method(key: &QueueKey) -> (NamespaceId, bool) {
-    (key.namespace, key.kind == QueueKind::Activity)
+fn method(key: &QueueKey) -> (NamespaceId, QueueKind) {
+    (key.namespace, if key.kind == QueueKind::Sticky { QueueKind::Workflow } else { key.kind })
 }
 
 /// The most polls of one namespace and kind of call that may wait.

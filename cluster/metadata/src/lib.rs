@@ -2,8 +2,8 @@
 //! [`replicator::namespace`], and this crate writes and sends the results. It does not poll for changes where it can be
 //! told of them: every change is pushed to those who wait for it.
 //!
-//! It holds the namespaces ([`Namespaces`]) and the clusters ([`Clusters`]), exchanges namespaces with peers, and
-//! answers the calls about all of that ([`service`]). [`Metadata`] is the whole.
+//! It holds the namespaces ([`Namespaces`]), the clusters ([`Clusters`]) and the Nexus endpoints ([`NexusEndpoints`]). It
+//! exchanges namespaces and endpoints with peers, and answers the calls about all of that ([`service`]). [`Metadata`] is the whole.
 //!
 //! [`status::status`] packs the details of errors for those who answer calls.
 
@@ -20,6 +20,7 @@ mod confirm;
 mod detached;
 mod feed;
 mod names;
+pub mod nexus_endpoints;
 mod pull;
 mod recall;
 mod refresh;
@@ -32,6 +33,7 @@ pub use clusters::{Clusters, Join, OpenError, Own, View};
 pub use endpoint::{MessageStream, ReplicationEndpoint};
 pub use introduction::{Guard, Introduction};
 pub use namespaces::Namespaces;
+pub use nexus_endpoints::NexusEndpoints;
 pub use peer::{Peer, PeerChannel, Signature};
 pub use ports::{Ports, Sign};
 pub use pull::SetAside;
@@ -57,6 +59,7 @@ pub struct Metadata {
     ports: Ports,
     clusters: Clusters,
     namespaces: Namespaces,
+    nexus_endpoints: NexusEndpoints,
     feed: Feed,
     pullers: Pullers,
     refresher: Refresher,
@@ -81,7 +84,9 @@ impl Metadata {
         };
         let pullers = Pullers::new(ports.clone(), clusters.clone(), namespaces.clone(), stop.clone());
         let refresher = Refresher::new(clusters.clone(), namespaces.clone());
-        Ok(Self { ports, clusters, namespaces, feed, pullers, refresher, stop })
+        let nexus_endpoints = NexusEndpoints::new(ports.clone(), clusters.clone());
+        nexus_endpoints.read().await.map_err(OpenError::Unavailable)?;
+        Ok(Self { ports, clusters, namespaces, nexus_endpoints, feed, pullers, refresher, stop })
     }
 
     /// From now on receive the namespaces of every connected peer.
@@ -97,6 +102,8 @@ impl Metadata {
 
     /// Receive the namespaces of every connected peer until `stop`. In a cluster of several hosts only one does so.
     pub fn hear_peers(&self, stop: CancellationToken) {
+        let in_step = stop.clone().run_until_cancelled_owned(self.nexus_endpoints.clone().keep_in_step());
+        (self.ports.spawn)(Box::pin(async move { _ = in_step.await }));
         (self.ports.spawn)(Box::pin(self.pullers.until(stop).run()));
     }
 
@@ -108,7 +115,8 @@ impl Metadata {
     pub async fn read_again(&self) -> Result<(), Status> {
         // Clusters first, because namespaces name them.
         self.clusters.read_again().await?;
-        self.namespaces.read_again().await
+        self.namespaces.read_again().await?;
+        self.nexus_endpoints.read().await.map(drop).map_err(|cause| status::unavailable(&cause))
     }
 
     /// Receive nothing any more, and answer peers that wait for news.
@@ -120,6 +128,12 @@ impl Metadata {
     #[must_use]
     pub fn namespaces(&self) -> &Namespaces {
         &self.namespaces
+    }
+
+    /// The Nexus endpoints.
+    #[must_use]
+    pub fn nexus_endpoints(&self) -> &NexusEndpoints {
+        &self.nexus_endpoints
     }
 
     /// The clusters.

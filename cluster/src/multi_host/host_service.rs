@@ -12,7 +12,7 @@ use hosts::{
 use matching::{HostId, MAX_NAME_BYTES, Matching, QueueKey, QueueKind};
 use metadata::Metadata;
 use proto::meridian::internal::v1::{
-    DeliverRequest, DeliverResponse, OfferRequest, OfferResponse, QueryRequest, QueryResponse, RefreshRequest,
+    DeliverRequest, DeliverResponse, Kind, OfferRequest, OfferResponse, QueryRequest, QueryResponse, RefreshRequest,
     RefreshResponse, StartTaskRequest, StartTaskResponse, WantRequest, WantResponse, YieldRequest, YieldResponse,
     host_service_server::HostService,
 };
@@ -78,8 +78,12 @@ impl HostService for Inside {
             match wire::read_want(want) {
                 // No worker could poll it.
                 Ok(Want { queue, .. }) if MAX_NAME_BYTES < queue.len() => {}
-                Ok(Want { namespace, is_activity, queue, pollers }) => {
-                    let kind = if is_activity { QueueKind::Activity } else { QueueKind::Workflow };
+                Ok(Want { namespace, kind, queue, pollers }) => {
+                    let kind = match kind {
+                        Kind::Activity => QueueKind::Activity,
+                        Kind::Nexus => QueueKind::Nexus,
+                        _ => QueueKind::Workflow,
+                    };
                     self.matching.want(QueueKey::new(namespace, kind, queue), HostId(id.as_u128()), pollers as usize);
                 }
                 Err(Malformed(field)) => {

@@ -12,7 +12,7 @@ use std::{
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use hosts::{Host, Hosts, Trouble, wire};
 use matching::{Matching, QueueKey, QueueKind};
-use proto::meridian::internal::v1::{Want, WantRequest, host_service_client::HostServiceClient};
+use proto::meridian::internal::v1::{Kind, Want, WantRequest, host_service_client::HostServiceClient};
 use tokio::time::sleep;
 use tonic::transport::Channel;
 use uuid::Uuid;
@@ -136,7 +136,11 @@ async fn call(host: Host, request: WantRequest, queues: Vec<Arc<QueueKey>>) -> T
 fn want(queue: &QueueKey, lacking: usize) -> Want {
     wire::want(wire::Want {
         namespace: queue.namespace,
-        is_activity: queue.kind == QueueKind::Activity,
+        kind: match queue.kind {
+            QueueKind::Activity => Kind::Activity,
+            QueueKind::Nexus => Kind::Nexus,
+            QueueKind::Workflow | QueueKind::Sticky => Kind::Workflow,
+        },
         queue: queue.name.as_ref().into(),
         pollers: u32::try_from(lacking).unwrap_or(u32::MAX),
     })

@@ -73,6 +73,15 @@ pub fn event_type(attributes: &Attributes) -> Option<EventType> {
         A::WorkflowExecutionUpdateAdmittedEventAttributes(_) => EventType::WorkflowExecutionUpdateAdmitted,
         A::WorkflowExecutionUpdateAcceptedEventAttributes(_) => EventType::WorkflowExecutionUpdateAccepted,
         A::WorkflowExecutionUpdateCompletedEventAttributes(_) => EventType::WorkflowExecutionUpdateCompleted,
+        A::NexusOperationScheduledEventAttributes(_) => EventType::NexusOperationScheduled,
+        A::NexusOperationStartedEventAttributes(_) => EventType::NexusOperationStarted,
+        A::NexusOperationCompletedEventAttributes(_) => EventType::NexusOperationCompleted,
+        A::NexusOperationFailedEventAttributes(_) => EventType::NexusOperationFailed,
+        A::NexusOperationCanceledEventAttributes(_) => EventType::NexusOperationCanceled,
+        A::NexusOperationTimedOutEventAttributes(_) => EventType::NexusOperationTimedOut,
+        A::NexusOperationCancelRequestedEventAttributes(_) => EventType::NexusOperationCancelRequested,
+        A::NexusOperationCancelRequestCompletedEventAttributes(_) => EventType::NexusOperationCancelRequestCompleted,
+        A::NexusOperationCancelRequestFailedEventAttributes(_) => EventType::NexusOperationCancelRequestFailed,
         _ => return None,
     })
 }
@@ -163,6 +172,35 @@ pub fn of_tie(attributes: &Attributes) -> Option<(EventId, TieNews)> {
     Some((EventId(initiated), news))
 }
 
+/// What an event from outside says of a Nexus operation.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum OperationNews<'a> {
+    /// The operation with this request id has started.
+    Started(&'a str),
+    /// It is over.
+    Closed(&'a str),
+    /// Its handler has answered the request to cancel it.
+    CancelAnswered,
+}
+
+/// What the event says of a Nexus operation, and the event that scheduled it.
+#[must_use]
+pub fn of_operation(attributes: &Attributes) -> Option<(EventId, OperationNews<'_>)> {
+    use Attributes as A;
+    use OperationNews::{CancelAnswered, Closed, Started};
+    let (scheduled, news) = match attributes {
+        A::NexusOperationStartedEventAttributes(a) => (a.scheduled_event_id, Started(&a.request_id)),
+        A::NexusOperationCompletedEventAttributes(a) => (a.scheduled_event_id, Closed(&a.request_id)),
+        A::NexusOperationFailedEventAttributes(a) => (a.scheduled_event_id, Closed(&a.request_id)),
+        A::NexusOperationCanceledEventAttributes(a) => (a.scheduled_event_id, Closed(&a.request_id)),
+        A::NexusOperationTimedOutEventAttributes(a) => (a.scheduled_event_id, Closed(&a.request_id)),
+        A::NexusOperationCancelRequestCompletedEventAttributes(a) => (a.scheduled_event_id, CancelAnswered),
+        A::NexusOperationCancelRequestFailedEventAttributes(a) => (a.scheduled_event_id, CancelAnswered),
+        _ => return None,
+    };
+    Some((EventId(scheduled), news))
+}
+
 /// Fill in the started event of an event that ends a child. Other events stay as they are.
 pub fn set_child_started(attributes: &mut Attributes, started: EventId) {
     use Attributes as A;
@@ -225,6 +263,7 @@ pub fn is_bufferable(attributes: &Attributes) -> bool {
     use Attributes as A;
     closes_activity(attributes).is_some()
         || of_tie(attributes).is_some()
+        || of_operation(attributes).is_some()
         || matches!(
             attributes,
             A::ActivityTaskStartedEventAttributes(_)

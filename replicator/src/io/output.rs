@@ -4,7 +4,9 @@ use alloc::{boxed::Box, string::String};
 
 use bytes::Bytes;
 
-use super::{CallId, Frame, Load, LoadId, Reply, Report, Request, RequestId, StreamKey, Transaction};
+use super::{
+    CallId, Frame, Load, LoadId, Outbound, OutboundId, Reply, Report, Request, RequestId, StreamKey, Transaction,
+};
 use crate::{
     ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId},
     time::Timestamp,
@@ -26,6 +28,8 @@ pub enum Output {
     /// A workflow wants something of another one of its namespace: pass the request on to that one's shard, and answer
     /// with `handle_called`.
     Call(CallId, Box<Request>),
+    /// Send a request to a Nexus handler or to the receiver of a callback, and answer with `handle_delivery`.
+    Outbound(OutboundId, Box<Outbound>),
     /// Send to the other end of a stream.
     Frame(StreamKey, Box<Frame>),
     /// A run changed, durably; whoever waits for it may look.

@@ -3,7 +3,12 @@
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
 use proto::{
-    meridian::{batch::v1::Progress, errand::v1::Errand},
+    meridian::{
+        activity::v1::Order,
+        batch::v1::Progress,
+        errand::v1::Errand,
+        nexus::v1::{Completion, Reference},
+    },
     temporal::api::{
         activity::v1::ActivityOptions,
         common::v1::Payloads,
@@ -76,6 +81,17 @@ pub enum Call {
     TerminateActivityExecution(Box<api::TerminateActivityExecutionRequest>),
     /// Everything that callers may know of one.
     DescribeActivityExecution,
+
+    /// A handler says how a Nexus operation ended.
+    CompleteOperation(Box<Reference>, Box<Completion>),
+    /// Start a Nexus operation without a workflow.
+    StartOperation(Box<api::StartNexusOperationExecutionRequest>),
+    /// Ask one to stop.
+    CancelOperation(Box<Order>),
+    /// End one.
+    TerminateOperation(Box<Order>),
+    /// Everything that callers may know of one.
+    DescribeOperation,
 
     /// Begin a batch job.
     StartBatch(Box<api::StartBatchOperationRequest>, Progress),
@@ -283,6 +299,8 @@ pub enum Response {
     Described(Box<api::DescribeWorkflowExecutionResponse>),
     /// To [`Call::DescribeActivityExecution`].
     DescribedActivity(Box<api::DescribeActivityExecutionResponse>),
+    /// To [`Call::DescribeOperation`].
+    DescribedOperation(Box<api::DescribeNexusOperationExecutionResponse>),
     /// To `Shard::skip_quarantined`: the tasks that were there and are gone.
     Skipped(Vec<TaskId>),
     /// To [`Call::Divergence`].

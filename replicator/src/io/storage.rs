@@ -140,6 +140,10 @@ pub enum ItemKind {
     Reapplied = 5,
     /// Something between the run and another workflow, by the event that began it.
     Tie = 6,
+    /// A pending Nexus operation, by its scheduled event.
+    Operation = 7,
+    /// A callback, by its number.
+    Callback = 8,
     /// An update, by its own id.
     Update = 12,
     /// What became of an input of a losing branch of the run, by its origin.

@@ -118,7 +118,8 @@ pub fn pay(draft: &mut Draft<'_>, debtor: RunId) -> Reapplied {
             run.state.note_fate(origin, Outcome { fate, into: current });
         }
     }
-    if let Some(current) = current.filter(|_| given > 0) {
+    let has_heard = current.is_some_and(|current| give_nexus(draft, debtor, &owed, current));
+    if let Some(current) = current.filter(|_| given > 0 || has_heard) {
         request::enforce_limit(draft, current);
         request::release_callers(draft, current);
     }
@@ -172,13 +173,19 @@ fn begin_again(draft: &mut Draft<'_>, debtor: RunId, inputs: &[HistoryEvent], ha
     let order = reset::Order { base: current, finish, reason: BEGUN_AGAIN, request_id: "" };
     // A run that cannot be reset stays closed, and its lost inputs are reported.
     if reset::reset(draft, order, id).is_ok() {
-        reset::give_messages(draft, id, &[(current, stretch)], finish, is_message);
+        reset::give_messages(draft, id, &[(current, stretch)], finish, |event| {
+            is_message(event) || is_of_operation(event)
+        });
     }
     Again::No
 }
 
 fn is_message(event: &HistoryEvent) -> bool {
     event.attributes.as_ref().is_some_and(event::is_message)
+}
+
+fn is_of_operation(event: &HistoryEvent) -> bool {
+    event.attributes.as_ref().and_then(event::of_operation).is_some()
 }
 
 fn is_cancel(event: &HistoryEvent) -> bool {
@@ -202,6 +209,21 @@ fn doubt_children(draft: &mut Draft<'_>, owed: &[Debt], current: Option<RunId>) 
             run.changes.changed = true;
         }
     }
+}
+
+/// A handler calls back once. If only a losing branch has that, the current run gets it from there. And whoever waits for
+/// a run that lost is called back by the winner. Answers whether the current run got anything.
+fn give_nexus(draft: &mut Draft<'_>, debtor: RunId, owed: &[Debt], current: RunId) -> bool {
+    let read = draft.read;
+    let loser = draft.runs.get(&debtor).filter(|run| run.state.local.owed.lost);
+    let callbacks = loser.map(|run| run.state.callbacks.waiting()).unwrap_or_default();
+    let Some(mut transition) = draft.transition(current) else { return false };
+    let mut has_heard = transition.take_over_callbacks(callbacks);
+    let events = owed.iter().filter_map(|debt| read.get(&debt.stretch)).flatten().flat_map(|batch| batch.events());
+    for event in events.filter(|_| !planted(Defect::CompletionIsLeftBehind)) {
+        has_heard |= transition.hear_again(event);
+    }
+    has_heard
 }
 
 /// The inputs among owed events, in the order in which they were written. If the current run continues the branch, they

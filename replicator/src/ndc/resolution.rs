@@ -10,7 +10,7 @@ use super::preparation::{Preparation, Span, Unfit, prepare};
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    history::{HistoryBatch, Stretch, Stretches},
+    history::{HistoryBatch, Stretch, Stretches, event},
     ids::EventId,
     version::{VersionHistory, VersionHistoryItem},
     workflow::{draft::Run, reapplied::is_input},
@@ -117,7 +117,8 @@ pub fn tail(run: &Run, place: &Place) -> Option<Stretch> {
 }
 
 fn holds_input(batch: &HistoryBatch) -> bool {
-    batch.events().iter().any(|event| event.attributes.as_ref().is_some_and(is_input))
+    let mut all = batch.events().iter().filter_map(|event| event.attributes.as_ref());
+    all.any(|attributes| is_input(attributes) || event::of_operation(attributes).is_some())
 }
 
 /// The stretch of stored history that [`switch`] needs: the whole branch so far.

@@ -167,6 +167,9 @@ impl Shard {
             } else if let Output::Call(call, _) = output {
                 self.calls.end(&call);
                 flight.works.push(Work::Call(call.run));
+            } else if let Output::Outbound(request, _) = output {
+                self.couriers.end(&request);
+                flight.works.push(Work::Call(request.run));
             }
         }
         self.on_drain_not_proved(&flight.drained);

@@ -288,9 +288,12 @@ pub(super) fn goes_on(work: &Work) -> bool {
     match work {
         Work::Incoming(_) | Work::Moved(..) | Work::Seed(..) => true,
         Work::Request(_, request) => {
-            matches!(request.call, Call::View | Call::Describe | Call::DescribeActivityExecution)
+            matches!(
+                request.call,
+                Call::View | Call::Describe | Call::DescribeActivityExecution | Call::DescribeOperation
+            )
         }
-        Work::Task(_) | Work::Called(..) | Work::Call(_) => false,
+        Work::Task(_) | Work::Called(..) | Work::Delivered(..) | Work::Call(_) => false,
     }
 }
 

@@ -251,7 +251,12 @@ impl Shard {
                     self.give_up(now, *arrival, reason);
                 }
                 Work::Seed(run, to) => self.on_seed_unreadable(now, run, to, problem.into()),
-                Work::Request(..) | Work::Task(_) | Work::Moved(..) | Work::Called(..) | Work::Call(_) => {}
+                Work::Request(..)
+                | Work::Task(_)
+                | Work::Moved(..)
+                | Work::Called(..)
+                | Work::Delivered(..)
+                | Work::Call(_) => {}
             }
         }
         self.on_slot_unreadable(now, key, problem);

@@ -15,6 +15,7 @@ mod arrivals;
 mod calls;
 mod confirmations;
 mod copies;
+mod couriers;
 mod exposure;
 mod failover;
 mod flight;

@@ -22,6 +22,9 @@ impl Request {
             Call::StartActivityExecution(request) => request.encoded_len(),
             Call::CancelActivityExecution(request) => request.encoded_len(),
             Call::TerminateActivityExecution(request) => request.encoded_len(),
+            Call::CompleteOperation(_, completion) => completion.encoded_len(),
+            Call::StartOperation(request) => request.encoded_len(),
+            Call::CancelOperation(order) | Call::TerminateOperation(order) => order.encoded_len(),
             Call::StartBatch(request, progress) => request.encoded_len() + progress.encoded_len(),
             Call::TellBatch { progress, .. } => progress.encoded_len(),
             Call::UpdateOptions(request) => request.encoded_len(),
@@ -53,6 +56,7 @@ impl Request {
             | Call::View
             | Call::Describe
             | Call::DescribeActivityExecution
+            | Call::DescribeOperation
             | Call::Divergence => 0,
         };
         FIXED + message
@@ -80,6 +84,7 @@ impl Call {
                 | Self::View
                 | Self::Describe
                 | Self::DescribeActivityExecution
+                | Self::DescribeOperation
                 | Self::Divergence
                 | Self::Fates(_)
         )
@@ -114,6 +119,11 @@ impl Call {
             | Self::CancelActivityExecution(_)
             | Self::TerminateActivityExecution(_)
             | Self::DescribeActivityExecution
+            | Self::CompleteOperation(..)
+            | Self::StartOperation(_)
+            | Self::CancelOperation(_)
+            | Self::TerminateOperation(_)
+            | Self::DescribeOperation
             | Self::StartBatch(..)
             | Self::TellBatch { .. }
             | Self::UpdateOptions(_)

@@ -15,6 +15,7 @@ use super::{
     calls::Calls,
     confirmations::Confirmations,
     copies::Memberships,
+    couriers::Couriers,
     gates::Gates,
     handover::{self, Handovers},
     loading::RETRY,
@@ -35,6 +36,7 @@ use crate::{
     ids::{Life, NamespaceId, ShardId, TaskId, WorkflowKey},
     io::{CommitOutcome, Failure, Lag, LoadId, Loaded, Output, Report, Request, RequestId, StreamKey, TransactionId},
     namespace::Namespace,
+    nexus::Endpoints,
     queue::Queues,
     stream::{BacklogLimit, ReplicationQueue, Seeds, Source, Target},
     time::Timestamp,
@@ -68,6 +70,8 @@ pub struct Shard {
     pub(super) namespaces: BTreeMap<NamespaceId, Namespace>,
     /// How large runs may grow.
     pub(super) limits: Arc<Limits>,
+    /// The Nexus endpoints that runs may call.
+    pub(super) endpoints: Arc<Endpoints>,
     /// The workflows in memory.
     pub(super) slots: Slots,
     /// Waiting tasks.
@@ -88,6 +92,8 @@ pub struct Shard {
     pub(super) pumped: Timestamp,
     /// What workflows want of others.
     pub(super) calls: Calls,
+    /// Requests to Nexus handlers and to the receivers of callbacks.
+    pub(super) couriers: Couriers,
     /// What peers know.
     pub(super) announced: Announced,
     /// The streams on which we send.
@@ -172,6 +178,7 @@ impl Shard {
             storage: Storage::new(id),
             namespaces: BTreeMap::new(),
             limits: Arc::default(),
+            endpoints: Arc::default(),
             slots: Slots::new(),
             queues: Queues::default(),
             queues_read: false,
@@ -182,6 +189,7 @@ impl Shard {
             replication: ReplicationQueue::default(),
             pumped: Timestamp::ZERO,
             calls: Calls::default(),
+            couriers: Couriers::default(),
             announced: Announced::default(),
             sources: BTreeMap::new(),
             targets: BTreeMap::new(),
@@ -378,6 +386,7 @@ impl Shard {
         self.end_overdue_confirmations(now);
         self.retry_due(now);
         self.call_rested(now);
+        self.send_due(now);
         self.remove_tombstones(now);
         if self.chores.reapply.is_some_and(|due| due <= now) {
             self.chores.reapply = None;
@@ -450,7 +459,7 @@ impl Shard {
         let tombstones = self.tombstones.next_due().filter(|_| self.queues_read);
         let handovers = self.handovers.next_due();
         let namespaces = [gates, handovers, self.confirmations.next_due()];
-        let owned_only = [timers, retries, quarantine, tombstones, self.calls.next_due()]
+        let owned_only = [timers, retries, quarantine, tombstones, self.calls.next_due(), self.couriers.next_due()]
             .into_iter()
             .chain(namespaces)
             .chain(chores)
@@ -536,6 +545,7 @@ impl Shard {
         self.quarantine.clear();
         self.tombstones.clear();
         self.calls.clear();
+        self.couriers = Couriers::default();
         self.queues_read = false;
         self.replication.forget_memory(TaskId(0));
         self.handovers.forget_marks();

@@ -14,8 +14,8 @@ use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, RunId, RunKey, TaskId, WorkflowKey},
     io::{
-        BacklogTask, CallId, CurrentWrite, Dispatch, Load, Output, Reply, Report, RequestId, Response, RunChange,
-        RunWrite, StreamKey, Transaction, VisibilityWrite,
+        BacklogTask, CallId, CurrentWrite, Dispatch, Load, OutboundId, Output, Reply, Report, RequestId, Response,
+        RunChange, RunWrite, StreamKey, Transaction, VisibilityWrite,
     },
     ndc::{
         placement,
@@ -34,7 +34,7 @@ use crate::{
         dispatch,
         draft::{Draft, Need, Run},
         due::{self, Fired},
-        errand, failover,
+        errand, failover, nexus,
         request::{self, Handled},
     },
 };
@@ -69,7 +69,9 @@ struct Turn {
     seeded: Vec<(StreamKey, RunKey)>,
     /// Calls of the workflow's runs that were answered.
     called: Vec<CallId>,
-    /// Calls on other workflows.
+    /// The same of requests to Nexus handlers and to the receivers of callbacks.
+    delivered: Vec<OutboundId>,
+    /// Calls and requests of both kinds that begin.
     calls: Vec<Output>,
     /// What stops the turn.
     stop: Option<Stop>,
@@ -182,6 +184,7 @@ impl Shard {
             topology: &self.topology,
             announced: &self.announced,
             limits: self.limits.of(&namespace.name),
+            endpoints: &self.endpoints,
             read: &read,
             absent: &absent,
             recovers: self.recoveries.hold(key.namespace),
@@ -273,8 +276,10 @@ impl Shard {
         turn.dispatches.retain(is_wanted);
         let dispatches = turn.dispatches_of(&closed.tasks, &runs, namespace.is_active_in(self.topology.current()));
         turn.called.drain(..).for_each(|id| self.calls.end(&id));
+        turn.delivered.drain(..).for_each(|id| self.couriers.end(&id));
         if namespace.is_active_in(self.topology.current()) {
             turn.calls = runs.values().flat_map(|run| self.calls.begin(&run.state, namespace)).collect();
+            turn.calls.extend(runs.values().flat_map(|run| self.couriers.begin(now, &run.state, namespace)));
         }
         slot.runs = runs;
         slot.current = current;
@@ -547,6 +552,12 @@ impl Turn {
                 errand::conclude(draft, id.run.run, id.event, id.is_left, answer);
                 self.called.push(id.clone());
                 self.works.push(Work::Called(id, answer));
+            }
+            Work::Delivered(id, delivery) => {
+                self.mode = mode;
+                nexus::conclude(draft, &id, delivery.as_ref().clone());
+                self.delivered.push(id.clone());
+                self.works.push(Work::Delivered(id, delivery));
             }
             // What it wants is looked at after every turn.
             Work::Call(_) => {}

@@ -6,7 +6,7 @@ use proto::temporal::server::api::replication::v1::ReplicationTask;
 
 use crate::{
     ids::{RunId, RunKey, TaskId},
-    io::{Answer, Call, CallId, Request, RequestId, StreamKey},
+    io::{Answer, Call, CallId, Delivery, OutboundId, Request, RequestId, StreamKey},
     stream::{Incoming, incoming::IncomingKind},
     task::{HistoryTask, TaskKey},
 };
@@ -24,6 +24,8 @@ pub(super) enum Work {
     Moved(RunKey),
     /// Another workflow has answered a call.
     Called(CallId, Answer),
+    /// A request to a Nexus handler or to the receiver of a callback is over.
+    Delivered(OutboundId, Box<Delivery>),
     /// Look again at what the run wants of other workflows.
     Call(RunKey),
     /// A peer's shard needs all of the run for a full resend.
@@ -97,6 +99,7 @@ impl Work {
                 [arrival.incoming.run.run].into_iter().chain(next).chain(base).collect()
             }
             Self::Called(id, _) => [id.run.run].into(),
+            Self::Delivered(id, _) => [id.run.run].into(),
             Self::Moved(run) | Self::Call(run) | Self::Seed(run, _) => [run.run].into(),
         }
     }

@@ -99,6 +99,19 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
         IncomingKind::Reference { versions, last, new_run } => {
             receive_reference(draft, id, versions, *last, new_run.as_deref())
         }
+        IncomingKind::Activity { versions, attributes } if !attributes.meridian_callbacks.is_empty() => {
+            // Without this news a callback is only delivered once more. So nothing is fetched for it.
+            let run = draft.runs.get_mut(&id).filter(|run| run.state.histories.current().versions == *versions);
+            let Some(run) = run else { return Received::Duplicate };
+            if run.changes.is_touched() && !run.changes.passive {
+                return Received::Later;
+            }
+            if !run.state.callbacks.follow(&attributes.meridian_callbacks) {
+                return Received::Duplicate;
+            }
+            (run.changes.changed, run.changes.passive) = (true, true);
+            Received::Applied { digest_differs: false, conflict: None, lost: Lost::default() }
+        }
         IncomingKind::Activity { versions, attributes } => {
             let is_active = draft.require_active_for(id).is_ok();
             let Some(run) = draft.runs.get_mut(&id) else { return Received::Missing { after: None, before: None } };

@@ -59,6 +59,7 @@ pub fn seed(draft: &mut Draft<'_>, id: RunId, key: StreamKey) -> Seed {
         let task = ReplicationTask::SyncActivity { written: draft.now, scheduled, attributes, to: Some(key.cluster) };
         tasks.push((task, Vec::new()));
     }
+    tasks.extend(state.news_of_callbacks(draft.now, Some(key.cluster)).map(|task| (task, Vec::new())));
     let (run, version) = (state.run.clone(), current.versions.last().version);
     let tasks = tasks.into_iter().map(|(task, events)| {
         let place = TaskKey { fire_time: Timestamp::ZERO, id: draft.task_ids.next() };

@@ -26,11 +26,13 @@ pub enum Feature {
     Schedules = 6,
     /// Activities without a workflow.
     StandaloneActivities = 7,
+    /// Nexus operations and callbacks.
+    Nexus = 8,
 }
 
 impl Feature {
     /// What this release knows.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -38,6 +40,7 @@ impl Feature {
         Self::OtherNamespaces,
         Self::Schedules,
         Self::StandaloneActivities,
+        Self::Nexus,
     ];
 
     /// Those with these numbers. A later release may send others.
@@ -63,6 +66,7 @@ impl fmt::Display for Feature {
             Self::OtherNamespaces => "calls into other namespaces",
             Self::Schedules => "schedules",
             Self::StandaloneActivities => "standalone activities",
+            Self::Nexus => "Nexus operations and callbacks",
         })
     }
 }

@@ -93,10 +93,14 @@ impl MutableState {
             return Err(inconsistent("its attributes are those of another type"));
         }
         self.workflow_task.forget_speculative();
-        self.route(at, attributes).map_err(|refused| refused.map_or_else(unsupported, inconsistent))?;
+        self.route(at, event, attributes).map_err(|refused| refused.map_or_else(unsupported, inconsistent))?;
         self.ties.describe_child(at.event, event.user_metadata.as_ref());
         if event::closes_run(attributes) && self.is_reported(attributes) {
             self.ties.report(at, event);
+        }
+        if !self.callbacks.table.is_empty() && self.is_last(attributes) {
+            let outcome = self.outcome(attributes);
+            self.callbacks.schedule(outcome);
         }
         self.histories.append(VersionHistoryItem { event_id: at.event, version: at.version });
         self.clock = TaskId(event.task_id);
@@ -121,7 +125,7 @@ impl MutableState {
 
     /// Give the event to the sub-state that it concerns. Fails with the reason, or with `None` when the type is not
     /// supported.
-    fn route(&mut self, at: At, attributes: &Attributes) -> Result<(), Option<Reason>> {
+    fn route(&mut self, at: At, event: &HistoryEvent, attributes: &Attributes) -> Result<(), Option<Reason>> {
         use Attributes as A;
         match attributes {
             A::WorkflowExecutionStartedEventAttributes(_) => Err("the run was started before"),
@@ -212,9 +216,18 @@ impl MutableState {
             }
             attributes if event::of_tie(attributes).is_some() => self.ties.apply(at, attributes),
 
-            // They are for readers of the history, and change nothing.
+            A::NexusOperationScheduledEventAttributes(a) => {
+                self.operations.apply_scheduled(at, a);
+                Ok(())
+            }
+            A::NexusOperationCancelRequestedEventAttributes(a) => self.operations.apply_cancel_requested(at, a),
+            attributes if event::of_operation(attributes).is_some() => {
+                self.operations.apply_news(at, attributes, &event.links)
+            }
+
             A::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
                 self.execution.options.apply(at.event, a);
+                self.callbacks.register(at, &a.attached_request_id, &a.attached_completion_callbacks);
                 Ok(())
             }
             A::WorkflowExecutionPausedEventAttributes(_) | A::WorkflowExecutionUnpausedEventAttributes(_) => {
@@ -238,14 +251,19 @@ impl MutableState {
         })
     }
 
-    /// Whether the run is over for its parent, or for the schedule that began it: no other run goes on with it.
+    /// Whether the run is over for its parent, or for the schedule that began it.
     fn is_reported(&self, closed: &Attributes) -> bool {
+        let start = &self.execution.start.attributes;
+        let is_awaited = start.parent_workflow_execution.is_some() || self.scheduled_by().is_some();
+        is_awaited && !planted(Defect::ParentIsNotTold) && self.is_last(closed)
+    }
+
+    /// Whether this event has closed the run, and no other run goes on with it.
+    fn is_last(&self, closed: &Attributes) -> bool {
         let gives_way =
             matches!(closed, Attributes::WorkflowExecutionTerminatedEventAttributes(a) if a.identity == RESETTER);
         let is_last = |close: &Close| close.next_run.is_none() && !close.lost;
-        let start = &self.execution.start.attributes;
-        let is_awaited = start.parent_workflow_execution.is_some() || self.scheduled_by().is_some();
-        is_awaited && !gives_way && !planted(Defect::ParentIsNotTold) && self.execution.close().is_some_and(is_last)
+        !gives_way && self.execution.close().is_some_and(is_last)
     }
 
     /// The run is over, with all that was pending.

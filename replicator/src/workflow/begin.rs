@@ -12,6 +12,7 @@ use super::{
     execution::{Execution, Start},
     lineage::Lineage,
     mutable_state::Local,
+    nexus::{Callbacks, Operations},
     reapplied::Reapplied,
     signal::Signals,
     ties::Ties,
@@ -60,6 +61,8 @@ impl MutableState {
             clock: TaskId(event.task_id),
         };
         let versions = VersionHistory::new(VersionHistoryItem { event_id: at.event, version: at.version });
+        let mut callbacks = Callbacks::default();
+        callbacks.register(at, "", &attributes.completion_callbacks);
         Ok(Self {
             run,
             execution: Execution::begin(start),
@@ -67,6 +70,8 @@ impl MutableState {
             activities: Activities::default(),
             timers: Timers::default(),
             ties: Ties::default(),
+            operations: Operations::default(),
+            callbacks,
             signals: Signals::default(),
             updates: Updates::default(),
             reapplied: Reapplied::default(),

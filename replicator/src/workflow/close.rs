@@ -273,6 +273,11 @@ impl Closed {
             let stretch = HistoryStretch { written: now, batch: batch_told, new_run, base, to: None };
             tell(batch.version(), ReplicationTask::History(Box::new(stretch)));
         }
+        if changes.ended_callback
+            && let Some(task) = state.news_of_callbacks(now, None)
+        {
+            tell(state.last_write_version(), task);
+        }
         for activity in synced() {
             let scheduled = activity.scheduled;
             if let Some(told) = sync_activity::message(state, scheduled) {

@@ -50,7 +50,8 @@ pub fn describe(state: &MutableState, namespace: &Namespace, now: Timestamp) -> 
         pending_children: state.ties.table.iter().filter_map(|(event, tie)| pending_child(*event, tie)).collect(),
         pending_workflow_task: state.workflow_task.pending.as_ref().map(pending_workflow_task),
         workflow_extended_info: Some(extended_info(state)),
-        ..DescribeWorkflowExecutionResponse::default()
+        pending_nexus_operations: state.operations.describe(now),
+        callbacks: state.callbacks.of_workflow(now),
     }
 }
 

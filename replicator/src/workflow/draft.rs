@@ -22,6 +22,7 @@ use crate::{
     ids::{EventId, NamespaceId, RunId, TaskId, WorkflowKey},
     io::{Failure, Reply, Report, RequestId},
     namespace::Namespace,
+    nexus::Endpoints,
     time::Timestamp,
     version::{Announced, Base, ClusterName, FailoverVersion, Feature, Gap, Topology},
 };
@@ -41,6 +42,8 @@ pub struct Draft<'a> {
     pub announced: &'a Announced,
     /// How large runs may grow, where this cluster decides.
     pub limits: &'a RunLimits,
+    /// The Nexus endpoints that runs may call.
+    pub endpoints: &'a Endpoints,
     /// The moment at which everything in this transaction happens.
     pub now: Timestamp,
     /// Source of ids.
@@ -145,6 +148,8 @@ pub struct Changes {
     pub synced_activities: BTreeSet<EventId>,
     /// Activities whose state is sent to peers again.
     pub retold_activities: BTreeSet<EventId>,
+    /// Whether a callback was delivered or given up. Peers must learn that.
+    pub ended_callback: bool,
     /// A run that this one started in the same transaction.
     pub new_run: Option<RunId>,
     /// The run whose history this one shares, when a reset made it in this draft.
@@ -221,6 +226,8 @@ pub struct Transition<'d> {
     pub announced: &'d Announced,
     /// How large it may grow.
     pub limits: &'d RunLimits,
+    /// The Nexus endpoints that it may call.
+    pub endpoints: &'d Endpoints,
     /// Source of ids.
     pub entropy: &'d mut Entropy,
     /// The shard's sequence.
@@ -303,6 +310,7 @@ impl Draft<'_> {
             topology: self.topology,
             announced: self.announced,
             limits: self.limits,
+            endpoints: self.endpoints,
             entropy: self.entropy,
             task_ids: self.task_ids,
         })

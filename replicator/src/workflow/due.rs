@@ -52,9 +52,9 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     entry.state.forget_task(task);
     entry.changes.changed = true;
     if let TimerTask::Retention = timer {
-        let owes = is_active && entry.state.ties.wanting().next().is_some();
+        let owes = is_active && (entry.state.ties.wanting().next().is_some() || entry.state.callbacks.are_fresh());
         return match &mut entry.state.execution.phase {
-            // Its parent has not heard of its end yet, or a child that is to end with it.
+            // Its parent has not heard of its end yet, or a child that is to end with it, or the receiver of a callback.
             Phase::Closed(close) if close.delete_after <= now && owes => {
                 close.delete_after = now + AGAIN;
                 Fired::Stale
@@ -85,7 +85,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
             transition.run.changes.uncounted = !failed_over;
             transition.activity(scheduled).is_some_and(|activity| activity.attempt == attempt)
         }
-        TimerTask::UserTimer => fire_timers(&mut transition),
+        TimerTask::UserTimer => fire_timers(&mut transition) | transition.time_out_operations(),
         TimerTask::WorkflowBackoff => {
             let is_pending = transition.run.state.execution.backoff_pending;
             if is_pending {

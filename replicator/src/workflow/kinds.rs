@@ -29,6 +29,8 @@ macro_rules! list {
             & $($mut)? $state.local.fates,
             & $($mut)? $state.ties,
             & $($mut)? $state.updates,
+            & $($mut)? $state.operations,
+            & $($mut)? $state.callbacks,
         ]
     };
 }

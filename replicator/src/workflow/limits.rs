@@ -26,6 +26,10 @@ pub struct RunLimits {
     pub pending_signals: usize,
     /// The same of cancel requests to other workflows.
     pub pending_cancels: usize,
+    /// The same of Nexus operations.
+    pub pending_operations: usize,
+    /// Callbacks that a run may have.
+    pub callbacks: usize,
     /// Bytes of payloads in one command. A run whose worker sends more is terminated.
     pub blob: usize,
     /// Bytes of a memo, likewise.
@@ -72,6 +76,8 @@ impl Default for RunLimits {
             pending_children: 2000,
             pending_signals: 2000,
             pending_cancels: 2000,
+            pending_operations: 30,
+            callbacks: 2000,
             blob: 2 << 20,
             memo: 2 << 20,
             other_namespaces: false,

@@ -16,6 +16,7 @@ pub mod lifetime;
 pub mod limits;
 pub mod lineage;
 pub mod mutable_state;
+pub mod nexus;
 pub mod options;
 pub mod outstanding;
 pub mod pause;

@@ -11,6 +11,7 @@ use super::{
     contents::Contents,
     execution::Execution,
     lineage::Lineage,
+    nexus::{Callbacks, Operations},
     outstanding::Outstanding,
     reapplied::{Owed, Reapplied},
     signal::Signals,
@@ -43,6 +44,10 @@ pub struct MutableState {
     pub timers: Timers,
     /// What connects it with other workflows.
     pub ties: Ties,
+    /// Nexus operations that were scheduled and have not closed.
+    pub operations: Operations,
+    /// Who is told how the workflow ends.
+    pub callbacks: Callbacks,
     /// Signals, as far as they must be recognised again.
     pub signals: Signals,
     /// Updates of which its events tell.

@@ -189,6 +189,10 @@ fn give_news(draft: &mut Draft<'_>, id: RunId, begun: EventId, news: TieNews, ev
 
 fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &HistoryEvent) {
     let Some(attributes) = event.attributes.clone() else { return };
+    if event::of_operation(&attributes).is_some() {
+        draft.transition(id).expect("the reset has made it").hear_again(event);
+        return;
+    }
     let kind = event_type(&attributes).unwrap_or_default();
     let mut links = event.links.clone();
     // Another cluster may apply the same again, so its origin has to be on record.

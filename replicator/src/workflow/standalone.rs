@@ -84,6 +84,7 @@ impl MutableState {
             info: Some(info),
             input: start.attributes.input.clone(),
             outcome: remembered.outcome,
+            callbacks: self.callbacks.of_activity(now),
             ..DescribeActivityExecutionResponse::default()
         }
     }

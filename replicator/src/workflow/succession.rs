@@ -92,6 +92,7 @@ fn follow(
         original_execution_run_id: carried.original_execution_run_id,
         first_execution_run_id: carried.first_execution_run_id,
         priority: carried.priority,
+        completion_callbacks: carried.completion_callbacks,
         prev_auto_reset_points: carried.prev_auto_reset_points,
         identity: String::new(),
         first_workflow_task_backoff: Some(proto_duration(delay)),
@@ -129,6 +130,11 @@ pub(super) fn carried_over(
         first_execution_run_id: state.execution.start.first_run.to_string(),
         workflow_id: before.workflow_id.clone(),
         priority: state.priority().cloned(),
+        completion_callbacks: if planted(Defect::CallbacksAreNotCarried) {
+            Default::default()
+        } else {
+            state.waiting_callbacks()
+        },
         prev_auto_reset_points: state.points_to_pass_on(removed),
         ..WorkflowExecutionStartedEventAttributes::default()
     }

@@ -1,6 +1,7 @@
 //! Which tasks a run needs, derived from its state, and how they differ from those that it has.
 //!
-//! The cost depends on what changed. Of all deadlines of activities, and of all timers, only the earliest has a task.
+//! The cost depends on what changed. Of all deadlines of activities, and of all timers and Nexus operations, only the
+//! earliest has a task.
 //! If there is a task already that fires earlier, it stays: it finds nothing due, and is then replaced.
 
 use alloc::vec::Vec;
@@ -10,7 +11,7 @@ use super::{
     activity::{Activity, ActivityTaskRef},
     draft::TaskIds,
     execution::Phase,
-    fates,
+    fates, nexus,
     outstanding::WorkflowTaskRef,
 };
 use crate::{
@@ -208,6 +209,11 @@ impl Plan<'_> {
             let version = state.timers.table.get(&started)?.version;
             Wanted::timer(time, version, TimerTask::UserTimer)
         });
+        let operation = state.operations.table.earliest().filter(|(time, _)| running && state.within_life(*time));
+        let operation = operation.and_then(|(time, scheduled)| {
+            Wanted::timer(time, state.operations.table.get(&scheduled)?.version, TimerTask::UserTimer)
+        });
+        let timer = timer.into_iter().chain(operation).min_by_key(|wanted| wanted.fire_time);
         let close = state.execution.close();
         let retention = close.and_then(|close| Wanted::timer(close.delete_after, close.version, TimerTask::Retention));
 
@@ -255,9 +261,11 @@ impl Plan<'_> {
         }
     }
 
-    /// One task stands for everything that the run wants of other workflows.
+    /// One task stands for everything that the run wants of other workflows, of Nexus handlers and of the
+    /// receivers of callbacks.
     fn calls(&mut self, state: &mut MutableState) {
-        let wants = !state.execution.is_zombie() && state.ties.wanting().next().is_some();
+        let wants = state.ties.wanting().next().is_some() || nexus::wanted(state).next().is_some();
+        let wants = wants && !state.execution.is_zombie();
         let slot = &mut state.local.outstanding.call;
         if wants && slot.is_none() {
             let kind = TaskKind::Transfer(TransferTask::Call);

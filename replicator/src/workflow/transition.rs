@@ -19,7 +19,7 @@ use super::{
 use crate::{
     history::{
         HistoryBatch,
-        event::{self, Attributes, EventType, HistoryEvent, TieNews},
+        event::{self, Attributes, EventType, HistoryEvent, OperationNews, TieNews},
     },
     ids::{EventId, TaskId},
     time::{Timestamp, proto_duration},
@@ -173,7 +173,7 @@ impl Transition<'_> {
     /// it has passed, or a cancel request or a signal-with-start ends it early.
     pub fn schedule_workflow_task_now(&mut self) {
         let state = &self.run.state;
-        if !state.is_open() || state.is_paused() || state.workflow_task.pending.is_some() {
+        if !state.is_open() || state.is_paused() || state.workflow_task.pending.is_some() || state.is_operation() {
             return;
         }
         if state.is_schedule() {
@@ -344,6 +344,8 @@ pub(super) fn born(at: At, task_id: TaskId, attributes: Attributes, meta: EventM
             EventType::WorkflowExecutionOptionsUpdated
                 | EventType::WorkflowExecutionPaused
                 | EventType::WorkflowExecutionUnpaused
+                | EventType::NexusOperationCancelRequestCompleted
+                | EventType::NexusOperationCancelRequestFailed
         ),
         user_metadata: meta.user_metadata,
         links: meta.links,
@@ -357,7 +359,9 @@ fn in_order_of_flush(buffered: Vec<HistoryEvent>) -> impl Iterator<Item = Histor
     let is_last = |event: &HistoryEvent| {
         let attributes = event.attributes.as_ref();
         let closes_child = |attributes| matches!(event::of_tie(attributes), Some((_, TieNews::ChildClosed)));
-        attributes.and_then(event::closes_activity).is_some() || attributes.is_some_and(closes_child)
+        attributes.and_then(event::closes_activity).is_some()
+            || attributes.is_some_and(closes_child)
+            || matches!(attributes.and_then(event::of_operation), Some((_, OperationNews::Closed(_))))
     };
     let (last, first): (Vec<_>, Vec<_>) = buffered.into_iter().partition(is_last);
     first.into_iter().chain(last)

@@ -63,14 +63,14 @@ impl MutableState {
             history_length: once_closed(self.next_event_id().previous().0),
             history_size: once_closed(self.local.history_size),
             state_transitions: once_closed(self.local.state_transitions),
-            // Lists of activities show none, and it has the result.
-            memo: match self.is_activity() {
+            // Lists of activities and operations show none, and it has the result.
+            memo: match self.is_activity() || self.is_operation() {
                 true => bytes::Bytes::new(),
                 false => Memo { fields: execution.memo.clone() }.encode_to_vec().into(),
             },
             search_attributes: self.search_attributes().encode_to_vec().into(),
             parent: start.attributes.parent_workflow_execution.clone(),
-            root: Some(self.root_execution()),
+            root: Some(if self.is_operation() { self.endpoint_as_root() } else { self.root_execution() }),
         }))
     }
 }

@@ -288,6 +288,7 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
         connect,
         limits: Arc::new(|_, _| None),
         run_limits: Default::default(),
+        allowed: Arc::new(Arc::default),
         host: "simulated".to_owned(),
         entrance: Default::default(),
         gossip: None,

@@ -13,6 +13,7 @@ mod granted;
 mod kin;
 pub(crate) mod namespaces;
 mod one_open_run;
+mod operated;
 mod ordered;
 mod over;
 mod planned;
@@ -302,7 +303,7 @@ impl Checkers {
             Box::new(watermark::Watermark::new(plan)),
             Box::new(dispatched::Dispatched),
             Box::new(granted::Granted::default()),
-            Box::new(planned::Planned::new(plan.may_conflict())),
+            Box::new(planned::Planned::new(plan)),
             Box::new(agreement::Agreement::default()),
             Box::new(namespaces::Namespaces),
             Box::new(acknowledged::Acknowledged::new(plan.may_conflict())),
@@ -314,6 +315,7 @@ impl Checkers {
             Box::new(scheduled::Scheduled),
             Box::new(batched::Batched::default()),
             Box::new(alone::Alone),
+            Box::new(operated::Operated::new(plan)),
             Box::new(kin::Kin::new(plan.may_conflict())),
         ])
     }

@@ -12,7 +12,7 @@ use proto::temporal::{
     server::api::{adminservice::v1 as admin, history::v1 as history},
 };
 use replicator::{
-    ids::{ClusterId, EventId, RunKey},
+    ids::{ClusterId, EventId, NamespaceId, RunKey},
     io::{self, Answer, Call as What, Failure, LoadId, Loaded, Reply, Request, RequestId, Response, RunView},
     stream::outgoing::items,
     version::{VersionHistoryItem, histories::BranchHistory},
@@ -21,6 +21,7 @@ use replicator::{
 use super::{
     Event, World,
     batches::Part,
+    handlers::Trip,
     number_of,
     shards::NodeId,
     workers::{Job, Take},
@@ -56,6 +57,8 @@ pub(super) enum Purpose {
     PeerHistory(Box<PeerHistory>),
     /// A workflow wants something of another one.
     Errand(NodeId, io::CallId),
+    /// A run wants something of a Nexus handler, or calls back.
+    Outbound(Box<Trip>),
 }
 
 /// A shard asks a peer for events that it misses.
@@ -104,6 +107,11 @@ impl World {
             return cluster;
         }
         self.coverage.hit("path: workflow calls another namespace");
+        self.believed_active(cluster, namespace)
+    }
+
+    /// Where a cluster believes a namespace to be active.
+    pub(super) fn believed_active(&self, cluster: usize, namespace: NamespaceId) -> usize {
         let active = self.clusters[cluster].records.get(&namespace).map(|record| record.active.clone());
         active.and_then(|active| (0..self.clusters.len()).find(|at| active.as_str() == name(*at))).unwrap_or(cluster)
     }
@@ -142,6 +150,7 @@ impl World {
             Purpose::Batch(part, is_noted) => self.on_part_answered(part, is_noted, reply),
             // It looks again in any case.
             Purpose::Sweep => {}
+            Purpose::Outbound(trip) => self.on_outbound_answered(*trip, reply),
             Purpose::Take(take) => self.on_taken(take, reply),
             Purpose::Job(job) => self.on_job_answered(*job, reply),
             Purpose::PeerHistory(ask) => {

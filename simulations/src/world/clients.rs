@@ -17,6 +17,7 @@ use replicator::{
     activity, batch,
     ids::{EventId, RunId, RunKey, WorkflowKey},
     io::{Call, Failure, Reply, Request, Response},
+    nexus,
     schedule::workflow_id,
     time::proto_duration,
     workflow::MutableState,
@@ -58,7 +59,8 @@ impl World {
         let name = match wish.call {
             Ask::Schedule | Ask::Unschedule => workflow_id(&name),
             Ask::Batch => batch::workflow_id(&name),
-            Ask::Activity => activity::workflow_id(&name),
+            Ask::Activity | Ask::CancelActivity => activity::workflow_id(&name),
+            Ask::Operation(_) | Ask::TerminateOperation => nexus::workflow_id(&name),
             _ => name,
         };
         let workflow = WorkflowKey { namespace, workflow: name.as_str().into() };
@@ -156,6 +158,7 @@ impl World {
                     (Ask::Anew, _) => self.coverage.hit("path: activities begun anew"),
                     (Ask::Reset, _) => self.coverage.hit("path: run reset"),
                     (Ask::Activity, _) => self.coverage.hit("path: activity started without a workflow"),
+                    (Ask::Operation(_), _) => self.coverage.hit("path: Nexus operation started without a workflow"),
                     (Ask::Batch, _) => self.coverage.hit("path: batch job begun"),
                     (Ask::Schedule, _) => self.coverage.hit("path: schedule begun"),
                     (Ask::Delete, _) => self.coverage.hit("path: run deleted"),
@@ -310,6 +313,19 @@ fn request(ask: &Ask, key: &WorkflowKey, number: usize, point: Option<(RunId, Ev
             let id = workflow_id.trim_start_matches(activity::PREFIX);
             Call::StartActivityExecution(Box::new(program::alone(id, identity, request_id)))
         }
+        Ask::CancelActivity => Call::CancelActivityExecution(Box::default()),
+        Ask::Operation(handler) => {
+            let handler = program::HANDLERS[*handler as usize % program::HANDLERS.len()];
+            Call::StartOperation(Box::new(api::StartNexusOperationExecutionRequest {
+                operation_id: workflow_id.trim_start_matches(nexus::PREFIX).into(),
+                endpoint: crate::plan::tenant_name(0),
+                operation: handler.into(),
+                schedule_to_close_timeout: (handler == program::NEVER).then(|| proto_duration(program::OPERATION_TIME)),
+                request_id,
+                ..Default::default()
+            }))
+        }
+        Ask::TerminateOperation => Call::TerminateOperation(Box::default()),
         Ask::Schedule => Call::CreateSchedule(Box::new(schedules::request(&workflow_id, identity, request_id))),
         Ask::Terminate | Ask::Unschedule => Call::Terminate(Box::new(api::TerminateWorkflowExecutionRequest {
             workflow_execution: execution,

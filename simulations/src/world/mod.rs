@@ -9,6 +9,7 @@ mod calls;
 mod clients;
 mod endings;
 mod faults;
+mod handlers;
 mod handovers;
 mod namespaces;
 mod paths;

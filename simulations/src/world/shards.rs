@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     checkers::Seen,
+    plan::tenant_name,
     random::Range,
     trace::{Place, name},
 };
@@ -60,6 +61,8 @@ impl World {
         let mut core = Shard::new(ShardId(shard), self.clusters[cluster].topology.clone(), seed);
         let limits = RunLimits { other_namespaces: true, ..RunLimits::default() };
         core.limit_runs(Limits { usual: limits, ..Limits::default() }.into());
+        let endpoints = (0..self.plan.namespaces.len() as u32).map(|number| (tenant_name(number), number.to_string()));
+        core.know_endpoints(std::sync::Arc::new(endpoints.collect()));
         if self.has_rivals {
             core = core.with_rivals();
         }
@@ -152,6 +155,7 @@ impl World {
                     let to = self.home_of(cluster, &call, &request);
                     self.call(cluster, to, *request, Purpose::Errand(id, call));
                 }
+                Output::Outbound(sent, request) => self.send_outbound(id, cluster, sent, *request),
                 Output::Dispatch(dispatch) => self.dispatch(id, cluster, dispatch),
                 Output::Withdraw(run, scheduled) => self.clusters[cluster].matching.withdraw(&run, scheduled),
                 Output::Frame(key, frame) => self.send_frame(id, key, *frame),

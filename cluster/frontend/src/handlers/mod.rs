@@ -7,6 +7,7 @@ mod describe;
 mod history;
 mod multi_operation;
 mod namespace;
+mod nexus;
 mod operate_activity;
 mod pause;
 mod poll;
@@ -19,6 +20,7 @@ mod respond_workflow_task;
 mod schedule;
 mod signal;
 mod standalone;
+mod standalone_operation;
 mod start;
 mod system;
 mod task_queue;
@@ -138,6 +140,19 @@ async fn on_namespace(frontend: &Frontend, call: Call<'_>) -> Result<Bytes, Erro
         "DeleteActivityExecution" => call!(standalone::delete),
         "ListActivityExecutions" => call!(standalone::list),
         "CountActivityExecutions" => call!(standalone::count),
+        "DispatchNexusTask" => call!(nexus::dispatch),
+        "PollNexusTaskQueue" => call!(nexus::poll),
+        "RespondNexusTaskCompleted" => call!(nexus::completed),
+        "RespondNexusTaskFailed" => call!(nexus::failed),
+        "CompleteNexusOperation" => call!(nexus::complete_operation),
+        "StartNexusOperationExecution" => call!(standalone_operation::start),
+        "DescribeNexusOperationExecution" => call!(standalone_operation::describe),
+        "PollNexusOperationExecution" => call!(standalone_operation::poll),
+        "RequestCancelNexusOperationExecution" => call!(standalone_operation::request_cancel),
+        "TerminateNexusOperationExecution" => call!(standalone_operation::terminate),
+        "DeleteNexusOperationExecution" => call!(standalone_operation::delete),
+        "ListNexusOperationExecutions" => call!(standalone_operation::list),
+        "CountNexusOperationExecutions" => call!(standalone_operation::count),
         "ResetStickyTaskQueue" => call!(task_queue::reset_sticky),
         "ShutdownWorker" => call!(task_queue::shutdown_worker),
         "DescribeTaskQueue" => call!(task_queue::describe),

@@ -18,6 +18,7 @@ pub(super) async fn execute(
     request: ExecuteMultiOperationRequest,
 ) -> Result<ExecuteMultiOperationResponse, Error> {
     let (mut start, mut wanted) = validation::update_with_start(request, &call.namespace.name, call.sizes)?;
+    validation::callbacks(&mut start.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
     if start.request_id.is_empty() {
         start.request_id = frontend.fresh_id();
     }

@@ -207,6 +207,7 @@ async fn ask(frontend: &Frontend, task: QueryTask) -> Result<Raw, Error> {
     let response = match task.question() {
         Question::Run(query, direct) => question(frontend, query, direct, task.queue().kind).await?,
         Question::Written { response, .. } => response.clone(),
+        Question::Nexus(..) => return Err(Error::Internal("a Nexus task came through a workflow queue".into())),
     };
     task.taken();
     // The token comes first. Another cluster checks for it to see whether there is a task (see `poll::has_task`).

@@ -41,6 +41,7 @@ pub(super) async fn start(
     mut request: StartActivityExecutionRequest,
 ) -> Result<StartActivityExecutionResponse, Error> {
     validation::standalone_activity(&request, call.sizes)?;
+    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
     if request.request_id.is_empty() {
         request.request_id = frontend.fresh_id();
     }
@@ -62,22 +63,11 @@ pub(super) async fn describe(
     call: Call<'_>,
     request: DescribeActivityExecutionRequest,
 ) -> Result<DescribeActivityExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    let mut described = read(frontend, workflow.clone(), run).await?;
-    if !request.long_poll_token.is_empty() {
-        let Some(run) = run else {
-            return Err(Error::invalid("run id is required when long poll token is provided"));
-        };
-        if request.long_poll_token.len() != size_of::<i64>() {
-            return Err(Error::invalid("invalid long poll token"));
-        }
-        let is_news = |described: &DescribeActivityExecutionResponse| token(described) != request.long_poll_token;
-        match wait(frontend, call, RunKey { workflow, run }, described, is_news).await? {
-            Some(news) => described = news,
-            None => return Ok(DescribeActivityExecutionResponse::default()),
-        }
-    }
-    described.long_poll_token = token(&described);
+    let named = named(call, &request.activity_id, &request.run_id)?;
+    let news: Option<DescribeActivityExecutionResponse> =
+        read_news(frontend, call, named, &request.long_poll_token).await?;
+    let Some(mut described) = news else { return Ok(Default::default()) };
+    described.long_poll_token = described.token();
     if !request.include_input {
         described.input = None;
     }
@@ -103,7 +93,7 @@ pub(super) async fn poll(
     request: PollActivityExecutionRequest,
 ) -> Result<PollActivityExecutionResponse, Error> {
     let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    let described = read(frontend, workflow.clone(), run).await?;
+    let described: DescribeActivityExecutionResponse = read(frontend, workflow.clone(), run).await?;
     let run = RunId::parse(&described.run_id).map_err(|_| Error::Internal("a run without an id".into()))?;
     let is_over = |described: &DescribeActivityExecutionResponse| described.outcome.is_some();
     let ended = wait(frontend, call, RunKey { workflow, run }, described, is_over).await?;
@@ -184,32 +174,78 @@ fn named(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<Run
     if id.is_empty() {
         return Err(Error::invalid("activity ID is required"));
     }
-    let run = match run {
-        "" => None,
-        text => Some(RunId::parse(text).map_err(|_| Error::invalid("invalid run id: must be a valid UUID"))?),
-    };
-    Ok((workflow(call, id), run))
+    Ok((workflow(call, id), run_id(run)?))
 }
 
-async fn read(
-    frontend: &Frontend,
-    workflow: WorkflowKey,
-    run: Option<RunId>,
-) -> Result<DescribeActivityExecutionResponse, Error> {
-    match frontend.ask(workflow, run, io::Call::DescribeActivityExecution).await? {
-        Response::DescribedActivity(described) => Ok(*described),
-        other => Err(unexpected(&other)),
+/// A run id that may be left out.
+pub(super) fn run_id(text: &str) -> Result<Option<RunId>, Error> {
+    let given = (!text.is_empty()).then(|| RunId::parse(text));
+    given.transpose().map_err(|_| Error::invalid("invalid run id: must be a valid UUID"))
+}
+
+/// What callers may know of a run without a workflow.
+pub(super) trait Described: Sized + Send {
+    /// Asks for it.
+    const CALL: io::Call;
+
+    /// Take it from the answer.
+    fn of(response: Response) -> Result<Self, Error>;
+
+    /// How often the run has changed.
+    fn transitions(&self) -> i64;
+
+    /// Names what a caller has seen.
+    fn token(&self) -> bytes::Bytes {
+        bytes::Bytes::copy_from_slice(&self.transitions().to_be_bytes())
     }
 }
 
-/// Wait until an activity is as it is wanted. `None`: that took too long.
-async fn wait(
+impl Described for DescribeActivityExecutionResponse {
+    const CALL: io::Call = io::Call::DescribeActivityExecution;
+
+    fn of(response: Response) -> Result<Self, Error> {
+        if let Response::DescribedActivity(described) = response { Ok(*described) } else { Err(unexpected(&response)) }
+    }
+
+    fn transitions(&self) -> i64 {
+        self.info.as_ref().map_or(0, |info| info.state_transition_count)
+    }
+}
+
+pub(super) async fn read<D: Described>(
+    frontend: &Frontend,
+    workflow: WorkflowKey,
+    run: Option<RunId>,
+) -> Result<D, Error> {
+    D::of(frontend.ask(workflow, run, D::CALL).await?)
+}
+
+/// The same, once it is not what the caller has `seen`, if that is anything. `None`: that took too long.
+pub(super) async fn read_news<D: Described>(
+    frontend: &Frontend,
+    call: Call<'_>,
+    (workflow, run): (WorkflowKey, Option<RunId>),
+    seen: &[u8],
+) -> Result<Option<D>, Error> {
+    let described = read(frontend, workflow.clone(), run).await?;
+    if seen.is_empty() {
+        return Ok(Some(described));
+    }
+    let run = run.ok_or_else(|| Error::invalid("run id is required when long poll token is provided"))?;
+    if seen.len() != size_of::<i64>() {
+        return Err(Error::invalid("invalid long poll token"));
+    }
+    wait(frontend, call, RunKey { workflow, run }, described, |described: &D| described.token() != seen).await
+}
+
+/// Wait until such a run is as it is wanted. `None`: that took too long.
+pub(super) async fn wait<D: Described>(
     frontend: &Frontend,
     call: Call<'_>,
     run: RunKey,
-    mut described: DescribeActivityExecutionResponse,
-    is_wanted: impl Fn(&DescribeActivityExecutionResponse) -> bool,
-) -> Result<Option<DescribeActivityExecutionResponse>, Error> {
+    mut described: D,
+    is_wanted: impl Fn(&D) -> bool,
+) -> Result<Option<D>, Error> {
     if is_wanted(&described) {
         return Ok(Some(described));
     }
@@ -231,12 +267,6 @@ async fn wait(
             () = &mut timeout => return Ok(None),
         }
     }
-}
-
-/// Names what a caller has seen.
-fn token(described: &DescribeActivityExecutionResponse) -> bytes::Bytes {
-    let transitions = described.info.as_ref().map_or(0, |info| info.state_transition_count);
-    bytes::Bytes::copy_from_slice(&transitions.to_be_bytes())
 }
 
 /// An activity in a list.

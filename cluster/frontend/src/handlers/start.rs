@@ -22,6 +22,9 @@ pub(super) async fn start(
     mut request: StartWorkflowExecutionRequest,
 ) -> Result<Started, Error> {
     validation::start(&mut request, call.sizes)?;
+    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
+    // SDKs send the links of a callback twice, for servers that know only one of the places.
+    request.links.retain(|link| !request.completion_callbacks.iter().any(|callback| callback.links.contains(link)));
     if request.request_id.is_empty() {
         request.request_id = frontend.fresh_id();
     }

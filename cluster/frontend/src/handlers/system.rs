@@ -26,6 +26,7 @@ fn capabilities() -> Capabilities {
         supports_schedules: true,
         count_group_by_execution_status: true,
         eager_workflow_start: true,
+        nexus: true,
         ..Default::default()
     }
 }

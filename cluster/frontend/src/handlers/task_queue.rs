@@ -52,8 +52,7 @@ fn describe_here(
     if request.api_mode() != DescribeTaskQueueMode::Enhanced {
         let description = match request.task_queue_type() {
             TaskQueueType::Activity => look(QueueKind::Activity),
-            // Nobody can poll for Nexus here, so nobody does. The Web UI asks for every workflow.
-            TaskQueueType::Nexus => Description::default(),
+            TaskQueueType::Nexus => look(QueueKind::Nexus),
             TaskQueueType::Workflow | TaskQueueType::Unspecified if is_sticky => look(QueueKind::Sticky),
             TaskQueueType::Workflow | TaskQueueType::Unspecified => look(QueueKind::Workflow),
         };
@@ -71,9 +70,14 @@ fn describe_here(
         return unbuilt("versions.build_ids");
     }
     let mut types_info = BTreeMap::new();
-    for (kind, of) in [(QueueKind::Workflow, TaskQueueType::Workflow), (QueueKind::Activity, TaskQueueType::Activity)] {
+    let kinds = [
+        (QueueKind::Workflow, TaskQueueType::Workflow),
+        (QueueKind::Activity, TaskQueueType::Activity),
+        (QueueKind::Nexus, TaskQueueType::Nexus),
+    ];
+    for (kind, of) in kinds {
         let of = i32::from(of);
-        if request.task_queue_types.is_empty() || request.task_queue_types.contains(&of) {
+        if request.task_queue_types.is_empty() && kind != QueueKind::Nexus || request.task_queue_types.contains(&of) {
             types_info.insert(of, of_type(look(kind), request.report_pollers, request.report_stats));
         }
     }

@@ -72,9 +72,6 @@ pub(crate) fn standalone_activity(request: &StartActivityExecutionRequest, sizes
     if ActivityIdConflictPolicy::try_from(request.id_conflict_policy).is_err() {
         return refuse(format!("unsupported ID conflict policy: {}", request.id_conflict_policy));
     }
-    if !request.completion_callbacks.is_empty() {
-        return refuse("completion callbacks of activities are not supported");
-    }
     priority(request.priority.as_ref())?;
     links(&request.links)?;
     blob(request.input.as_ref(), sizes)?;

@@ -7,6 +7,7 @@
 mod activity;
 mod execution;
 mod limits;
+mod nexus;
 mod pause;
 mod poll;
 mod priority;
@@ -27,6 +28,7 @@ pub(crate) use crate::validation::{
     },
     execution::{chain, execution},
     limits::{Sizes, blob, identity, page_size},
+    nexus::{callbacks, operation_id, operation_token, standalone_operation},
     pause::pause,
     poll::{deployment, poll},
     priority::priority,

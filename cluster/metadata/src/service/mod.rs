@@ -2,6 +2,7 @@
 
 mod admin;
 mod attributes;
+mod endpoints;
 mod namespaces;
 mod operator;
 

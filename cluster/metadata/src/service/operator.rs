@@ -1,9 +1,9 @@
-//! OperatorService: clusters, search attributes, and the removal of namespaces. Its other calls are not built.
+//! OperatorService: clusters, search attributes, Nexus endpoints, and the removal of namespaces.
 
 use std::sync::Arc;
 
 use proto::temporal::api::operatorservice::v1::{
-    AddOrUpdateRemoteClusterRequest, AddOrUpdateRemoteClusterResponse, AddSearchAttributesRequest,
+    self as api, AddOrUpdateRemoteClusterRequest, AddOrUpdateRemoteClusterResponse, AddSearchAttributesRequest,
     AddSearchAttributesResponse, ClusterMetadata, DeleteNamespaceRequest, DeleteNamespaceResponse, ListClustersRequest,
     ListClustersResponse, ListSearchAttributesRequest, ListSearchAttributesResponse, RemoveRemoteClusterRequest,
     RemoveRemoteClusterResponse, RemoveSearchAttributesRequest, RemoveSearchAttributesResponse,
@@ -19,9 +19,11 @@ use tonic::{Request, Response, Status, async_trait};
 use crate::{
     Metadata,
     clusters::Join,
+    nexus_endpoints::not_found,
     service::{
         admin::cluster_page,
         attributes::{registered, system_search_attributes},
+        endpoints,
     },
     status::namespace_not_found,
 };
@@ -135,10 +137,55 @@ impl OperatorService for Operator {
             let text = format!("the quorum decides where namespace {} is: set its policy to manual first", found.name);
             return Err(Status::failed_precondition(text));
         }
+        endpoints::check_unused(&self.metadata.nexus_endpoints().table(), &found.name)?;
         let keep = duration(namespace_delete_delay.as_ref());
         let removed = namespaces.remove(found.name.clone(), keep).await?;
         tracing::info!(namespace = found.name, id = %found.id, now_called = removed.name, "namespace removed");
         Ok(Response::new(DeleteNamespaceResponse { deleted_namespace: removed.name.clone() }))
+    }
+
+    async fn create_nexus_endpoint(
+        &self,
+        request: Request<api::CreateNexusEndpointRequest>,
+    ) -> Result<Response<api::CreateNexusEndpointResponse>, Status> {
+        let spec = endpoints::checked(request.into_inner().spec, self.metadata.namespaces())?;
+        let endpoint = self.metadata.nexus_endpoints().put(None, Some(spec)).await?;
+        Ok(Response::new(api::CreateNexusEndpointResponse { endpoint }))
+    }
+
+    async fn update_nexus_endpoint(
+        &self,
+        request: Request<api::UpdateNexusEndpointRequest>,
+    ) -> Result<Response<api::UpdateNexusEndpointResponse>, Status> {
+        let api::UpdateNexusEndpointRequest { id, version, spec } = request.into_inner();
+        let (old, spec) = ((endpoints::id(&id)?, version), endpoints::checked(spec, self.metadata.namespaces())?);
+        let endpoint = self.metadata.nexus_endpoints().put(Some(old), Some(spec)).await?;
+        Ok(Response::new(api::UpdateNexusEndpointResponse { endpoint }))
+    }
+
+    async fn delete_nexus_endpoint(
+        &self,
+        request: Request<api::DeleteNexusEndpointRequest>,
+    ) -> Result<Response<api::DeleteNexusEndpointResponse>, Status> {
+        let old = endpoints::named(&request.get_ref().id, request.get_ref().version)?;
+        self.metadata.nexus_endpoints().put(Some(old), None).await?;
+        Ok(Response::new(Default::default()))
+    }
+
+    async fn get_nexus_endpoint(
+        &self,
+        request: Request<api::GetNexusEndpointRequest>,
+    ) -> Result<Response<api::GetNexusEndpointResponse>, Status> {
+        let id = endpoints::id(&request.get_ref().id)?;
+        let endpoint = self.metadata.nexus_endpoints().table().get(&id).ok_or_else(|| not_found(&id))?;
+        Ok(Response::new(api::GetNexusEndpointResponse { endpoint: Some(endpoint) }))
+    }
+
+    async fn list_nexus_endpoints(
+        &self,
+        request: Request<api::ListNexusEndpointsRequest>,
+    ) -> Result<Response<api::ListNexusEndpointsResponse>, Status> {
+        endpoints::page(&self.metadata.nexus_endpoints().table(), request.get_ref()).map(Response::new)
     }
 
     async fn list_search_attributes(

@@ -30,19 +30,23 @@ pub(crate) fn number(kind: ItemKind) -> i64 {
         ItemKind::SignalRequest => 4,
         ItemKind::Reapplied => 5,
         ItemKind::Tie => 6,
+        ItemKind::Operation => 7,
+        ItemKind::Callback => 8,
         ItemKind::Update => 12,
         ItemKind::Fate => 16,
     }
 }
 
 /// All of them.
-const KINDS: [ItemKind; 8] = [
+const KINDS: [ItemKind; 10] = [
     ItemKind::Start,
     ItemKind::Activity,
     ItemKind::Timer,
     ItemKind::SignalRequest,
     ItemKind::Reapplied,
     ItemKind::Tie,
+    ItemKind::Operation,
+    ItemKind::Callback,
     ItemKind::Update,
     ItemKind::Fate,
 ];

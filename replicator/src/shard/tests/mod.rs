@@ -12,6 +12,7 @@ mod handovers;
 mod limits;
 mod memory;
 mod moves;
+mod nexus;
 mod oversized;
 mod ownership;
 mod pauses;

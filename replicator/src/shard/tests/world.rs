@@ -36,8 +36,9 @@ use crate::{
     history::event::{Attributes, HistoryEvent, event_type},
     ids::{ClusterId, EventId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
     io::{
-        ActivityClaim, Answer, Call, CallId, Dispatch, Frame, HandoverProgress, Load, Loaded, Output, Reply, Report,
-        Request, RequestId, Response, StartedWorkflowTask, StreamEvent, StreamKey, StreamRole, Transaction,
+        ActivityClaim, Answer, Call, CallId, Dispatch, Frame, HandoverProgress, Load, Loaded, Outbound, OutboundId,
+        Output, Reply, Report, Request, RequestId, Response, StartedWorkflowTask, StreamEvent, StreamKey, StreamRole,
+        Transaction,
     },
     namespace::Namespace,
     shard::Shard,
@@ -79,6 +80,8 @@ pub(super) struct Cluster {
     calls: BTreeMap<RequestId, CallId>,
     /// Whether such requests are carried out, and their answers are lost.
     pub(super) loses_answers: bool,
+    /// Requests to Nexus handlers and to the receivers of callbacks that nobody has taken.
+    pub(super) outbound: Vec<(OutboundId, Outbound)>,
     loads: VecDeque<(crate::io::LoadId, Load)>,
     /// Highest watermark that it acknowledged, by peer.
     pub(super) acked: BTreeMap<usize, i64>,
@@ -131,6 +134,7 @@ impl World {
                 replies,
                 calls,
                 loses_answers,
+                outbound: Vec::new(),
                 loads,
                 acked,
                 slow,
@@ -267,6 +271,7 @@ impl World {
                 Output::Frame(key, frame) => self.carry(index, key, *frame),
                 Output::Report(report) => cluster.reports.push(*report),
                 Output::Dispatch(offer) => cluster.offers.push(offer),
+                Output::Outbound(id, request) => cluster.outbound.push((id, *request)),
                 Output::RefreshNamespace { from, .. } => cluster.asked.push(from),
                 Output::Withdraw(..) | Output::Notify(_) => {}
             }

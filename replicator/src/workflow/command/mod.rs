@@ -11,6 +11,7 @@ mod complete_workflow;
 mod continue_as_new;
 mod fail_workflow;
 mod modify_properties;
+mod nexus_operation;
 mod protocol_message;
 mod record_marker;
 mod schedule_activity;
@@ -18,6 +19,7 @@ mod start_child;
 mod start_timer;
 mod upsert_search_attributes;
 
+pub(super) use nexus_operation::normalized as normalized_operation;
 pub(super) use schedule_activity::normalized as normalized_activity;
 
 use alloc::{format, string::String, vec::Vec};
@@ -172,12 +174,17 @@ impl<'d> Completion<'_, 'd> {
             (CommandType::ProtocolMessage, Some(Attributes::ProtocolMessageCommandAttributes(named))) => {
                 self.protocol_message(named)
             }
-            (kind, _) => Err(match handling(kind) {
-                Handling::Built(cause) => {
-                    Refusal::new(cause, format!("{kind:?}CommandAttributes is not set on {kind:?}Command."))
-                }
-                Handling::Refused(cause) => Refusal::new(cause, format!("{kind:?} is not supported")),
-            }),
+            (
+                CommandType::ScheduleNexusOperation,
+                Some(Attributes::ScheduleNexusOperationCommandAttributes(operation)),
+            ) => self.schedule_operation(operation, meta),
+            (
+                CommandType::RequestCancelNexusOperation,
+                Some(Attributes::RequestCancelNexusOperationCommandAttributes(cancel)),
+            ) => self.cancel_operation(EventId(cancel.scheduled_event_id), meta),
+            (kind, _) => {
+                Err(Refusal::new(cause(kind), format!("{kind:?}CommandAttributes is not set on {kind:?}Command.")))
+            }
         }
     }
 
@@ -248,38 +255,29 @@ impl<'d> Completion<'_, 'd> {
     }
 }
 
-/// How a kind of command is handled. The cause is that of a workflow task which fails over one.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Handling {
-    /// It is carried out.
-    Built(Cause),
-    /// It is not built, and refused by its name.
-    Refused(Cause),
-}
-
-fn handling(kind: CommandType) -> Handling {
-    use Handling::{Built, Refused};
+/// The cause of a workflow task that fails over a command of this kind.
+fn cause(kind: CommandType) -> Cause {
     match kind {
-        CommandType::Unspecified => Refused(Cause::Unspecified),
-        CommandType::ScheduleActivityTask => Built(Cause::BadScheduleActivityAttributes),
-        CommandType::RequestCancelActivityTask => Built(Cause::BadRequestCancelActivityAttributes),
-        CommandType::StartTimer => Built(Cause::BadStartTimerAttributes),
-        CommandType::CancelTimer => Built(Cause::BadCancelTimerAttributes),
-        CommandType::RecordMarker => Built(Cause::BadRecordMarkerAttributes),
-        CommandType::ModifyWorkflowProperties => Built(Cause::BadModifyWorkflowPropertiesAttributes),
-        CommandType::UpsertWorkflowSearchAttributes => Built(Cause::BadSearchAttributes),
-        CommandType::CompleteWorkflowExecution => Built(Cause::BadCompleteWorkflowExecutionAttributes),
-        CommandType::FailWorkflowExecution => Built(Cause::BadFailWorkflowExecutionAttributes),
-        CommandType::CancelWorkflowExecution => Built(Cause::BadCancelWorkflowExecutionAttributes),
-        CommandType::ContinueAsNewWorkflowExecution => Built(Cause::BadContinueAsNewAttributes),
-        CommandType::StartChildWorkflowExecution => Built(Cause::BadStartChildExecutionAttributes),
-        CommandType::SignalExternalWorkflowExecution => Built(Cause::BadSignalWorkflowExecutionAttributes),
+        CommandType::Unspecified => Cause::Unspecified,
+        CommandType::ScheduleActivityTask => Cause::BadScheduleActivityAttributes,
+        CommandType::RequestCancelActivityTask => Cause::BadRequestCancelActivityAttributes,
+        CommandType::StartTimer => Cause::BadStartTimerAttributes,
+        CommandType::CancelTimer => Cause::BadCancelTimerAttributes,
+        CommandType::RecordMarker => Cause::BadRecordMarkerAttributes,
+        CommandType::ModifyWorkflowProperties => Cause::BadModifyWorkflowPropertiesAttributes,
+        CommandType::UpsertWorkflowSearchAttributes => Cause::BadSearchAttributes,
+        CommandType::CompleteWorkflowExecution => Cause::BadCompleteWorkflowExecutionAttributes,
+        CommandType::FailWorkflowExecution => Cause::BadFailWorkflowExecutionAttributes,
+        CommandType::CancelWorkflowExecution => Cause::BadCancelWorkflowExecutionAttributes,
+        CommandType::ContinueAsNewWorkflowExecution => Cause::BadContinueAsNewAttributes,
+        CommandType::StartChildWorkflowExecution => Cause::BadStartChildExecutionAttributes,
+        CommandType::SignalExternalWorkflowExecution => Cause::BadSignalWorkflowExecutionAttributes,
         CommandType::RequestCancelExternalWorkflowExecution => {
-            Built(Cause::BadRequestCancelExternalWorkflowExecutionAttributes)
+            Cause::BadRequestCancelExternalWorkflowExecutionAttributes
         }
-        CommandType::ProtocolMessage => Built(Cause::BadUpdateWorkflowExecutionMessage),
-        CommandType::ScheduleNexusOperation => Refused(Cause::BadScheduleNexusOperationAttributes),
-        CommandType::RequestCancelNexusOperation => Refused(Cause::BadRequestCancelNexusOperationAttributes),
+        CommandType::ProtocolMessage => Cause::BadUpdateWorkflowExecutionMessage,
+        CommandType::ScheduleNexusOperation => Cause::BadScheduleNexusOperationAttributes,
+        CommandType::RequestCancelNexusOperation => Cause::BadRequestCancelNexusOperationAttributes,
     }
 }
 
@@ -370,16 +368,6 @@ mod tests {
         let unknown = Command { command_type: 77, ..Command::default() };
         let refusal = Failure::InvalidArgument("unknown command type: 77".to_string());
         assert_eq!(check_sequence(&[unknown]), Err(refusal));
-    }
-
-    #[test]
-    fn every_kind_of_command_is_carried_out_or_refused_by_name() {
-        let refused: vec::Vec<_> = kinds()
-            .filter(|kind| matches!(handling(*kind), Handling::Refused(_)))
-            .map(|kind| format!("{kind:?}"))
-            .collect();
-        let expected = "Unspecified ScheduleNexusOperation RequestCancelNexusOperation";
-        assert_eq!(refused.join(" "), expected);
     }
 
     #[track_caller]

@@ -46,7 +46,9 @@ pub(crate) fn quietly_deleted(draft: &Draft<'_>, request: &Request) -> Option<Ru
     let is_over = match &state.execution.phase {
         Phase::Running => false,
         Phase::Zombie => true,
-        Phase::Closed(close) => state.ties.wanting().next().is_none() || close.time + PATIENCE <= draft.now,
+        Phase::Closed(close) => {
+            state.ties.wanting().next().is_none() && !state.callbacks.are_fresh() || close.time + PATIENCE <= draft.now
+        }
     };
     is_over.then_some(run)
 }

@@ -9,6 +9,7 @@ mod buffered;
 mod cancel;
 mod cancel_activity;
 mod complete_activity;
+mod complete_operation;
 mod complete_workflow_task;
 mod delete;
 mod divergence;
@@ -28,6 +29,7 @@ mod schedule;
 mod signal;
 mod signal_with_start;
 mod standalone;
+mod standalone_operation;
 mod start;
 mod start_activity;
 mod start_workflow_task;
@@ -101,6 +103,7 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
             return Ok(Handled::Answered(Response::Described(Box::new(response))));
         }
         Call::DescribeActivityExecution => return standalone::describe(draft, request).map(Handled::Answered),
+        Call::DescribeOperation => return standalone_operation::describe(draft, request).map(Handled::Answered),
         // Nothing begins or goes on in a removed namespace.
         call if draft.namespace.is_removed() && *call != Call::Delete => return Err(find::missing(request)),
         _ => draft.require_active()?,
@@ -150,6 +153,10 @@ fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Han
         Call::StartActivityExecution(wanted) => standalone::start(draft, wanted),
         Call::CancelActivityExecution(wanted) => standalone::cancel(draft, request, wanted),
         Call::TerminateActivityExecution(wanted) => standalone::terminate(draft, request, wanted),
+        Call::CompleteOperation(named, completion) => complete_operation::handle(draft, request, named, completion),
+        Call::StartOperation(wanted) => standalone_operation::start(draft, wanted),
+        Call::CancelOperation(order) => standalone_operation::cancel(draft, request, order),
+        Call::TerminateOperation(order) => standalone_operation::terminate(draft, request, order),
         Call::StartBatch(wanted, progress) => batch::begin(draft, wanted, progress),
         Call::TellBatch { progress, is_over } => batch::go_on(draft, request, progress, *is_over),
         Call::UpdateOptions(change) => update_options::handle(draft, request, change),
@@ -190,6 +197,7 @@ fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Han
         | Call::View
         | Call::Describe
         | Call::DescribeActivityExecution
+        | Call::DescribeOperation
         | Call::Divergence
         | Call::Fates(_) => unreachable!("they were answered above"),
     };

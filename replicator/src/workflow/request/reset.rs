@@ -107,6 +107,7 @@ fn chain(draft: &Draft<'_>, base: RunId, follows: bool) -> Result<Chain, Failure
 struct Excluded {
     signals: bool,
     updates: bool,
+    operations: bool,
 }
 
 impl Excluded {
@@ -114,6 +115,7 @@ impl Excluded {
     fn leaves(self, event: &HistoryEvent) -> bool {
         event.attributes.as_ref().is_some_and(|attributes| match event::brings_update(attributes) {
             Some(_) => !self.updates,
+            None if event::of_operation(attributes).is_some() => !self.operations,
             None if matches!(attributes, Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(_)) => true,
             None => !self.signals && event::is_message(attributes),
         })
@@ -127,11 +129,13 @@ fn excluded(wanted: &ResetWorkflowExecutionRequest) -> Result<Excluded, Failure>
     let mut excluded = Excluded {
         signals: reapply == ResetReapplyType::None,
         updates: matches!(reapply, ResetReapplyType::None | ResetReapplyType::Signal),
+        operations: false,
     };
     for kind in &wanted.reset_reapply_exclude_types {
         let kind = ResetReapplyExcludeType::try_from(*kind).map_err(|_| unknown("reset_reapply_exclude_types"))?;
         excluded.signals |= kind == ResetReapplyExcludeType::Signal;
         excluded.updates |= kind == ResetReapplyExcludeType::Update;
+        excluded.operations |= kind == ResetReapplyExcludeType::Nexus;
     }
     Ok(excluded)
 }

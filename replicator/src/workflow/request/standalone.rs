@@ -8,6 +8,7 @@ use proto::{
         common::v1::{Memo, WorkflowType},
         enums::v1::{ActivityIdConflictPolicy, ActivityIdReusePolicy, WorkflowIdConflictPolicy, WorkflowIdReusePolicy},
         history::v1::ActivityTaskScheduledEventAttributes,
+        workflow::v1::OnConflictOptions,
         workflowservice::v1::{
             RequestCancelActivityExecutionRequest, StartActivityExecutionRequest, StartWorkflowExecutionRequest,
             StartWorkflowExecutionResponse, TerminateActivityExecutionRequest,
@@ -18,13 +19,18 @@ use proto::{
 use super::{
     find,
     start::{self, Plan},
+    update_options::{attach, is_attached},
 };
 use crate::{
     activity,
     ids::RunId,
     io::{Failure, Request, Response},
     version::Feature,
-    workflow::{command::normalized_activity, draft::Draft, schedules::payload},
+    workflow::{
+        command::normalized_activity,
+        draft::{Draft, Transition},
+        schedules::payload,
+    },
 };
 
 pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartActivityExecutionRequest) -> Result<Response, Failure> {
@@ -70,15 +76,35 @@ pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartActivityExecutionReques
         workflow_start_delay: wanted.start_delay,
         user_metadata: wanted.user_metadata.clone(),
         links: wanted.links.clone(),
+        completion_callbacks: wanted.completion_callbacks.clone(),
+        on_conflict_options: wanted.on_conflict_options.map(|options| OnConflictOptions {
+            attach_request_id: options.attach_request_id,
+            attach_completion_callbacks: options.attach_completion_callbacks,
+            attach_links: options.attach_links,
+        }),
         priority: wanted.priority.clone(),
         ..StartWorkflowExecutionRequest::default()
     };
-    let request = start::with_types(draft.namespace, &request)?;
-    let (run, started) = match start::plan(draft, &request, WorkflowIdConflictPolicy::Fail)? {
-        Plan::Repeated(run) | Plan::Use(run) => (run, false),
+    start_run(draft, &request, |transition| transition.begin_standalone(attributes))
+}
+
+/// Start a run without a workflow, or use the one that is there. `begin` gives a new one its work.
+pub(super) fn start_run(
+    draft: &mut Draft<'_>,
+    request: &StartWorkflowExecutionRequest,
+    begin: impl FnOnce(&mut Transition<'_>),
+) -> Result<Response, Failure> {
+    let request = start::with_types(draft.namespace, request)?;
+    let plan = match draft.resolve(None).filter(|run| is_attached(&draft.runs[run].state, &request.request_id)) {
+        Some(run) => Plan::Repeated(run),
+        None => start::plan(draft, &request, WorkflowIdConflictPolicy::Fail)?,
+    };
+    let (run, started) = match plan {
+        Plan::Repeated(run) => (run, false),
+        Plan::Use(run) => attach(draft, run, &request).map(|_| (run, false))?,
         Plan::Create | Plan::Replace(_) => {
             let run = start::create(draft, &request, None);
-            draft.transition(run).expect("it was just created").begin_standalone(attributes);
+            begin(&mut draft.transition(run).expect("it was just created"));
             (run, true)
         }
     };

@@ -34,7 +34,7 @@ use crate::{
     ids::{EventId, RunId},
     io::{Failure, Response, StartedWorkflowTask},
     namespace::Namespace,
-    schedule,
+    nexus, schedule,
     search::{self, Names},
     time::{Timestamp, duration, proto_duration},
     workflow::{EventMeta, MutableState, cron::Cron, draft::Draft, retry},
@@ -142,8 +142,12 @@ pub(super) fn start(
 /// What is wrong with it.
 pub fn check(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
     unsupported::check_start_fields(request)?;
-    let reserved =
-        [(schedule::PREFIX, "schedules"), (batch::PREFIX, "batch jobs"), (activity::PREFIX, "standalone activities")];
+    let reserved = [
+        (schedule::PREFIX, "schedules"),
+        (batch::PREFIX, "batch jobs"),
+        (activity::PREFIX, "standalone activities"),
+        (nexus::PREFIX, "standalone Nexus operations"),
+    ];
     for (prefix, whose) in reserved {
         if request.workflow_id.starts_with(prefix) {
             return Err(Failure::InvalidArgument(format!(
@@ -191,6 +195,7 @@ pub(super) fn plan(
     default_conflict: WorkflowIdConflictPolicy,
 ) -> Result<Plan, Failure> {
     let (reuse, conflict) = policies(request, default_conflict)?;
+    draft.require_room_for_callbacks(0, request.completion_callbacks.len())?;
     let Some(current) = draft.resolve(None) else { return Ok(Plan::Create) };
     let state = &draft.runs[&current].state;
     if !request.request_id.is_empty() && state.execution.start.request_id == request.request_id {
@@ -320,6 +325,7 @@ fn started(
         header: request.header.clone(),
         workflow_id: request.workflow_id.clone(),
         priority: request.priority.clone(),
+        completion_callbacks: request.completion_callbacks.clone(),
         eager_execution_accepted: request.request_eager_execution && delay.is_zero(),
         ..WorkflowExecutionStartedEventAttributes::default()
     }

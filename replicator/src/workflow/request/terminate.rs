@@ -50,10 +50,13 @@ pub(crate) struct Order {
 
 /// Close the run. A started workflow task fails first, so that the events buffered behind it are part of the history.
 pub(crate) fn terminate(transition: &mut Transition<'_>, order: Order) {
-    if transition.run.state.is_activity() {
+    if transition.run.state.is_activity() || transition.run.state.is_operation() {
         let (identity, reason) = (order.identity, order.reason);
         let order = proto::meridian::activity::v1::Order { identity, reason, ..Default::default() };
-        return transition.terminate_standalone(order);
+        return match transition.run.state.is_activity() {
+            true => transition.terminate_standalone(order),
+            false => transition.terminate_operation(order),
+        };
     }
     make_way(transition);
     let attributes = WorkflowExecutionTerminatedEventAttributes {

@@ -48,7 +48,7 @@ pub const START_FIELDS: [(&str, Handling); 29] = [
     ("continued_failure", Built),
     ("last_completion_result", Built),
     ("workflow_start_delay", Built),
-    ("completion_callbacks", Refused),
+    ("completion_callbacks", Built),
     ("user_metadata", Built),
     ("links", Built),
     ("versioning_override", Refused),
@@ -95,7 +95,6 @@ pub const SIGNAL_WITH_START_FIELDS: [(&str, Handling); 26] = [
 /// [`Failure::Unimplemented`], naming the first such field.
 pub fn check_start_fields(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
     refuse_filled(&[
-        ("completion_callbacks", !request.completion_callbacks.is_empty()),
         ("versioning_override", request.versioning_override.is_some()),
         ("time_skipping_config", request.time_skipping_config.is_some()),
     ])
@@ -123,14 +122,10 @@ fn refuse_filled(fields: &[(&str, bool)]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proto::temporal::api::{
-        common::v1::{Callback, TimeSkippingConfig},
-        workflow::v1::VersioningOverride,
-    };
+    use proto::temporal::api::{common::v1::TimeSkippingConfig, workflow::v1::VersioningOverride};
     use std::{
         collections::BTreeSet,
         string::{String, ToString},
-        vec,
         vec::Vec,
     };
 
@@ -143,8 +138,7 @@ mod tests {
     #[test]
     fn each_refused_field_is_refused_by_its_name() {
         type Fill = fn(&mut StartWorkflowExecutionRequest);
-        let fills: [(&str, Fill); 3] = [
-            ("completion_callbacks", |r| r.completion_callbacks = vec![Callback::default()]),
+        let fills: [(&str, Fill); 2] = [
             ("versioning_override", |r| r.versioning_override = Some(VersioningOverride::default())),
             ("time_skipping_config", |r| r.time_skipping_config = Some(TimeSkippingConfig::default())),
         ];

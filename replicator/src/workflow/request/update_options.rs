@@ -93,9 +93,15 @@ pub(super) fn attach(
         return Err(Failure::InvalidArgument(text.into()));
     }
     let links = if options.attach_links { start.links.clone() } else { Vec::new() };
+    let callbacks = if options.attach_completion_callbacks { start.completion_callbacks.clone() } else { Vec::new() };
+    draft.require_room_for_callbacks(draft.runs[&run].state.waiting_callbacks().len(), callbacks.len())?;
     if options.attach_request_id || !links.is_empty() {
         let attached_request_id = if options.attach_request_id { start.request_id.clone() } else { Default::default() };
-        let attributes = WorkflowExecutionOptionsUpdatedEventAttributes { attached_request_id, ..Default::default() };
+        let attributes = WorkflowExecutionOptionsUpdatedEventAttributes {
+            attached_request_id,
+            attached_completion_callbacks: callbacks,
+            ..Default::default()
+        };
         let meta = EventMeta { links, ..EventMeta::default() };
         let mut transition = draft.transition(run).expect("the run is loaded");
         transition.receive(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes), meta);

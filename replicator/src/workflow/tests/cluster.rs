@@ -98,6 +98,7 @@ impl Cluster {
             topology: &self.topology,
             announced: &self.announced,
             limits: &self.limits,
+            endpoints: &BTreeMap::new(),
             read: &self.read,
             absent: &BTreeSet::new(),
             recovers: false,

@@ -45,10 +45,10 @@ fn events_about_unknown_things_are_refused() {
 
 #[test]
 fn an_event_of_an_unknown_type_is_named() {
-    let kind = EventType::NexusOperationScheduled.into();
+    let kind = EventType::WorkflowPropertiesModifiedExternally.into();
     let refused = apply(|event| {
         event.event_type = kind;
-        event.attributes = Some(Attributes::NexusOperationScheduledEventAttributes(Default::default()));
+        event.attributes = Some(Attributes::WorkflowPropertiesModifiedExternallyEventAttributes(Default::default()));
     });
     assert_eq!(refused, Err(ApplyError::Unsupported { event: EventId(3), kind }));
 }

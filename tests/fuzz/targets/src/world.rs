@@ -15,8 +15,8 @@ use replicator::{
         WorkflowKey,
     },
     io::{
-        Answer, BacklogTask, Call, CommitOutcome, Dispatch, DispatchQueue, ItemKey, Load, LoadId, Loaded, Output,
-        Request, RequestId, RunChange, StoredRun, StreamEvent, StreamKey, StreamRole, Transaction, Why,
+        Answer, BacklogTask, Call, CommitOutcome, Delivery, Dispatch, DispatchQueue, ItemKey, Load, LoadId, Loaded,
+        Output, Request, RequestId, RunChange, StoredRun, StreamEvent, StreamKey, StreamRole, Transaction, Why,
     },
     namespace::Namespace,
     shard::Shard,
@@ -276,6 +276,7 @@ impl World {
                     self.shard.handle_request(self.now, RequestId(self.requests), *request);
                     self.shard.handle_called(self.now, id, Some(Answer::Refused(Why::NotFound)));
                 }
+                Output::Outbound(id, _) => self.shard.handle_delivery(self.now, id, Delivery::Accepted),
                 Output::RefreshNamespace { namespace, .. } => {
                     if let Entry::Vacant(unknown) = self.namespaces.entry(namespace) {
                         let told = unknown.insert(global(namespace)).clone();

@@ -229,7 +229,7 @@ impl Store for MemoryStore {
     }
 
     fn document<'a>(&'a self, _: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
-        panic!("{PROCESSES}")
+        Box::pin(async { Ok(None) })
     }
 
     fn put_document<'a>(

@@ -32,7 +32,7 @@ mod schedules;
 pub use self::{
     attribute::{Attribute, Column, Field},
     parser::parse,
-    schedules::{batches, only_workflows, parse_activities, parse_schedules},
+    schedules::{batches, only_workflows, parse_activities, parse_operations, parse_schedules},
 };
 
 /// A parsed list or count query.

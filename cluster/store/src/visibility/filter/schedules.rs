@@ -1,8 +1,8 @@
-//! Schedules, batch jobs and standalone activities are runs, but lists of runs leave them out, and their own lists have nothing
-//! else.
+//! Schedules, batch jobs, standalone activities and standalone Nexus operations are runs. Lists of workflows leave them
+//! out, and their own lists have nothing else.
 
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
-use replicator::{activity, batch, schedule, search::Names};
+use replicator::{activity, batch, nexus, schedule, search::Names};
 
 use super::{
     Attribute, Column, Comparison, Condition, Query, Value,
@@ -41,22 +41,49 @@ pub fn parse_schedules(query: &str, names: Names<'_>) -> Result<Query, String> {
 ///
 /// A sentence that names the word or attribute that is wrong.
 pub fn parse_activities(query: &str, names: Names<'_>) -> Result<Query, String> {
+    let columns = [
+        ("ActivityId", Column::WorkflowId),
+        ("ActivityType", Column::WorkflowType),
+        ("ScheduleTime", Column::StartTime),
+    ];
+    parse_standalone(query, names, &columns, activity::workflow_id)
+}
+
+/// The same about standalone Nexus operations.
+///
+/// # Errors
+///
+/// A sentence that names the word or attribute that is wrong.
+pub fn parse_operations(query: &str, names: Names<'_>) -> Result<Query, String> {
+    let columns = [
+        ("OperationId", Column::WorkflowId),
+        ("Endpoint", Column::RootWorkflowId),
+        ("Service", Column::TaskQueue),
+        ("Operation", Column::WorkflowType),
+        ("ScheduleTime", Column::StartTime),
+    ];
+    parse_standalone(query, names, &columns, nexus::workflow_id)
+}
+
+/// Read a query about runs whose columns have other names, and whose workflow ids `run` makes.
+fn parse_standalone(
+    query: &str,
+    names: Names<'_>,
+    columns: &[(&str, Column)],
+    run: fn(&str) -> String,
+) -> Result<Query, String> {
     let mut tokens = read(query)?;
     for token in &mut tokens {
         let (TokenKind::Word(name) | TokenKind::Quoted(name)) = &mut token.kind else { continue };
-        let column = match name.as_str() {
-            "ActivityId" => Column::WorkflowId,
-            "ActivityType" => Column::WorkflowType,
-            "ScheduleTime" => Column::StartTime,
-            _ => continue,
-        };
-        *name = column.name().into();
+        if let Some((_, column)) = columns.iter().find(|(known, _)| known == name) {
+            *name = column.name().into();
+        }
     }
     let mut query = understand(tokens, names)?;
     if let Some(condition) = &mut query.condition {
-        name_runs(condition, activity::workflow_id);
+        name_runs(condition, run);
     }
-    query.condition = Some(Condition::All(query.condition.into_iter().chain([named(activity::PREFIX)]).collect()));
+    query.condition = Some(Condition::All(query.condition.into_iter().chain([named(&run(""))]).collect()));
     Ok(query)
 }
 
@@ -70,15 +97,15 @@ pub fn batches(only_open: bool) -> Query {
     }
 }
 
-/// The same query without schedules, batch jobs and standalone activities, unless it names a workflow or asks for what the server hides.
+/// The same query without all these runs, unless it names a workflow or asks for what the server hides.
 #[must_use]
 pub fn only_workflows(query: Query) -> Query {
     let names_one = |condition: &Condition| condition.workflow_id().is_some() || asks_for_hidden(condition);
     if query.condition.as_ref().is_some_and(names_one) {
         return query;
     }
-    let runs =
-        [schedule::PREFIX, batch::PREFIX, activity::PREFIX].map(|prefix| Condition::Not(Box::new(named(prefix))));
+    let runs = [schedule::PREFIX, batch::PREFIX, activity::PREFIX, nexus::PREFIX]
+        .map(|prefix| Condition::Not(Box::new(named(prefix))));
     Query { condition: Some(Condition::All(query.condition.into_iter().chain(runs).collect())), ..query }
 }
 

@@ -121,12 +121,12 @@ fn other_commands_that_make_no_sense() {
 }
 
 #[test]
-fn commands_that_are_not_built_are_refused_by_name() {
+fn commands_about_operations_need_their_attributes() {
     for (kind, cause) in [
         (CommandType::ScheduleNexusOperation, "BadScheduleNexusOperationAttributes"),
         (CommandType::RequestCancelNexusOperation, "BadRequestCancelNexusOperationAttributes"),
     ] {
-        check([bare(kind)], &format!("{cause}: {kind:?} is not supported"));
+        check([bare(kind)], &format!("{cause}: {kind:?}CommandAttributes is not set on {kind:?}Command."));
     }
 }
 

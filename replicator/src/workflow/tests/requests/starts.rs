@@ -2,7 +2,7 @@
 
 use std::string::{String, ToString};
 
-use proto::temporal::api::{common::v1::Callback, workflow::v1::VersioningOverride};
+use proto::temporal::api::workflow::v1::VersioningOverride;
 
 use super::world::*;
 use crate::{
@@ -138,8 +138,8 @@ fn policies_that_contradict_each_other_are_refused() {
 #[test]
 fn what_is_not_built_is_refused_by_name() {
     let mut world = World::new();
-    let reply = world.start_with(|start| start.completion_callbacks = [Callback::default()].into());
-    assert_eq!(refusal(reply), "Unimplemented: completion_callbacks is not supported");
+    let reply = world.start_with(|start| start.time_skipping_config = Some(Default::default()));
+    assert_eq!(refusal(reply), "Unimplemented: time_skipping_config is not supported");
     let reply = world.signal_with_start(|both| both.versioning_override = Some(VersioningOverride::default()));
     assert_eq!(refusal(reply), "Unimplemented: versioning_override is not supported");
 }

@@ -1,0 +1,168 @@
+//! Requests to Nexus handlers, the workers that take and answer them, and their callbacks.
+
+#![allow(deprecated, reason = "older workers still send these fields")]
+
+use std::time::Duration;
+
+use matching::{Match, Poller, QueryError, QueryId, Question, QueueKey, QueueKind};
+use prost::Message;
+use proto::{
+    meridian::nexus::v1::{
+        CompleteRequest, CompleteResponse, DispatchRequest, DispatchResponse, dispatch_response::Answer,
+    },
+    temporal::api::{
+        failure::v1::failure::FailureInfo,
+        nexus::v1::{request, response, start_operation_response},
+        workflowservice::v1 as api,
+    },
+};
+use replicator::{
+    ids::{RunId, WorkflowKey},
+    io::{self, Failure},
+};
+
+use super::{
+    Call,
+    poll::{self, Work},
+    poll_workflow_task::Raw,
+};
+use crate::{errors::Error, frontend::Frontend, tokens::QueryToken, validation};
+
+pub(super) async fn dispatch(
+    frontend: &Frontend,
+    call: Call<'_>,
+    wanted: DispatchRequest,
+) -> Result<DispatchResponse, Error> {
+    validation::task_queue(wanted.task_queue.as_ref(), call.sizes)?;
+    let mut request = wanted.request.unwrap_or_default();
+    match &mut request.variant {
+        None => return Err(Error::invalid("request is not set")),
+        Some(request::Variant::StartOperation(start)) => {
+            validation::blob(start.payload.as_ref(), call.sizes)?;
+            if start.request_id.is_empty() {
+                start.request_id = frontend.fresh_id();
+            }
+        }
+        Some(request::Variant::CancelOperation(_)) => {}
+    }
+    if !call.namespace.is_active_in(&frontend.about.cluster) {
+        let (current, active) = (frontend.about.cluster.to_string(), call.namespace.active.to_string());
+        return Err(Failure::NotActive { namespace: call.namespace.name.clone(), current, active }.into());
+    }
+    let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
+    let now = frontend.now();
+    request.scheduled_time = Some(now.into());
+    let patience = call.caller.deadline.map_or(Duration::ZERO, |deadline| deadline.since(now));
+    let name = wanted.task_queue.unwrap_or_default().name;
+    let queue = QueueKey::new(call.id(), QueueKind::Nexus, name.as_str());
+    // A little is left for the way back.
+    let answer = match frontend.matching.dispatch(queue, request, now + patience * 19 / 20).await {
+        Ok(answer) => answer,
+        Err(QueryError::NoPoller) => Answer::Silence(format!("upstream timeout: no worker polls task queue {name}")),
+        Err(QueryError::Timeout) => Answer::Silence("upstream timeout".into()),
+        Err(QueryError::Moved) => return Err(Failure::Moved.into()),
+    };
+    Ok(DispatchResponse { answer: Some(answer) })
+}
+
+pub(super) async fn poll(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::PollNexusTaskQueueRequest,
+) -> Result<Raw, Error> {
+    let until = poll::until(frontend, call)?;
+    let api::PollNexusTaskQueueRequest {
+        task_queue,
+        identity,
+        deployment_options: deployment,
+        worker_version_capabilities: version,
+        ..
+    } = request;
+    validation::poll(task_queue.as_ref(), &identity, deployment.as_ref(), version.as_ref(), call.sizes)?;
+    let task_queue = task_queue.unwrap_or_default().name;
+    let poller = Poller { identity, deployment, version, max_tasks_per_second: None, normal: None, share: None };
+    let queue = QueueKey::new(call.id(), QueueKind::Nexus, task_queue.as_str());
+    let astray = || Err(Error::Internal("other work came through a Nexus queue".into()));
+    let task = match poll::wait(frontend, call, queue, poller, until).await? {
+        Work::Nowhere => return Ok(Raw::default()),
+        Work::There(answer) => return Ok(Raw(answer)),
+        Work::Here(Match::Query(task)) => task,
+        Work::Here(Match::Task(_)) => return astray(),
+    };
+    let Question::Nexus(request, deadline) = task.question() else { return astray() };
+    let mut request = request.as_ref().clone();
+    request.header.insert("request-timeout".into(), format!("{}ms", deadline.since(frontend.now()).as_millis()));
+    // The caller waits in this cluster, even if the namespace moves before the worker answers.
+    let query = format!("{}@{}", task.id().0, frontend.about.cluster);
+    let task_token = QueryToken { namespace: call.id(), task_queue, query }.encode();
+    task.taken();
+    let response = api::PollNexusTaskQueueResponse { task_token, request: Some(request), ..Default::default() };
+    Ok(Raw(response.encode_to_vec().into()))
+}
+
+pub(super) async fn completed(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::RespondNexusTaskCompletedRequest,
+) -> Result<api::RespondNexusTaskCompletedResponse, Error> {
+    let mut response = request.response.unwrap_or_default();
+    if let Some(response::Variant::StartOperation(started)) = &mut response.variant
+        && let Some(start_operation_response::Variant::AsyncSuccess(begun)) = &mut started.variant
+    {
+        if begun.operation_token.is_empty() {
+            begun.operation_token = std::mem::take(&mut begun.operation_id);
+        }
+        if begun.operation_token.is_empty() {
+            return Err(Error::invalid("missing operation token in response"));
+        }
+        validation::operation_token(&begun.operation_token)?;
+    }
+    answer(frontend, call, &request.task_token, Answer::Response(response)).await.map(|()| Default::default())
+}
+
+pub(super) async fn failed(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::RespondNexusTaskFailedRequest,
+) -> Result<api::RespondNexusTaskFailedResponse, Error> {
+    let said = match (request.failure, request.error) {
+        (Some(failure), _) if matches!(failure.failure_info, Some(FailureInfo::NexusHandlerFailureInfo(_))) => {
+            Answer::Failure(failure)
+        }
+        (None, Some(error)) => Answer::Error(error),
+        _ => return Err(Error::invalid("request must contain error or failure with NexusHandlerFailureInfo")),
+    };
+    answer(frontend, call, &request.task_token, said).await.map(|()| Default::default())
+}
+
+/// Give a worker's answer to the caller that waits for it.
+async fn answer(frontend: &Frontend, call: Call<'_>, token: &[u8], answer: Answer) -> Result<(), Error> {
+    let malformed = || Error::invalid("Error deserializing task token.");
+    let token = QueryToken::decode(token).map_err(|_| malformed())?;
+    let (id, cluster) = token.query.split_once('@').ok_or_else(malformed)?;
+    let id = QueryId(id.parse().map_err(|_| malformed())?);
+    if token.namespace != call.id() {
+        return Err(Error::invalid("Operation requested with a token from a different namespace."));
+    }
+    let is_here = cluster == frontend.about.cluster.as_str();
+    if !is_here && !call.caller.was_forwarded() {
+        frontend.forward(call.caller, &cluster.into(), call.id()).await?;
+    } else if !is_here || !frontend.matching.answer_dispatch(call.id(), id, answer) {
+        return Err(Error::not_found("Nexus task not found or already expired"));
+    }
+    Ok(())
+}
+
+pub(super) async fn complete_operation(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: CompleteRequest,
+) -> Result<CompleteResponse, Error> {
+    let (named, completion) = (request.operation.unwrap_or_default(), request.completion.unwrap_or_default());
+    let run = RunId::parse(&named.run_id).ok().filter(|_| (1..=call.sizes.id).contains(&named.workflow_id.len()));
+    let run = run.ok_or_else(|| Error::invalid("invalid callback token"))?;
+    validation::operation_token(&completion.operation_token)?;
+    let workflow = WorkflowKey { namespace: call.id(), workflow: named.workflow_id.as_str().into() };
+    frontend.tell(workflow, Some(run), io::Call::CompleteOperation(Box::new(named), Box::new(completion))).await?;
+    Ok(CompleteResponse {})
+}

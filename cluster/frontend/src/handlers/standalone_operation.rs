@@ -1,0 +1,204 @@
+//! Nexus operations without a workflow. The core keeps each as a run of its own.
+
+use prost::Message;
+use proto::{
+    meridian::activity::v1::Order,
+    temporal::api::{
+        common::v1::SearchAttributes,
+        enums::v1::{NexusOperationWaitStage as Stage, WorkflowExecutionStatus},
+        nexus::v1::NexusOperationExecutionListInfo,
+        workflowservice::v1::{
+            self as api, DescribeNexusOperationExecutionResponse as Description,
+            count_nexus_operation_executions_response::AggregationGroup,
+            describe_nexus_operation_execution_response::Outcome, poll_nexus_operation_execution_response as polled,
+        },
+    },
+};
+use replicator::{
+    ids::{RunId, RunKey, WorkflowKey},
+    io::{self, Response, VisibilityRecord},
+    nexus,
+    search::value::shown,
+    time::proto_duration,
+};
+use store::visibility::filter;
+
+use super::{
+    Call,
+    standalone::{Described, read, read_news, run_id, wait},
+    visibility::{counts, names, refused},
+};
+use crate::{
+    errors::Error,
+    frontend::{Frontend, unexpected},
+    validation,
+};
+
+pub(super) async fn start(
+    frontend: &Frontend,
+    call: Call<'_>,
+    mut request: api::StartNexusOperationExecutionRequest,
+) -> Result<api::StartNexusOperationExecutionResponse, Error> {
+    let (workflow, _) = named(call, &request.operation_id, "")?;
+    validation::standalone_operation(&request, call.sizes)?;
+    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
+    match frontend
+        .ask(workflow, None, io::Call::StartOperation(Box::new(request)))
+        .await
+        .map_err(Error::of_operation)?
+    {
+        Response::Started(started) => {
+            Ok(api::StartNexusOperationExecutionResponse { run_id: started.run_id, started: started.started })
+        }
+        other => Err(unexpected(&other)),
+    }
+}
+
+pub(super) async fn describe(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::DescribeNexusOperationExecutionRequest,
+) -> Result<api::DescribeNexusOperationExecutionResponse, Error> {
+    let named = named(call, &request.operation_id, &request.run_id)?;
+    let news: Option<Description> = read_news(frontend, call, named, &request.long_poll_token).await?;
+    let Some(mut described) = news else { return Ok(Default::default()) };
+    described.long_poll_token = described.token();
+    described.input.take_if(|_| !request.include_input);
+    described.outcome.take_if(|_| !request.include_outcome);
+    if let Some(info) = &mut described.info {
+        info.search_attributes = info.search_attributes.take().map(|found| shown(found, names(call)));
+    }
+    Ok(described)
+}
+
+/// Wait until it has started, or is over.
+pub(super) async fn poll(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::PollNexusOperationExecutionRequest,
+) -> Result<api::PollNexusOperationExecutionResponse, Error> {
+    let (workflow, run) = named(call, &request.operation_id, &request.run_id)?;
+    let stage = Stage::try_from(request.wait_stage).map_err(|_| Error::invalid("unsupported wait_stage"))?;
+    let described: Description = read(frontend, workflow.clone(), run).await?;
+    let run = RunId::parse(&described.run_id).map_err(|_| Error::Internal("a run without an id".into()))?;
+    let has_started =
+        |described: &Description| described.info.as_ref().is_some_and(|info| !info.operation_token.is_empty());
+    let is_there =
+        |described: &Description| described.outcome.is_some() || stage == Stage::Started && has_started(described);
+    let Some(described) = wait(frontend, call, RunKey { workflow, run }, described, is_there).await? else {
+        return Ok(Default::default());
+    };
+    Ok(api::PollNexusOperationExecutionResponse {
+        run_id: described.run_id,
+        wait_stage: if described.outcome.is_some() { Stage::Closed } else { Stage::Started }.into(),
+        operation_token: described.info.unwrap_or_default().operation_token,
+        outcome: described.outcome.map(|outcome| match outcome {
+            Outcome::Result(result) => polled::Outcome::Result(result),
+            Outcome::Failure(failure) => polled::Outcome::Failure(failure),
+        }),
+    })
+}
+
+pub(super) async fn request_cancel(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::RequestCancelNexusOperationExecutionRequest,
+) -> Result<api::RequestCancelNexusOperationExecutionResponse, Error> {
+    let (workflow, run) = named(call, &request.operation_id, &request.run_id)?;
+    let order = order(frontend, call, request.request_id, request.identity, request.reason)?;
+    frontend.tell(workflow, run, io::Call::CancelOperation(order)).await.map(|()| Default::default())
+}
+
+pub(super) async fn terminate(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::TerminateNexusOperationExecutionRequest,
+) -> Result<api::TerminateNexusOperationExecutionResponse, Error> {
+    let (workflow, run) = named(call, &request.operation_id, &request.run_id)?;
+    let order = order(frontend, call, request.request_id, request.identity, request.reason)?;
+    frontend.tell(workflow, run, io::Call::TerminateOperation(order)).await.map(|()| Default::default())
+}
+
+pub(super) async fn delete(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::DeleteNexusOperationExecutionRequest,
+) -> Result<api::DeleteNexusOperationExecutionResponse, Error> {
+    let (workflow, run) = named(call, &request.operation_id, &request.run_id)?;
+    frontend.tell(workflow, run, io::Call::Delete).await.map(|()| Default::default())
+}
+
+pub(super) async fn list(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::ListNexusOperationExecutionsRequest,
+) -> Result<api::ListNexusOperationExecutionsResponse, Error> {
+    let query = filter::parse_operations(&request.query, names(call)).map_err(Error::invalid)?;
+    let size = usize::try_from(request.page_size).unwrap_or(0);
+    let page = frontend.lists.list(call.id(), &query, size, &request.next_page_token).await.map_err(refused)?;
+    let operations = page.records.into_iter().map(|record| entry(record, call)).collect();
+    Ok(api::ListNexusOperationExecutionsResponse { operations, next_page_token: page.next })
+}
+
+pub(super) async fn count(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::CountNexusOperationExecutionsRequest,
+) -> Result<api::CountNexusOperationExecutionsResponse, Error> {
+    let query = filter::parse_operations(&request.query, names(call)).map_err(Error::invalid)?;
+    let counted = counts(frontend.lists.count(call.id(), &query).await.map_err(refused)?);
+    let groups = counted
+        .groups
+        .into_iter()
+        .map(|group| AggregationGroup { group_values: group.group_values, count: group.count });
+    Ok(api::CountNexusOperationExecutionsResponse { count: counted.count, groups: groups.collect() })
+}
+
+/// The run of an operation that a request names.
+fn named(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<RunId>), Error> {
+    validation::operation_id(id, call.sizes)?;
+    Ok((WorkflowKey { namespace: call.id(), workflow: nexus::workflow_id(id).as_str().into() }, run_id(run)?))
+}
+
+fn order(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request_id: String,
+    identity: String,
+    reason: String,
+) -> Result<Box<Order>, Error> {
+    validation::order(&request_id, &identity, &reason, call.sizes)?;
+    let request_id = if request_id.is_empty() { frontend.fresh_id() } else { request_id };
+    Ok(Box::new(Order { request_id, identity, reason }))
+}
+
+impl Described for Description {
+    const CALL: io::Call = io::Call::DescribeOperation;
+
+    fn of(response: Response) -> Result<Self, Error> {
+        if let Response::DescribedOperation(described) = response { Ok(*described) } else { Err(unexpected(&response)) }
+    }
+
+    fn transitions(&self) -> i64 {
+        self.info.as_ref().map_or(0, |info| info.state_transition_count)
+    }
+}
+
+/// An operation in a list.
+fn entry(record: VisibilityRecord, call: Call<'_>) -> NexusOperationExecutionListInfo {
+    let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
+    NexusOperationExecutionListInfo {
+        operation_id: record.run.workflow.workflow.as_str().strip_prefix(nexus::PREFIX).unwrap_or_default().into(),
+        run_id: record.run.run.to_string(),
+        endpoint: record.root.unwrap_or_default().workflow_id,
+        service: record.task_queue,
+        operation: record.workflow_type,
+        schedule_time: Some(record.start_time.into()),
+        close_time: record.close_time.map(Into::into),
+        status: nexus::status(WorkflowExecutionStatus::try_from(record.status).unwrap_or_default()).into(),
+        search_attributes: Some(shown(attributes, names(call))),
+        state_transition_count: record.state_transitions,
+        execution_duration: record.close_time.map(|closed| proto_duration(closed.since(record.start_time))),
+        ..NexusOperationExecutionListInfo::default()
+    }
+}

@@ -1,0 +1,222 @@
+//! Nexus endpoints. All connected clusters have the same, and each may change them.
+//!
+//! They are one document in the store. A cluster sends it to its peers after a change, and compares it with theirs every
+//! few seconds. A cluster that never had an endpoint sends nothing.
+
+mod table;
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use prost::Message;
+use proto::{
+    meridian::nexus::v1::{
+        self as wire, TellEndpointsRequest, TellEndpointsResponse, nexus_service_client::NexusServiceClient,
+    },
+    temporal::api::{
+        errordetails::v1::NotFoundFailure,
+        nexus::v1::{Endpoint, EndpointSpec},
+    },
+};
+use replicator::entropy::Entropy;
+use store::Unavailable;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+pub use self::table::Table;
+use crate::{
+    Clusters, Peer, Ports,
+    detached::detached,
+    status::{status, unavailable},
+};
+
+/// The endpoints of a cluster. Clones share them.
+#[derive(Clone)]
+pub struct NexusEndpoints(Arc<Shared>);
+
+struct Shared {
+    ports: Ports,
+    clusters: Clusters,
+    table: Mutex<Arc<Table>>,
+    /// Held by whoever writes. It draws ids.
+    writer: tokio::sync::Mutex<Entropy>,
+}
+
+impl NexusEndpoints {
+    /// There are none until they are read.
+    pub(crate) fn new(ports: Ports, clusters: Clusters) -> Self {
+        let writer = Entropy::new(!ports.seed).into();
+        Self(Arc::new(Shared { ports, clusters, table: Mutex::default(), writer }))
+    }
+
+    /// As they are now.
+    #[must_use]
+    pub fn table(&self) -> Arc<Table> {
+        self.0.table.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Read what the store has.
+    pub(crate) async fn read(&self) -> Result<Arc<Table>, Unavailable> {
+        let stored = self.0.ports.store.document(DOCUMENT).await?;
+        let Some((version, bytes)) = stored.filter(|(version, _)| self.table().version < Some(*version)) else {
+            return Ok(self.table());
+        };
+        let stored =
+            wire::Endpoints::decode(bytes).map_err(|error| Unavailable(format!("the Nexus endpoints: {error}")))?;
+        Ok(self.keep(Table::new(stored, Some(version))))
+    }
+
+    fn keep(&self, table: Table) -> Arc<Table> {
+        let (table, mut known) = (Arc::new(table), self.0.table.lock().unwrap_or_else(PoisonError::into_inner));
+        if known.version < table.version {
+            *known = table.clone();
+        }
+        table
+    }
+
+    /// Create an endpoint, or replace the one that has this id and version. Without a specification it is deleted.
+    pub(crate) async fn put(
+        &self,
+        old: Option<(String, i64)>,
+        spec: Option<EndpointSpec>,
+    ) -> Result<Option<Endpoint>, Status> {
+        let is_new = old.is_none();
+        let (id, version) = match old {
+            Some(old) => old,
+            None => (self.0.writer.lock().await.uuid().to_string(), 0),
+        };
+        let (now, key) = (Some((self.0.ports.clock)().into()), id.clone());
+        let written = self.change(move |table, next| {
+            let (created, changed) = match table.get(&key) {
+                None if is_new => (now, None),
+                None => return Err(not_found(&key)),
+                Some(old) if old.version == version => (old.created_time, now),
+                Some(old) => {
+                    let text = format!("nexus endpoint version mismatch. received: {version} expected {}", old.version);
+                    return Err(Status::failed_precondition(text));
+                }
+            };
+            if let Some(spec) = spec.as_ref().filter(|spec| table.names().get(&spec.name).is_some_and(|id| *id != key))
+            {
+                return Err(Status::already_exists(format!("Endpoint with name {} already registered", spec.name)));
+            }
+            next.all.insert(
+                key.clone(),
+                wire::Endpoint { version: version.saturating_add(1), spec: spec.clone(), created, changed },
+            );
+            if spec.is_some() && LARGEST < next.encoded_len() {
+                return Err(Status::failed_precondition(format!("all endpoints together may have {LARGEST} bytes")));
+            }
+            Ok(())
+        });
+        let written = written.await?;
+        self.meet_peers(SOON).await;
+        Ok(written.get(&id))
+    }
+
+    /// Write what `decide` makes of the table, and tell the other hosts.
+    async fn change(
+        &self,
+        decide: impl Fn(&Table, &mut wire::Endpoints) -> Result<(), Status> + Send + 'static,
+    ) -> Result<Arc<Table>, Status> {
+        let this = self.clone();
+        let work = async move {
+            let _writer = this.0.writer.lock().await;
+            for _ in 0..ATTEMPTS {
+                let table = this.read().await.map_err(|cause| unavailable(&cause))?;
+                let mut next = table.stored.clone();
+                decide(&table, &mut next)?;
+                if next == table.stored {
+                    return Ok(table);
+                }
+                let written =
+                    this.0.ports.store.put_document(DOCUMENT, table.version, next.encode_to_vec().into()).await;
+                let written = written.map(|version| version.map(|version| this.keep(Table::new(next, Some(version)))));
+                // A write that has failed may be there all the same.
+                this.0.ports.tell().await;
+                if let Some(table) = written.map_err(|cause| unavailable(&cause))? {
+                    return Ok(table);
+                }
+            }
+            Err(Status::unavailable("other hosts are changing endpoints; try again"))
+        };
+        detached(&self.0.ports.spawn, work).await
+    }
+
+    /// A peer says what it has.
+    ///
+    /// # Errors
+    ///
+    /// When the store does not answer.
+    pub async fn hear(&self, told: TellEndpointsRequest) -> Result<TellEndpointsResponse, Status> {
+        let table = match told.endpoints {
+            Some(theirs) => self.merge(theirs).await?,
+            None => self.table(),
+        };
+        Ok(TellEndpointsResponse { endpoints: (table.digest != told.digest).then(|| table.stored.clone()) })
+    }
+
+    async fn merge(&self, theirs: wire::Endpoints) -> Result<Arc<Table>, Status> {
+        self.change(move |_, next| {
+            table::merge(next, &theirs);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Compare them with those of the peers, for ever.
+    pub(crate) async fn keep_in_step(self) {
+        loop {
+            if self.table().version.is_some() {
+                self.meet_peers(PATIENCE).await;
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    async fn meet_peers(&self, patience: Duration) {
+        let peers: Vec<Peer> = self.0.clusters.view().peers.values().cloned().collect();
+        let meetings = peers.into_iter().map(|peer| async move {
+            if let Err(status) = self.meet(&peer).await {
+                tracing::debug!(cluster = %peer.name, %status, "Nexus endpoints are not compared");
+            }
+        });
+        // Whoever is late hears of it next time.
+        let _ = timeout(patience, join_all(meetings)).await;
+    }
+
+    async fn meet(&self, peer: &Peer) -> Result<(), Status> {
+        let mut client = NexusServiceClient::new(peer.channel.clone()).max_decoding_message_size(8 * LARGEST);
+        let compared =
+            client.tell_endpoints(TellEndpointsRequest { digest: self.table().digest, endpoints: None }).await?;
+        let Some(theirs) = compared.into_inner().endpoints else { return Ok(()) };
+        let both = self.merge(theirs).await?;
+        client
+            .tell_endpoints(TellEndpointsRequest { digest: both.digest, endpoints: Some(both.stored.clone()) })
+            .await
+            .map(drop)
+    }
+}
+
+/// There is no endpoint of this id.
+pub(crate) fn not_found(id: &str) -> Status {
+    status(Code::NotFound, format!("could not find Nexus endpoint with ID: {id}"), NotFoundFailure::default())
+}
+
+const DOCUMENT: &str = "nexus-endpoints";
+
+/// Bytes of all endpoints.
+const LARGEST: usize = 4 << 20;
+
+/// How often a change is decided again because another host was quicker.
+const ATTEMPTS: usize = 8;
+
+/// How long an operator waits for the peers to hear of a change.
+const SOON: Duration = Duration::from_secs(1);
+
+/// Between two comparisons, and how long one may take.
+const AGAIN: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(10);

@@ -1,0 +1,121 @@
+//! All Nexus endpoints, and how those of two clusters become one table.
+
+use std::sync::Arc;
+
+use prost::Message;
+use proto::{
+    meridian::nexus::v1 as wire,
+    temporal::api::nexus::v1::{Endpoint, EndpointSpec},
+};
+use replicator::{nexus, time::Timestamp};
+
+/// The endpoints at one moment. Those that were deleted stay without their specification, so no peer brings them back.
+#[derive(Debug, Default)]
+pub struct Table {
+    pub(super) stored: wire::Endpoints,
+    /// Of the document in the store.
+    pub(super) version: Option<i64>,
+    /// Stands for all of it.
+    pub(super) digest: u64,
+    names: Arc<nexus::Endpoints>,
+}
+
+impl Table {
+    pub(super) fn new(stored: wire::Endpoints, version: Option<i64>) -> Self {
+        // Clusters that did not hear each other may each have given a name. It means the older endpoint.
+        let mut named: Vec<_> =
+            stored.all.iter().filter_map(|(id, one)| Some((time(one.created), id, &one.spec.as_ref()?.name))).collect();
+        named.sort_unstable();
+        let mut names = nexus::Endpoints::new();
+        for (_, id, name) in named {
+            names.entry(name.clone()).or_insert_with(|| id.clone());
+        }
+        let digest =
+            stored.encode_to_vec().iter().fold(0, |sum: u64, byte| (sum ^ u64::from(*byte)).wrapping_mul(FNV_PRIME));
+        Self { stored, version, digest, names: Arc::new(names) }
+    }
+
+    /// Their ids by name.
+    #[must_use]
+    pub fn names(&self) -> &Arc<nexus::Endpoints> {
+        &self.names
+    }
+
+    /// The specification of an endpoint.
+    #[must_use]
+    pub fn spec(&self, id: &str) -> Option<&EndpointSpec> {
+        self.stored.all.get(id)?.spec.as_ref()
+    }
+
+    /// Whether there was an endpoint of this id. Otherwise this cluster may still hear of one.
+    #[must_use]
+    pub fn was_deleted(&self, id: &str) -> bool {
+        self.stored.all.get(id).is_some_and(|one| one.spec.is_none())
+    }
+
+    /// An endpoint as operators see it.
+    #[must_use]
+    pub fn get(&self, id: &str) -> Option<Endpoint> {
+        let one = self.stored.all.get(id)?;
+        Some(Endpoint {
+            version: one.version,
+            id: id.into(),
+            spec: Some(one.spec.clone()?),
+            created_time: one.created,
+            last_modified_time: one.changed,
+            url_prefix: format!("/nexus/endpoints/{id}/services"),
+        })
+    }
+
+    /// Those from an id on, in the order of their ids.
+    pub fn from(&self, first: &str) -> impl Iterator<Item = Endpoint> {
+        self.stored.all.range(first.to_owned()..).filter_map(|(id, _)| self.get(id))
+    }
+}
+
+/// Take over what is newer in `theirs`. A deletion wins, then the higher version, then the later change.
+pub(super) fn merge(ours: &mut wire::Endpoints, theirs: &wire::Endpoints) {
+    let rank = |one: &wire::Endpoint| (one.spec.is_none(), one.version, time(one.changed), one.encode_to_vec());
+    for (id, their) in &theirs.all {
+        if ours.all.get(id).is_none_or(|our| our != their && rank(our) < rank(their)) {
+            ours.all.insert(id.clone(), their.clone());
+        }
+    }
+}
+
+fn time(time: Option<impl Into<Timestamp>>) -> Option<Timestamp> {
+    time.map(Into::into)
+}
+
+const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each is an id, a version, a name that is empty if it was deleted, and when it was created.
+    fn endpoints(all: &[(&str, i64, &str, i64)]) -> wire::Endpoints {
+        let one = |&(id, version, name, created): &(&str, i64, &str, i64)| {
+            let spec = (!name.is_empty()).then(|| EndpointSpec { name: name.into(), ..EndpointSpec::default() });
+            (
+                id.to_owned(),
+                wire::Endpoint { version, spec, created: Some(Timestamp::from_millis(created).into()), changed: None },
+            )
+        };
+        wire::Endpoints { all: all.iter().map(one).collect() }
+    }
+
+    #[test]
+    fn clusters_that_changed_endpoints_apart_agree_when_they_meet() {
+        let a = endpoints(&[("1", 2, "", 1), ("2", 2, "left", 1), ("3", 3, "newer", 1), ("4", 1, "twin", 9)]);
+        let b = endpoints(&[("1", 7, "changed", 1), ("2", 2, "right", 1), ("3", 2, "older", 1), ("5", 1, "twin", 8)]);
+        let [at_a, at_b] = [(&a, &b), (&b, &a)].map(|(ours, theirs)| {
+            let mut ours = ours.clone();
+            merge(&mut ours, theirs);
+            Table::new(ours, None)
+        });
+        assert_eq!((&at_a.stored, at_a.digest), (&at_b.stored, at_b.digest));
+        assert!(at_a.was_deleted("1"));
+        assert_eq!((at_a.names["newer"].as_str(), at_a.names["twin"].as_str()), ("3", "5"));
+    }
+}

@@ -1,0 +1,119 @@
+//! Links between callers and handlers: messages in histories, URLs between them.
+
+use http::HeaderMap;
+use proto::temporal::api::{
+    common::v1::{
+        Link,
+        link::{
+            self, Variant,
+            workflow_event::{EventReference, Reference, RequestIdReference},
+        },
+    },
+    enums::v1::EventType,
+    nexus::v1 as api,
+};
+
+use crate::headers::{LINK, escaped, parameter, parts};
+
+/// A link as a URL, if there is one for its kind.
+pub(crate) fn write(link: &Link) -> Option<api::Link> {
+    let (kind, [namespace, list, id, run], end) = match link.variant.as_ref()? {
+        Variant::WorkflowEvent(to) => (
+            "WorkflowEvent",
+            [&*to.namespace, "workflows", &to.workflow_id, &to.run_id],
+            format!("history?{}", query(to.reference.as_ref()?)),
+        ),
+        Variant::Activity(to) => {
+            ("Activity", [&*to.namespace, "activities", &to.activity_id, &to.run_id], "details".into())
+        }
+        Variant::NexusOperation(to) => {
+            ("NexusOperation", [&*to.namespace, "nexus-operations", &to.operation_id, &to.run_id], "details".into())
+        }
+        _ => return None,
+    };
+    let url = format!("{SCHEME}/namespaces/{}/{list}/{}/{}/{end}", escaped(namespace), escaped(id), escaped(run));
+    Some(api::Link { url, r#type: format!("temporal.api.common.v1.Link.{kind}") })
+}
+
+fn query(reference: &Reference) -> String {
+    match reference {
+        Reference::EventRef(to) => {
+            format!("eventID={}&eventType={:?}&referenceType=EventReference", to.event_id, to.event_type())
+        }
+        Reference::RequestIdRef(to) => format!(
+            "eventType={:?}&referenceType=RequestIdReference&requestID={}",
+            to.event_type(),
+            escaped(&to.request_id)
+        ),
+    }
+}
+
+/// The links that an event can hold. Others are left out.
+pub(crate) fn read_all(links: &[api::Link]) -> Vec<Link> {
+    links.iter().filter(|link| link.url.len() <= LONGEST).filter_map(read).take(MOST).collect()
+}
+
+fn read(link: &api::Link) -> Option<Link> {
+    let url = link.url.strip_prefix(SCHEME)?;
+    let (path, query) = url.split_once('?').unwrap_or((url, ""));
+    let parts = parts(path);
+    let [_, namespace, list, id, run_id] = parts.first_chunk()?.clone();
+    let variant = match (list.as_str(), parts.get(5).map(String::as_str)) {
+        ("workflows", Some("history")) => Variant::WorkflowEvent(link::WorkflowEvent {
+            namespace,
+            workflow_id: id,
+            run_id,
+            reference: Some(reference(query)?),
+        }),
+        ("workflows", None) => {
+            Variant::Workflow(link::Workflow { namespace, workflow_id: id, run_id, reason: parameter(query, "reason") })
+        }
+        ("activities", _) => Variant::Activity(link::Activity { namespace, activity_id: id, run_id }),
+        ("nexus-operations", _) => {
+            Variant::NexusOperation(link::NexusOperation { namespace, operation_id: id, run_id })
+        }
+        _ => return None,
+    };
+    Some(Link { variant: Some(variant) })
+}
+
+fn reference(query: &str) -> Option<Reference> {
+    // SDKs write the type in either form.
+    let name = parameter(query, "eventType");
+    let shouted =
+        name.chars().flat_map(|letter| [letter.is_uppercase().then_some('_'), Some(letter.to_ascii_uppercase())]);
+    let shouted = format!("EVENT_TYPE{}", shouted.flatten().collect::<String>());
+    let event_type = EventType::from_str_name(&name).or_else(|| EventType::from_str_name(&shouted))?.into();
+    match parameter(query, "referenceType").as_str() {
+        "EventReference" => Some(Reference::EventRef(EventReference {
+            event_id: parameter(query, "eventID").parse().unwrap_or(0),
+            event_type,
+        })),
+        "RequestIdReference" => {
+            Some(Reference::RequestIdRef(RequestIdReference { request_id: parameter(query, "requestID"), event_type }))
+        }
+        _ => None,
+    }
+}
+
+/// A link as the value of a header.
+pub(crate) fn header(link: &api::Link) -> String {
+    format!("<{}>; type=\"{}\"", link.url, link.r#type)
+}
+
+/// The links in headers.
+pub(crate) fn of_headers(headers: &HeaderMap) -> Vec<api::Link> {
+    let one = |text: &str| {
+        let (url, rest) = text.split_once('>')?;
+        let kind = rest.split([';', ',']).find_map(|part| part.trim().strip_prefix("type="))?;
+        Some(api::Link { url: url.into(), r#type: kind.trim_matches('"').into() })
+    };
+    let values = headers.get_all(LINK).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split('<')).filter_map(one).collect()
+}
+
+const SCHEME: &str = "temporal://";
+
+/// Links of one event, and bytes of each.
+const MOST: usize = 10;
+const LONGEST: usize = 4000;

@@ -1,0 +1,211 @@
+//! Requests of callers and handlers that come over HTTP, and the responses to them.
+
+#![allow(deprecated, reason = "older workers use `operation_error`")]
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use http::{HeaderValue, Response, StatusCode, request::Parts};
+use proto::{
+    meridian::nexus::v1::{Completion, Outcome, Reference, dispatch_response::Answer},
+    temporal::api::{
+        failure::v1::Failure,
+        nexus::v1::{self as api, request, response, start_operation_response::Variant as Started},
+    },
+};
+use serde_json::{Value, json};
+
+use crate::{
+    failures::{self, handler_error},
+    headers::{self, parameter, text},
+    links, payloads, tasks,
+};
+
+/// What a path leads to.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Route {
+    /// A handler. The rest of the path says what it is to do.
+    Handler(Handler, Vec<String>),
+    /// The run that waits for an operation. The token names its namespace, whatever the path says.
+    Callback,
+}
+
+/// How a path names a handler.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Handler {
+    /// By the id of an endpoint.
+    Endpoint(String),
+    /// By where its workers poll.
+    Queue(api::endpoint_target::Worker),
+}
+
+impl Route {
+    /// `None`: the path is none of Nexus.
+    #[must_use]
+    pub fn of(path: &str) -> Option<Self> {
+        let parts = path.contains("/nexus").then(|| headers::parts(path))?;
+        match parts.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            ["nexus", "callback"] | ["namespaces", _, "nexus", "callback"] => Some(Self::Callback),
+            ["nexus", "endpoints", id, "services", ..] => {
+                Some(Self::Handler(Handler::Endpoint(id.into()), parts[4..].into()))
+            }
+            ["namespaces", namespace, "task-queues", queue, "nexus-services", ..] => {
+                let workers = api::endpoint_target::Worker { namespace: namespace.into(), task_queue: queue.into() };
+                Some(Self::Handler(Handler::Queue(workers), parts[5..].into()))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// What a caller wants of a handler.
+///
+/// # Errors
+///
+/// A handler error that says what is wrong.
+pub fn request(path: &[String], head: &Parts, body: Bytes) -> Result<api::Request, Box<Failure>> {
+    let query = head.uri.query().unwrap_or_default();
+    let mut header = texts(head);
+    let variant = match path {
+        [service, operation] => {
+            let of_callback = |(name, value): (&String, &String)| {
+                Some((name.strip_prefix(headers::OF_CALLBACK)?.to_owned(), value.clone()))
+            };
+            request::Variant::StartOperation(api::StartOperationRequest {
+                service: service.clone(),
+                operation: operation.clone(),
+                request_id: text(&head.headers, headers::REQUEST_ID).into(),
+                callback: parameter(query, "callback"),
+                payload: Some(payloads::read(text(&head.headers, headers::CONTENT_TYPE), body).map_err(bad)?),
+                callback_header: header.iter().filter_map(of_callback).collect(),
+                links: links::of_headers(&head.headers),
+            })
+        }
+        [service, operation, verb] if verb == "cancel" => {
+            let token = header.remove(headers::TOKEN).unwrap_or_else(|| parameter(query, "token"));
+            if token.is_empty() {
+                return Err(bad("missing operation token"));
+            }
+            tasks::cancellation(service, operation, &token)
+        }
+        [service, operation, token, verb] if verb == "cancel" => tasks::cancellation(service, operation, token),
+        _ => return Err(handler_error(404, "the path names no service and operation").into()),
+    };
+    let capabilities = request::Capabilities {
+        temporal_failure_responses: header.remove(headers::KNOWS_CAUSES).is_some_and(|said| said == "true"),
+    };
+    // A worker must not be able to act as its caller.
+    let is_secret = |name: &str| name.starts_with("authorization") || name.starts_with("meridian-") || name == "cookie";
+    header.retain(|name, _| !name.starts_with(headers::OF_CALLBACK) && !is_secret(name));
+    Ok(api::Request { header, capabilities: Some(capabilities), variant: Some(variant), ..api::Request::default() })
+}
+
+/// What a handler says of the end of an operation.
+///
+/// # Errors
+///
+/// A handler error that says what is wrong.
+pub fn completion(head: &Parts, body: Bytes) -> Result<(Reference, Completion), Box<Failure>> {
+    let header = |name| text(&head.headers, name);
+    let outcome = match header(headers::STATE) {
+        "succeeded" => Outcome {
+            result: Some(payloads::read(header(headers::CONTENT_TYPE), body).map_err(bad)?),
+            ..Outcome::default()
+        },
+        state @ ("failed" | "canceled") => {
+            let failure = failures::parse(&body).ok_or_else(|| bad("the body is no failure"))?;
+            Outcome { result: None, failure: Some(failure), is_canceled: state == "canceled" }
+        }
+        state => return Err(bad(format!("invalid request operation state: {state:?}"))),
+    };
+    let completion = Completion {
+        outcome: Some(outcome),
+        close_time: header(headers::CLOSE_TIME).parse().ok(),
+        operation_token: header(headers::TOKEN).into(),
+        start_time: None,
+        links: links::read_all(&links::of_headers(&head.headers)),
+    };
+    Ok((tasks::reference(&texts(head))?, completion))
+}
+
+fn texts(head: &Parts) -> BTreeMap<String, String> {
+    let names = head.headers.keys().map(http::HeaderName::as_str).filter(|name| !headers::is_of_transport(name));
+    names.map(|name| (name.to_owned(), text(&head.headers, name).to_owned())).collect()
+}
+
+fn bad(why: impl Into<String>) -> Box<Failure> {
+    handler_error(400, why).into()
+}
+
+/// A worker's answer, for its caller. `knows_causes`: the caller has said that it understands failures with causes.
+#[must_use]
+pub fn response(answer: Answer, knows_causes: bool) -> Response<Bytes> {
+    let unsuccessful = |state: &str, cause: Value| {
+        let failure = if knows_causes { failures::operation_error(state, cause) } else { cause };
+        with(json(424, &failure), headers::STATE, state)
+    };
+    let of_handler = |error: &Failure, cause: Option<Value>| match cause.filter(|_| !knows_causes) {
+        Some(cause) => refusal(error).map(|_| cause.to_string().into()),
+        None => refusal(error),
+    };
+    let linked = |response, all: &[api::Link]| {
+        all.iter().fold(response, |response, link| with(response, headers::LINK, &links::header(link)))
+    };
+    let failed = match answer {
+        Answer::Failure(error) => of_handler(&error, error.cause.as_deref().map(failures::write)),
+        Answer::Error(error) => {
+            of_handler(&failures::of_old_error(&error), error.failure.as_ref().map(failures::write_old))
+        }
+        Answer::Silence(why) => refusal(&handler_error(520, why)),
+        Answer::Response(response) => match response.variant {
+            Some(response::Variant::CancelOperation(_)) => return plain(202, Default::default()),
+            Some(response::Variant::StartOperation(api::StartOperationResponse { variant: Some(started) })) => {
+                match started {
+                    Started::SyncSuccess(done) => {
+                        return linked(plain(200, payloads::write(done.payload.as_ref())), &done.links);
+                    }
+                    Started::AsyncSuccess(begun) => {
+                        return linked(
+                            json(201, &json!({"token": begun.operation_token, "state": "running"})),
+                            &begun.links,
+                        );
+                    }
+                    Started::Failure(failure) => {
+                        unsuccessful(tasks::state(tasks::is_cancellation(&failure)), failures::write(&failure))
+                    }
+                    Started::OperationError(error) => {
+                        unsuccessful(&error.operation_state, failures::write_old(&error.failure.unwrap_or_default()))
+                    }
+                }
+            }
+            _ => refusal(&handler_error(500, "the handler's answer is empty")),
+        },
+    };
+    with(failed, "temporal-nexus-failure-source", "worker")
+}
+
+/// A handler error as a response.
+#[must_use]
+pub fn refusal(error: &Failure) -> Response<Bytes> {
+    let is_retryable = failures::retry_override(error).map(|said| said.to_string()).unwrap_or_default();
+    with(json(failures::status(error), &failures::write(error)), headers::RETRYABLE, &is_retryable)
+}
+
+fn json(status: u16, body: &Value) -> Response<Bytes> {
+    plain(status, (headers::JSON.into(), body.to_string().into()))
+}
+
+fn plain(status: u16, (kind, body): (String, Bytes)) -> Response<Bytes> {
+    let mut response = Response::new(body);
+    *response.status_mut() = StatusCode::from_u16(status).expect("it has three digits");
+    with(response, headers::CONTENT_TYPE, &kind)
+}
+
+/// Add a header, unless it is empty, or a worker gave a value that no header can have.
+fn with(mut response: Response<Bytes>, name: &'static str, value: &str) -> Response<Bytes> {
+    if let Some(value) = HeaderValue::from_str(value).ok().filter(|value| !value.is_empty()) {
+        // There is room for thousands.
+        let _ = response.headers_mut().try_append(name, value);
+    }
+    response
+}

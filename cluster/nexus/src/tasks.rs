@@ -1,0 +1,140 @@
+//! What a run wants as a request for a handler, and what the handler's answer means to the run.
+
+#![allow(deprecated, reason = "older workers use `operation_id` and `operation_error`")]
+
+use std::{collections::BTreeMap, time::Duration};
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use prost::Message;
+use proto::{
+    meridian::nexus::v1::{Outcome, Reference, dispatch_response::Answer},
+    temporal::api::{
+        common::v1::Link,
+        failure::v1::{Failure, failure::FailureInfo},
+        history::v1::NexusOperationScheduledEventAttributes as Scheduled,
+        nexus::v1::{
+            CancelOperationRequest, Request, StartOperationRequest, request, response,
+            start_operation_response::Variant as Started,
+        },
+    },
+};
+use replicator::{io::Delivery, nexus::LONGEST_TOKEN};
+
+use crate::{
+    failures::{self, handler_error},
+    headers::CALLBACK_TOKEN,
+    links,
+};
+
+/// The request to start an operation. `callback`: the URL at which its end is to be told.
+#[must_use]
+pub fn start(
+    operation: &Scheduled,
+    reference: &Reference,
+    link: &Link,
+    timeout: Option<Duration>,
+    callback: String,
+) -> Request {
+    let start = StartOperationRequest {
+        service: operation.service.clone(),
+        operation: operation.operation.clone(),
+        request_id: operation.request_id.clone(),
+        callback,
+        payload: operation.input.clone(),
+        callback_header: [(CALLBACK_TOKEN.to_owned(), URL_SAFE_NO_PAD.encode(reference.encode_to_vec()))].into(),
+        links: links::write(link).into_iter().collect(),
+    };
+    let mut request = request(operation, request::Variant::StartOperation(start));
+    if let Some(timeout) = timeout {
+        request.header.entry("operation-timeout".into()).or_insert_with(|| format!("{}ms", timeout.as_millis()));
+    }
+    request
+}
+
+/// The request to cancel an operation.
+#[must_use]
+pub fn cancel(operation: &Scheduled, token: &str) -> Request {
+    request(operation, cancellation(&operation.service, &operation.operation, token))
+}
+
+pub(crate) fn cancellation(service: &str, operation: &str, token: &str) -> request::Variant {
+    request::Variant::CancelOperation(CancelOperationRequest {
+        service: service.into(),
+        operation: operation.into(),
+        operation_id: token.into(),
+        operation_token: token.into(),
+    })
+}
+
+fn request(operation: &Scheduled, variant: request::Variant) -> Request {
+    Request {
+        header: operation.nexus_header.clone(),
+        capabilities: Some(request::Capabilities { temporal_failure_responses: true }),
+        endpoint: operation.endpoint.clone(),
+        variant: Some(variant),
+        scheduled_time: None,
+    }
+}
+
+/// The operation that the headers of a callback name.
+///
+/// # Errors
+///
+/// A handler error, if they name none.
+pub fn reference(header: &BTreeMap<String, String>) -> Result<Reference, Box<Failure>> {
+    let bytes = header.get(CALLBACK_TOKEN).and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
+    let named = bytes.and_then(|bytes| Reference::decode(bytes.as_slice()).ok());
+    named
+        .filter(|named| !named.request_id.is_empty())
+        .ok_or_else(|| handler_error(400, "invalid callback token").into())
+}
+
+/// What a handler error means.
+#[must_use]
+pub fn failed(error: Failure) -> Delivery {
+    if failures::is_retryable(&error) { Delivery::Failed(error) } else { Delivery::Refused(error) }
+}
+
+/// What a handler's answer means. `is_start`: it was asked to start an operation, and not to cancel one.
+#[must_use]
+pub fn delivery(answer: Answer, is_start: bool) -> Delivery {
+    let started = match answer {
+        Answer::Failure(error) => return failed(error),
+        Answer::Error(error) => return failed(failures::of_old_error(&error)),
+        Answer::Silence(why) => return failed(handler_error(520, why)),
+        Answer::Response(_) if !is_start => return Delivery::Accepted,
+        Answer::Response(response) => match response.variant {
+            Some(response::Variant::StartOperation(started)) => started.variant,
+            _ => None,
+        },
+    };
+    let unsuccessful = |is_canceled, failure| {
+        Delivery::Ended(Outcome { result: None, failure: Some(failure), is_canceled }, Vec::new())
+    };
+    match started {
+        Some(Started::SyncSuccess(done)) => {
+            Delivery::Ended(Outcome { result: done.payload, ..Outcome::default() }, links::read_all(&done.links))
+        }
+        Some(Started::AsyncSuccess(begun)) if (1..=LONGEST_TOKEN).contains(&begun.operation_token.len()) => {
+            Delivery::Started(begun.operation_token, links::read_all(&begun.links))
+        }
+        Some(Started::AsyncSuccess(_)) => {
+            failed(handler_error(400, format!("the operation token must have 1 to {LONGEST_TOKEN} bytes")))
+        }
+        Some(Started::Failure(failure)) => unsuccessful(is_cancellation(&failure), failure),
+        Some(Started::OperationError(error)) => {
+            let failure = failures::read(&failures::write_old(&error.failure.unwrap_or_default()));
+            unsuccessful(error.operation_state == "canceled", failure)
+        }
+        None => failed(handler_error(500, "the handler's answer says nothing of the operation")),
+    }
+}
+
+pub(crate) fn is_cancellation(failure: &Failure) -> bool {
+    matches!(failure.failure_info, Some(FailureInfo::CanceledFailureInfo(_)))
+}
+
+/// How the protocol calls the end of an operation that has no result.
+pub(crate) fn state(is_canceled: bool) -> &'static str {
+    if is_canceled { "canceled" } else { "failed" }
+}

@@ -1,0 +1,172 @@
+//! A Nexus operation ends once, and a callback is delivered, whatever fails.
+
+use std::{boxed::Box, string::String, sync::Arc, vec, vec::Vec};
+
+use proto::{
+    meridian::nexus::v1::Reference,
+    temporal::api::{
+        command::v1::{Command, ScheduleNexusOperationCommandAttributes, command::Attributes},
+        common::v1::{Callback, callback},
+        enums::v1::CommandType,
+    },
+};
+
+use super::world::{A, B, World, command, done, go_on};
+use crate::{
+    ids::RunId,
+    io::{Call, Delivery, Failure, Outbound, Reply},
+    shard::couriers::MOST,
+    workflow::limits::{Limits, RunLimits},
+};
+
+fn operation(endpoint: &str) -> Command {
+    let attributes = ScheduleNexusOperationCommandAttributes { endpoint: endpoint.into(), ..Default::default() };
+    command(CommandType::ScheduleNexusOperation, Attributes::ScheduleNexusOperationCommandAttributes(attributes))
+}
+
+/// A workflow in `a` has scheduled these operations.
+fn calling(operations: Vec<Command>) -> World {
+    let mut world = World::new(2);
+    let shard = &mut world.clusters[A].shard;
+    shard.know_endpoints(Arc::new(["shop", "slow"].map(|name| (name.into(), name.into())).into()));
+    shard.limit_runs(Arc::new(Limits {
+        usual: RunLimits { pending_operations: 100, ..RunLimits::default() },
+        ..Limits::default()
+    }));
+    world.start(A, 0);
+    world.work(A, operations);
+    world
+}
+
+/// Answer the oldest request of a cluster.
+fn answer(world: &mut World, cluster: usize, delivery: Delivery) -> Outbound {
+    let (id, request) = world.clusters[cluster].outbound.remove(0);
+    let now = world.now;
+    world.clusters[cluster].shard.handle_delivery(now, id, delivery);
+    world.carry_out(cluster);
+    request
+}
+
+fn started(world: &mut World) -> Reference {
+    let Outbound::Start { reference, .. } = answer(world, A, Delivery::Started("token".into(), vec![])) else {
+        panic!("no start")
+    };
+    reference
+}
+
+fn complete(world: &mut World, cluster: usize, named: &Reference) -> Reply {
+    world.call(cluster, RunId::parse(&named.run_id).ok(), Call::CompleteOperation(named.clone().into(), Box::default()))
+}
+
+fn news(world: &World, cluster: usize) -> String {
+    let story = world.story(cluster, world.current(cluster).expect("a run").run.run);
+    let words = story.split(' ').filter_map(|word| word.split_once("NexusOperation").map(|(_, rest)| rest));
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_promoted_cluster_repeats_the_same_start() {
+    let mut world = calling(vec![operation("shop")]);
+    world.deliver_all();
+    assert_eq!(world.clusters[B].outbound, []);
+    world.failover(B, &[A, B]);
+    world.tick(1_000);
+    assert_eq!(world.clusters[B].outbound, world.clusters[A].outbound);
+}
+
+#[test]
+fn a_start_that_failed_is_repeated_after_a_rest_that_outlasts_a_restart() {
+    let mut world = calling(vec![operation("shop")]);
+    let first = answer(&mut world, A, Delivery::Failed(Default::default()));
+    world.restart(A);
+    world.tick(400);
+    assert_eq!(world.clusters[A].outbound, []);
+    world.tick(400);
+    assert_eq!(answer(&mut world, A, Delivery::Accepted), first);
+}
+
+#[test]
+fn an_end_counts_once_even_while_it_is_buffered() {
+    let mut world = calling(vec![operation("shop")]);
+    let named = started(&mut world);
+    let task = world.poll(A);
+    let guessed = Reference { request_id: "another".into(), ..named.clone() };
+    assert!(matches!(complete(&mut world, A, &guessed), Err(Failure::NotFound(_))));
+    complete(&mut world, A, &named).unwrap();
+    world.restart(A);
+    assert!(matches!(complete(&mut world, A, &named), Err(Failure::NotFound(_))));
+    world.complete(A, &task, vec![]).unwrap();
+    assert_eq!(news(&world, A), "Scheduled Started Completed");
+}
+
+#[test]
+fn an_end_that_only_a_losing_branch_has_reaches_the_winner() {
+    let mut world = calling(vec![operation("shop")]);
+    let named = started(&mut world);
+    world.deliver_all();
+    world.failover(B, &[B]);
+    world.signal(B, "won");
+    complete(&mut world, A, &named).unwrap();
+    world.hear(&[A]);
+    for _ in 0..3 {
+        world.deliver_all();
+        world.tick(100);
+    }
+    world.agree();
+    assert_eq!(news(&world, B), "Scheduled Started Completed");
+}
+
+#[test]
+fn an_end_that_comes_before_its_caller_has_to_come_again() {
+    let mut world = calling(vec![operation("shop")]);
+    let named = started(&mut world);
+    world.failover(B, &[A, B]);
+    world.tick(1_000);
+    assert!(matches!(complete(&mut world, B, &named), Err(Failure::WorkflowNotReady(_))));
+    world.deliver_all();
+    complete(&mut world, B, &named).unwrap();
+}
+
+#[test]
+fn an_end_reaches_the_new_run_of_a_reset_whether_it_came_before_or_after() {
+    for is_before in [true, false] {
+        let mut world = calling(vec![operation("shop")]);
+        let named = started(&mut world);
+        world.work(A, vec![]);
+        if is_before {
+            complete(&mut world, A, &named).unwrap();
+        }
+        world.reset(A, RunId::parse(&named.run_id).unwrap(), 9);
+        assert_eq!(complete(&mut world, A, &named).is_ok(), !is_before);
+        assert_eq!(news(&world, A), "Scheduled Started Completed");
+    }
+}
+
+#[test]
+fn a_destination_that_hangs_holds_up_no_other() {
+    let mut world = calling([vec![operation("slow"); MOST + 5], vec![operation("shop")]].concat());
+    let is_shop = |(_, request): &(_, Outbound)| matches!(request, Outbound::Start { operation, .. } if operation.endpoint == "shop");
+    assert!(world.clusters[A].outbound.iter().any(is_shop));
+    assert_eq!(world.clusters[A].outbound.len(), MOST + 1);
+    answer(&mut world, A, Delivery::Accepted);
+    assert_eq!(world.clusters[A].outbound.len(), MOST + 1, "the next one takes its place");
+}
+
+#[test]
+fn the_last_run_calls_back_and_a_promoted_cluster_only_does_what_is_left() {
+    let mut world = World::new(2);
+    let Call::Start(mut start) = world.start_call(0) else { panic!("no start") };
+    let to = |url: &str| callback::Variant::Nexus(callback::Nexus { url: url.into(), ..Default::default() });
+    start.completion_callbacks =
+        ["https://one", "https://two"].map(|url| Callback { variant: Some(to(url)), links: vec![] }).into();
+    world.call(A, None, Call::Start(start)).unwrap();
+    world.work(A, vec![go_on()]);
+    world.tick(1_100);
+    assert_eq!(world.clusters[A].outbound, []);
+    world.work(A, vec![done()]);
+    answer(&mut world, A, Delivery::Accepted);
+    world.deliver_all();
+    world.failover(B, &[A, B]);
+    world.tick(1_000);
+    assert!(matches!(&world.clusters[B].outbound[..], [(_, Outbound::Callback { to, .. })] if to.url == "https://two"));
+}

@@ -1,0 +1,43 @@
+//! When a request that failed is repeated. No event tells of attempts, so a promoted cluster counts from the beginning.
+
+use alloc::string::String;
+use core::time::Duration;
+
+use proto::meridian::nexus::v1::Attempts;
+
+use super::news::shallow;
+use crate::{entropy::Entropy, io::Delivery, time::Timestamp, workflow::failure::truncated};
+
+/// Note what came of a request.
+pub(super) fn note(attempts: &mut Attempts, delivery: &Delivery, now: Timestamp, entropy: &mut Entropy) {
+    // Up to a quarter more, so that what failed together is not repeated together.
+    let mut after = |rest: Duration| Some((now + rest + rest * (entropy.next_u64() % 256) as u32 / 1024).into());
+    let (failure, next) = match delivery {
+        Delivery::Blocked(reason, rest) => {
+            (attempts.blocked, attempts.next) = (reason.clone(), after(*rest));
+            return;
+        }
+        Delivery::Failed(failure) => (Some(failure), after(LONGEST.min(FIRST * (1 << attempts.count.clamp(0, 12))))),
+        Delivery::Refused(failure) => (Some(failure), None),
+        Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => (None, None),
+    };
+    *attempts = Attempts {
+        count: attempts.count.saturating_add(1),
+        last_end: Some(now.into()),
+        last_failure: failure.map(|failure| shallow(truncated(failure, LARGEST_FAILURE))),
+        next,
+        blocked: String::new(),
+    };
+}
+
+/// From when on the request is to be sent.
+pub(super) fn due(attempts: Option<&Attempts>) -> Timestamp {
+    attempts.and_then(|attempts| attempts.next).map_or(Timestamp::ZERO, Timestamp::from)
+}
+
+/// The first rest, which doubles up to the longest.
+const FIRST: Duration = Duration::from_millis(800);
+const LONGEST: Duration = Duration::from_secs(48 * 60);
+
+/// Bytes that are kept of the last failure.
+const LARGEST_FAILURE: usize = 4096;

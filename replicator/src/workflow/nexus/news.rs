@@ -1,0 +1,191 @@
+//! The events by which a run hears of its operations. Each does nothing if the operation is past that.
+
+#![allow(deprecated, reason = "SDKs still read `operation_id`")]
+
+use alloc::{string::String, vec::Vec};
+
+use prost::Message;
+use proto::{
+    meridian::nexus::v1::Outcome,
+    temporal::api::{
+        common::v1::Link,
+        failure::v1::{
+            ApplicationFailureInfo, CanceledFailureInfo, Failure, NexusOperationFailureInfo, TimeoutFailureInfo,
+            failure::FailureInfo,
+        },
+        history::v1 as history,
+    },
+};
+
+use super::Operation;
+use crate::{
+    history::event::{self, Attributes, HistoryEvent, OperationNews},
+    ids::EventId,
+    workflow::{
+        EventMeta,
+        draft::Transition,
+        failover,
+        failure::{caused_by, truncated},
+        request::is_running,
+    },
+};
+
+impl Transition<'_> {
+    /// The handler works on an operation.
+    pub(in crate::workflow) fn start_operation(&mut self, scheduled: EventId, token: String, links: Vec<Link>) {
+        let operation = self.run.state.operations.get(scheduled);
+        let Some(operation) = operation.filter(|operation| operation.token().is_none()) else { return };
+        let started = history::NexusOperationStartedEventAttributes {
+            scheduled_event_id: scheduled.0,
+            request_id: operation.scheduled.request_id.clone(),
+            operation_id: token.clone(),
+            operation_token: token,
+        };
+        self.hear(Attributes::NexusOperationStartedEventAttributes(started), links);
+    }
+
+    /// An operation is over.
+    pub(in crate::workflow) fn end_operation(&mut self, scheduled: EventId, outcome: Outcome, links: Vec<Link>) {
+        let Some(operation) = self.run.state.operations.get(scheduled) else { return };
+        let (scheduled_event_id, request_id) = (scheduled.0, operation.scheduled.request_id.clone());
+        let Outcome { result, failure, is_canceled } = fitting(outcome, self.limits.blob);
+        let attributes = match failure {
+            None => {
+                let completed =
+                    history::NexusOperationCompletedEventAttributes { scheduled_event_id, result, request_id };
+                Attributes::NexusOperationCompletedEventAttributes(completed)
+            }
+            Some(mut cause) if is_canceled => {
+                // SDKs know a cancellation by this.
+                if !matches!(cause.failure_info, Some(FailureInfo::CanceledFailureInfo(_))) {
+                    cause.failure_info = Some(FailureInfo::CanceledFailureInfo(CanceledFailureInfo::default()));
+                }
+                let failure = Some(of_operation(scheduled, operation, cause));
+                let canceled =
+                    history::NexusOperationCanceledEventAttributes { scheduled_event_id, failure, request_id };
+                Attributes::NexusOperationCanceledEventAttributes(canceled)
+            }
+            Some(cause) => {
+                let failure = Some(of_operation(scheduled, operation, cause));
+                let failed = history::NexusOperationFailedEventAttributes { scheduled_event_id, failure, request_id };
+                Attributes::NexusOperationFailedEventAttributes(failed)
+            }
+        };
+        self.hear(attributes, links);
+    }
+
+    /// The handler has taken the request to cancel an operation, or has refused it.
+    pub(super) fn answer_cancel(&mut self, scheduled: EventId, refusal: Option<Failure>) {
+        let Some(asked) = self.run.state.operations.get(scheduled).and_then(Operation::cancelling) else { return };
+        let (scheduled_event_id, requested_event_id) = (scheduled.0, asked.event_id);
+        let attributes = match refusal.map(|refusal| truncated(&shallow(refusal), self.limits.blob)) {
+            None => Attributes::NexusOperationCancelRequestCompletedEventAttributes(
+                history::NexusOperationCancelRequestCompletedEventAttributes {
+                    scheduled_event_id,
+                    requested_event_id,
+                    ..Default::default()
+                },
+            ),
+            failure => Attributes::NexusOperationCancelRequestFailedEventAttributes(
+                history::NexusOperationCancelRequestFailedEventAttributes {
+                    scheduled_event_id,
+                    requested_event_id,
+                    failure,
+                    ..Default::default()
+                },
+            ),
+        };
+        self.hear(attributes, Vec::new());
+    }
+
+    /// End the operations whose time is over. Answers whether there were any.
+    pub(in crate::workflow) fn time_out_operations(&mut self) -> bool {
+        let due = self.run.state.operations.table.due(self.now);
+        for &(_, scheduled) in &due {
+            let Some(operation) = self.run.state.operations.get(scheduled) else { continue };
+            let Some((_, kind)) = operation.timeout() else { continue };
+            let info = TimeoutFailureInfo { timeout_type: kind.into(), last_heartbeat_details: None };
+            let cause = failure("operation timed out", FailureInfo::TimeoutFailureInfo(info));
+            let timed_out = history::NexusOperationTimedOutEventAttributes {
+                scheduled_event_id: scheduled.0,
+                failure: Some(of_operation(scheduled, operation, cause)),
+                request_id: operation.scheduled.request_id.clone(),
+            };
+            self.hear(Attributes::NexusOperationTimedOutEventAttributes(timed_out), Vec::new());
+        }
+        !due.is_empty()
+    }
+
+    /// A losing branch or the base of a reset has this event. If it starts or ends an operation that waits for that here,
+    /// this run gets it, too. Answers whether it did.
+    pub fn hear_again(&mut self, event: &HistoryEvent) -> bool {
+        let Some(attributes) = event.attributes.as_ref().filter(|_| is_running(&self.run.state)) else { return false };
+        let operations = &self.run.state.operations;
+        let is_awaited = match event::of_operation(attributes) {
+            Some((scheduled, OperationNews::Started(request))) => {
+                operations.of_request(scheduled, request).is_some_and(|operation| operation.token().is_none())
+            }
+            Some((scheduled, OperationNews::Closed(request))) => operations.of_request(scheduled, request).is_some(),
+            // A handler may be asked to cancel twice.
+            Some((_, OperationNews::CancelAnswered)) | None => false,
+        };
+        if is_awaited {
+            failover::on_version_change(self);
+            self.hear(attributes.clone(), event.links.clone());
+        }
+        is_awaited
+    }
+
+    fn hear(&mut self, attributes: Attributes, links: Vec<Link>) {
+        let meta = EventMeta { links, ..EventMeta::default() };
+        let closes = matches!(event::of_operation(&attributes), Some((_, OperationNews::Closed(_))));
+        if closes && self.run.state.is_operation() {
+            self.close_with_operation(attributes, meta)
+        } else {
+            self.receive(attributes, meta)
+        }
+    }
+}
+
+/// An outcome in about so many bytes. A result that is larger becomes a failure.
+fn fitting(outcome: Outcome, most: usize) -> Outcome {
+    match &outcome.failure {
+        Some(failure) => Outcome { failure: Some(truncated(failure, most)), ..outcome },
+        None if outcome.result.as_ref().map_or(0, Message::encoded_len) <= most => outcome,
+        None => {
+            let info = ApplicationFailureInfo { non_retryable: true, ..ApplicationFailureInfo::default() };
+            let failure = Some(failure("result exceeds size limit", FailureInfo::ApplicationFailureInfo(info)));
+            Outcome { failure, ..Outcome::default() }
+        }
+    }
+}
+
+/// What a workflow gets when an operation fails for this reason.
+fn of_operation(scheduled: EventId, operation: &Operation, cause: Failure) -> Failure {
+    let token = operation.token().unwrap_or_default();
+    let info = NexusOperationFailureInfo {
+        scheduled_event_id: scheduled.0,
+        endpoint: operation.scheduled.endpoint.clone(),
+        service: operation.scheduled.service.clone(),
+        operation: operation.scheduled.operation.clone(),
+        operation_id: token.into(),
+        operation_token: token.into(),
+    };
+    let info = FailureInfo::NexusOperationExecutionFailureInfo(info);
+    caused_by(failure("nexus operation completed unsuccessfully", info), Some(shallow(cause)))
+}
+
+/// A failure without its deepest causes. Workflows can pass one on to each other, and each adds to it, but readers of
+/// histories refuse what is nested too deeply.
+pub(super) fn shallow(mut failure: Failure) -> Failure {
+    if let Some(last) = (0..MOST_CAUSES).try_fold(&mut failure, |failure, _| failure.cause.as_deref_mut()) {
+        last.cause = None;
+    }
+    failure
+}
+
+pub(super) fn failure(message: &str, info: FailureInfo) -> Failure {
+    Failure { message: message.into(), failure_info: Some(info), ..Failure::default() }
+}
+
+const MOST_CAUSES: usize = 50;

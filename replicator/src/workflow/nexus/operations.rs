@@ -1,0 +1,268 @@
+//! Nexus operations that a run has scheduled and that are not over.
+
+use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
+
+use bytes::Bytes;
+use prost::Message;
+use proto::{
+    meridian::nexus::v1::{self as wire, Attempts, Cancellation, Start},
+    temporal::api::{
+        common::v1::Link,
+        enums::v1::{NexusOperationCancellationState as CancellationState, TimeoutType},
+        history::v1::{NexusOperationCancelRequestedEventAttributes, NexusOperationScheduledEventAttributes},
+    },
+};
+
+use crate::{
+    history::event::{self, Attributes, OperationNews},
+    ids::EventId,
+    io::ItemKind,
+    time::{Timestamp, duration},
+    version::FailoverVersion,
+    workflow::{
+        MutableState,
+        apply::{At, Reason},
+        digest::Digest,
+        kinds::{Compared, Kind},
+        stored::{self, MalformedRun},
+        table::{Item, Table},
+        weight,
+    },
+};
+
+/// The run's operations.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Operations {
+    /// By the event that scheduled them.
+    pub table: Table<EventId, Operation>,
+}
+
+/// A pending operation.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Operation {
+    /// Version of the event that scheduled it.
+    pub version: FailoverVersion,
+    /// When that was.
+    pub scheduled_time: Timestamp,
+    /// What it says. The input is dropped once the operation has started.
+    pub scheduled: Arc<NexusOperationScheduledEventAttributes>,
+    /// Of its start. Local.
+    pub attempts: Box<Attempts>,
+    /// Set once its handler works on it.
+    pub start: Option<Start>,
+    /// Set once the workflow wants it to stop.
+    pub cancellation: Option<Box<Cancellation>>,
+    /// Local.
+    buffered: Buffered,
+}
+
+/// What buffered events say of an operation.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Buffered {
+    token: Option<String>,
+    is_cancel_answered: bool,
+    is_closed: bool,
+}
+
+impl Operation {
+    /// What its handler calls it, if it has started.
+    #[must_use]
+    pub fn token(&self) -> Option<&str> {
+        self.start.as_ref().map(|start| start.token.as_str()).or(self.buffered.token.as_deref())
+    }
+
+    /// The request to cancel it, if its handler has yet to answer that.
+    pub(super) fn cancelling(&self) -> Option<&Cancellation> {
+        let is_open = |cancellation: &&Cancellation| cancellation.state() == CancellationState::Scheduled;
+        self.cancellation.as_deref().filter(is_open).filter(|_| !self.buffered.is_cancel_answered)
+    }
+
+    /// When the time for all of it is over.
+    pub(super) fn expiration(&self) -> Option<Timestamp> {
+        after(self.scheduled_time, self.scheduled.schedule_to_close_timeout)
+    }
+
+    /// Its next timeout.
+    pub(super) fn timeout(&self) -> Option<(Timestamp, TimeoutType)> {
+        let of_stage = match self.start.as_ref().and_then(|start| start.time) {
+            Some(started) => (after(started.into(), self.scheduled.start_to_close_timeout), TimeoutType::StartToClose),
+            None if self.token().is_some() => (None, TimeoutType::StartToClose),
+            None => {
+                (after(self.scheduled_time, self.scheduled.schedule_to_start_timeout), TimeoutType::ScheduleToStart)
+            }
+        };
+        let both = [(self.expiration(), TimeoutType::ScheduleToClose), of_stage];
+        both.into_iter().filter_map(|(time, kind)| Some((time?, kind))).min_by_key(|(time, _)| *time)
+    }
+}
+
+fn after(time: Timestamp, timeout: Option<prost_types::Duration>) -> Option<Timestamp> {
+    Some(duration(timeout.as_ref())).filter(|timeout| !timeout.is_zero()).map(|timeout| time + timeout)
+}
+
+impl Operations {
+    /// All but those whose end is buffered.
+    pub fn open(&self) -> impl Iterator<Item = (EventId, &Operation)> {
+        self.table
+            .iter()
+            .filter(|(_, operation)| !operation.buffered.is_closed)
+            .map(|(event, operation)| (*event, operation))
+    }
+
+    /// One of them.
+    #[must_use]
+    pub fn get(&self, scheduled: EventId) -> Option<&Operation> {
+        self.table.get(&scheduled).filter(|operation| !operation.buffered.is_closed)
+    }
+
+    /// The same, if it has this request id. Another branch or run may have scheduled another one with that event.
+    #[must_use]
+    pub fn of_request(&self, scheduled: EventId, request_id: &str) -> Option<&Operation> {
+        self.get(scheduled).filter(|operation| operation.scheduled.request_id == request_id)
+    }
+
+    pub(in crate::workflow) fn apply_scheduled(&mut self, at: At, scheduled: &NexusOperationScheduledEventAttributes) {
+        let operation = Operation {
+            version: at.version,
+            scheduled_time: at.time,
+            scheduled: scheduled.clone().into(),
+            attempts: Box::default(),
+            start: None,
+            cancellation: None,
+            buffered: Buffered::default(),
+        };
+        self.table.insert(at.event, operation);
+    }
+
+    pub(in crate::workflow) fn apply_cancel_requested(
+        &mut self,
+        at: At,
+        requested: &NexusOperationCancelRequestedEventAttributes,
+    ) -> Result<(), Reason> {
+        let operation = self.table.get_mut(&EventId(requested.scheduled_event_id)).ok_or(NOT_PENDING)?;
+        let (time, state) = (Some(at.time.into()), CancellationState::Scheduled.into());
+        operation.cancellation = Some(Box::new(Cancellation { event_id: at.event.0, time, state, attempts: None }));
+        Ok(())
+    }
+
+    pub(in crate::workflow) fn apply_news(
+        &mut self,
+        at: At,
+        attributes: &Attributes,
+        links: &[Link],
+    ) -> Result<(), Reason> {
+        let (scheduled, _) = event::of_operation(attributes).ok_or("it is about no operation")?;
+        let operation = self.table.get_mut(&scheduled).ok_or(NOT_PENDING)?;
+        let mut answer = |state| {
+            operation.cancellation.as_mut().map(|asked| asked.set_state(state)).ok_or("nobody asked to cancel it")
+        };
+        match attributes {
+            Attributes::NexusOperationCancelRequestCompletedEventAttributes(_) => answer(CancellationState::Succeeded)?,
+            Attributes::NexusOperationCancelRequestFailedEventAttributes(_) => answer(CancellationState::Failed)?,
+            Attributes::NexusOperationStartedEventAttributes(started) => {
+                let token = started.operation_token.clone();
+                operation.start = Some(Start { time: Some(at.time.into()), token, links: links.into() });
+                Arc::make_mut(&mut operation.scheduled).input = None;
+            }
+            _ => drop(self.table.remove(&scheduled)),
+        }
+        self.set_over(attributes, false);
+        Ok(())
+    }
+}
+
+const NOT_PENDING: Reason = "the operation is not pending";
+
+impl Kind for Operations {
+    type Key = EventId;
+    type Item = Operation;
+
+    const ROWS: ItemKind = ItemKind::Operation;
+    const COMPARED: Compared = Compared::IfAny;
+
+    fn of(state: &MutableState) -> &Self {
+        &state.operations
+    }
+
+    fn table(&self) -> &Table<EventId, Operation> {
+        &self.table
+    }
+
+    fn table_mut(&mut self) -> &mut Table<EventId, Operation> {
+        &mut self.table
+    }
+
+    fn key(scheduled: &EventId) -> Bytes {
+        stored::event_key(*scheduled)
+    }
+
+    fn encode(operation: &Operation) -> Bytes {
+        let row = wire::Operation {
+            version: operation.version.0,
+            scheduled_time: Some(operation.scheduled_time.into()),
+            scheduled: Some(operation.scheduled.as_ref().clone()),
+            attempts: Some(operation.attempts.as_ref().clone()),
+            start: operation.start.clone(),
+            cancellation: operation.cancellation.as_deref().cloned(),
+        };
+        row.encode_to_vec().into()
+    }
+
+    fn decode(key: &[u8], value: Bytes) -> Result<(EventId, Operation), MalformedRun> {
+        let row = wire::Operation::decode(value).map_err(|_| MalformedRun("operation"))?;
+        let operation = Operation {
+            version: FailoverVersion(row.version),
+            scheduled_time: row.scheduled_time.ok_or(MalformedRun("operation.scheduled_time"))?.into(),
+            scheduled: row.scheduled.ok_or(MalformedRun("operation.scheduled"))?.into(),
+            attempts: row.attempts.unwrap_or_default().into(),
+            start: row.start,
+            cancellation: row.cancellation.map(Box::new),
+            buffered: Buffered::default(),
+        };
+        Ok((stored::event_of(key)?, operation))
+    }
+
+    fn set_over(&mut self, event: &Attributes, is_over: bool) {
+        let Some((scheduled, news)) = event::of_operation(event) else { return };
+        let Some(Operation { buffered, .. }) = self.table.get_mut(&scheduled) else { return };
+        match event {
+            Attributes::NexusOperationStartedEventAttributes(started) => {
+                buffered.token = is_over.then(|| started.operation_token.clone())
+            }
+            _ if news == OperationNews::CancelAnswered => buffered.is_cancel_answered = is_over,
+            _ => buffered.is_closed = is_over,
+        }
+    }
+
+    /// Each can start, answer a cancel request and close.
+    fn events_to_come(&self) -> usize {
+        3 * self.table.len()
+    }
+
+    fn abandon(&mut self) {
+        for scheduled in self.table.keys().copied().collect::<Vec<_>>() {
+            self.table.remove(&scheduled);
+        }
+    }
+}
+
+impl Item<EventId> for Operation {
+    fn digest(&self, key: &EventId) -> u64 {
+        let digest = Digest::new("operation").event(*key).number(self.version.0).text(&self.scheduled.request_id);
+        let digest = digest.maybe(self.start.as_ref(), |digest, start| digest.text(&start.token));
+        digest.maybe(self.cancellation.as_ref(), |digest, asked| digest.number(asked.state.into())).finish()
+    }
+
+    fn deadline(&self) -> Option<Timestamp> {
+        self.timeout().filter(|_| !self.buffered.is_closed).map(|(time, _)| time)
+    }
+
+    fn weight(&self, _: &EventId) -> usize {
+        let start = self.start.as_ref().map_or(0, Message::encoded_len);
+        weight::PAYLOAD
+            + size_of::<wire::Operation>()
+            + self.scheduled.encoded_len()
+            + self.attempts.encoded_len()
+            + start
+    }
+}

@@ -1,0 +1,213 @@
+//! What a run wants to send to Nexus handlers and to the receivers of callbacks, and what it makes of the answers.
+
+use alloc::{
+    string::{String, ToString},
+    sync::Arc,
+    vec::Vec,
+};
+
+use proto::{
+    meridian::nexus::v1::{Callback, Completion, Outcome, Reference},
+    temporal::api::{
+        common::v1::{
+            Link, callback,
+            link::{self, workflow_event},
+        },
+        enums::v1::{CallbackState, EventType},
+    },
+};
+
+use super::attempts;
+use crate::{
+    activity,
+    ids::EventId,
+    io::{Delivery, Outbound, OutboundId, Purpose},
+    namespace::Namespace,
+    nexus,
+    time::{Timestamp, duration},
+    version::FailoverVersion,
+    workflow::{
+        MutableState,
+        draft::{Draft, Transition},
+        failover, request,
+    },
+};
+
+/// A request that a run wants to be sent.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted<'a> {
+    /// What it is for.
+    pub purpose: Purpose,
+    /// The version of the event that led to it.
+    pub version: FailoverVersion,
+    /// From when on.
+    pub due: Timestamp,
+    /// The name of the endpoint, or the origin of the URL.
+    pub destination: &'a str,
+}
+
+/// All requests that a run wants to be sent.
+pub fn wanted(state: &MutableState) -> impl Iterator<Item = Wanted<'_>> {
+    let operations = state.operations.open().filter_map(|(scheduled, operation)| {
+        let (purpose, attempts) = match operation.token() {
+            None => (Purpose::Start(scheduled), Some(&*operation.attempts)),
+            Some(_) => (Purpose::Cancel(scheduled), operation.cancelling()?.attempts.as_ref()),
+        };
+        let destination = &operation.scheduled.endpoint;
+        Some(Wanted { purpose, version: operation.version, due: attempts::due(attempts), destination })
+    });
+    let callbacks = state.callbacks.due().map(|(number, callback)| Wanted {
+        purpose: Purpose::Callback(number),
+        version: state.last_write_version(),
+        due: attempts::due(callback.progress.as_ref().and_then(|progress| progress.attempts.as_ref())),
+        destination: receiver(callback).map_or("", |receiver| nexus::origin(&receiver.url)),
+    });
+    operations.chain(callbacks)
+}
+
+fn receiver(callback: &Callback) -> Option<&callback::Nexus> {
+    match callback.callback.as_ref()?.variant.as_ref()? {
+        callback::Variant::Nexus(receiver) => Some(receiver),
+        _ => None,
+    }
+}
+
+/// A request that is [`wanted`].
+#[must_use]
+pub fn request(state: &MutableState, namespace: &Namespace, purpose: Purpose, now: Timestamp) -> Outbound {
+    let pending = |scheduled| state.operations.get(scheduled).expect("it is wanted");
+    match purpose {
+        Purpose::Start(scheduled) => {
+            let pending = pending(scheduled);
+            let mut operation = pending.scheduled.clone();
+            if state.is_operation() {
+                Arc::make_mut(&mut operation).input = state.only_input();
+            }
+            let reference = Reference {
+                namespace_id: namespace.id.to_string(),
+                workflow_id: state.run.workflow.workflow.to_string(),
+                // The same after a reset, so that the handler sees the same request.
+                run_id: state.lineage.writer(state.run.run, scheduled).to_string(),
+                event_id: scheduled.0,
+                version: pending.version.0,
+                request_id: operation.request_id.clone(),
+            };
+            let once_started = Some(duration(operation.start_to_close_timeout.as_ref())).filter(|time| !time.is_zero());
+            let timeout = pending.expiration().map(|end| end.since(now)).into_iter().chain(once_started).min();
+            let link = link(state, namespace, event(scheduled, EventType::NexusOperationScheduled));
+            Outbound::Start { operation, reference, link: link.into(), timeout }
+        }
+        Purpose::Cancel(scheduled) => {
+            let pending = pending(scheduled);
+            Outbound::Cancel { operation: pending.scheduled.clone(), token: pending.token().unwrap_or_default().into() }
+        }
+        Purpose::Callback(number) => {
+            let callback = state.callbacks.table.get(&number).expect("it is wanted");
+            let to = receiver(callback).cloned().unwrap_or_default();
+            let began = match callback.request_id.as_str() {
+                "" => event(EventId::FIRST, EventType::WorkflowExecutionStarted),
+                attached => workflow_event::Reference::RequestIdRef(workflow_event::RequestIdReference {
+                    request_id: attached.into(),
+                    event_type: EventType::WorkflowExecutionOptionsUpdated.into(),
+                }),
+            };
+            let completion = Completion {
+                outcome: state.callbacks.outcome().cloned(),
+                close_time: state.execution.close().map(|close| close.time.into()),
+                operation_token: to.header.get("nexus-operation-token").cloned().unwrap_or_default(),
+                start_time: Some(state.execution.start.time.into()),
+                links: [link(state, namespace, began)].into(),
+            };
+            Outbound::Callback { to, completion: Arc::new(completion) }
+        }
+    }
+}
+
+fn event(event: EventId, kind: EventType) -> workflow_event::Reference {
+    workflow_event::Reference::EventRef(workflow_event::EventReference { event_id: event.0, event_type: kind.into() })
+}
+
+/// A link to an event of a workflow, or to a run that is none.
+fn link(state: &MutableState, namespace: &Namespace, reference: workflow_event::Reference) -> Link {
+    let (namespace, run_id) = (namespace.name.clone(), state.run.run.to_string());
+    let id = |prefix| String::from(state.run.workflow.workflow.as_str().strip_prefix(prefix).unwrap_or_default());
+    let variant = if state.is_operation() {
+        link::Variant::NexusOperation(link::NexusOperation { namespace, operation_id: id(nexus::PREFIX), run_id })
+    } else if state.is_activity() {
+        link::Variant::Activity(link::Activity { namespace, activity_id: id(activity::PREFIX), run_id })
+    } else {
+        link::Variant::WorkflowEvent(link::WorkflowEvent {
+            namespace,
+            workflow_id: id(""),
+            run_id,
+            reference: Some(reference),
+        })
+    };
+    Link { variant: Some(variant) }
+}
+
+/// A request is over.
+pub fn conclude(draft: &mut Draft<'_>, id: &OutboundId, delivery: Delivery) {
+    let run = id.run.run;
+    if draft.require_active_for(run).is_err() {
+        return;
+    }
+    let Some(mut transition) = draft.transition(run) else { return };
+    let state = &transition.run.state;
+    if state.execution.is_zombie()
+        || !wanted(state).any(|wanted| (wanted.purpose, wanted.version) == (id.purpose, id.version))
+    {
+        return;
+    }
+    transition.run.changes.changed = true;
+    match id.purpose {
+        Purpose::Start(scheduled) => transition.conclude_start(scheduled, delivery),
+        Purpose::Cancel(scheduled) => transition.conclude_cancel(scheduled, delivery),
+        Purpose::Callback(number) => return transition.conclude_callback(number, &delivery),
+    }
+    request::enforce_limit(draft, run);
+    request::release_callers(draft, run);
+}
+
+impl Transition<'_> {
+    fn conclude_start(&mut self, scheduled: EventId, delivery: Delivery) {
+        failover::on_version_change(self);
+        let Some(operation) = self.run.state.operations.table.get_mut(&scheduled) else { return };
+        attempts::note(&mut operation.attempts, &delivery, self.now, self.entropy);
+        match delivery {
+            Delivery::Started(token, links) => self.start_operation(scheduled, token, links),
+            Delivery::Ended(outcome, links) => self.end_operation(scheduled, outcome, links),
+            Delivery::Accepted => self.end_operation(scheduled, Outcome::default(), Vec::new()),
+            Delivery::Refused(failure) => {
+                self.end_operation(scheduled, Outcome { failure: Some(failure), ..Outcome::default() }, Vec::new())
+            }
+            Delivery::Failed(_) | Delivery::Blocked(..) => {}
+        }
+    }
+
+    fn conclude_cancel(&mut self, scheduled: EventId, delivery: Delivery) {
+        failover::on_version_change(self);
+        let operation = self.run.state.operations.table.get_mut(&scheduled);
+        let Some(asked) = operation.and_then(|operation| operation.cancellation.as_mut()) else { return };
+        attempts::note(asked.attempts.get_or_insert_default(), &delivery, self.now, self.entropy);
+        match delivery {
+            Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => self.answer_cancel(scheduled, None),
+            Delivery::Refused(failure) => self.answer_cancel(scheduled, Some(failure)),
+            Delivery::Failed(_) | Delivery::Blocked(..) => {}
+        }
+    }
+
+    fn conclude_callback(&mut self, number: u32, delivery: &Delivery) {
+        let callbacks = &mut self.run.state.callbacks;
+        let mut progress =
+            callbacks.table.get(&number).and_then(|callback| callback.progress.clone()).unwrap_or_default();
+        attempts::note(progress.attempts.get_or_insert_default(), delivery, self.now, self.entropy);
+        progress.set_state(match delivery {
+            Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => CallbackState::Succeeded,
+            Delivery::Refused(_) => CallbackState::Failed,
+            Delivery::Failed(_) | Delivery::Blocked(..) => CallbackState::Scheduled,
+        });
+        self.run.changes.ended_callback |= progress.state() != CallbackState::Scheduled;
+        callbacks.advance(number, progress);
+    }
+}

@@ -1,0 +1,209 @@
+//! An operation without a workflow is a run that begins with the operation, and ends with it. Its memo has what callers
+//! may still ask when it is over.
+
+use alloc::string::{String, ToString};
+
+use prost::Message;
+use proto::{
+    meridian::{
+        activity::v1::Order,
+        nexus::v1::{Outcome, Standalone},
+    },
+    temporal::api::{
+        common::v1::{Memo, Payload, SearchAttributes, WorkflowExecution},
+        enums::v1::PendingNexusOperationState as State,
+        failure::v1::{Failure, TerminatedFailureInfo, failure::FailureInfo},
+        history::v1 as history,
+        nexus::v1::{NexusOperationExecutionCancellationInfo, NexusOperationExecutionInfo},
+        workflowservice::v1::{
+            DescribeNexusOperationExecutionResponse, describe_nexus_operation_execution_response::Outcome as Shown,
+        },
+    },
+};
+
+use super::news::failure;
+use crate::{
+    history::event::Attributes,
+    nexus,
+    time::{Timestamp, proto_duration},
+    workflow::{EventMeta, MutableState, draft::Transition, schedules::payload},
+};
+
+impl MutableState {
+    /// Whether the run is an operation without a workflow.
+    #[must_use]
+    pub fn is_operation(&self) -> bool {
+        self.run.workflow.workflow.as_str().starts_with(nexus::PREFIX) && self.execution.memo.contains_key(nexus::STATE)
+    }
+
+    /// What such a run remembers.
+    pub(in crate::workflow) fn standalone_operation(&self) -> Standalone {
+        let entry = self.execution.memo.get(nexus::STATE);
+        entry.and_then(|payload| Standalone::decode(payload.data.clone()).ok()).unwrap_or_default()
+    }
+
+    pub(super) fn only_input(&self) -> Option<Payload> {
+        self.execution.start.attributes.input.as_ref()?.payloads.first().cloned()
+    }
+
+    /// Lists find such a run by its endpoint in the column where workflows have their root.
+    pub(in crate::workflow) fn endpoint_as_root(&self) -> WorkflowExecution {
+        WorkflowExecution {
+            workflow_id: self.operation_info(Timestamp::ZERO).endpoint,
+            run_id: self.run.run.to_string(),
+        }
+    }
+
+    /// All that callers may know of such a run.
+    #[must_use]
+    pub fn describe_operation(&self, now: Timestamp) -> DescribeNexusOperationExecutionResponse {
+        let (start, remembered) = (&self.execution.start, self.standalone_operation());
+        let closed = self.execution.close().map(|close| close.time);
+        let mut info = NexusOperationExecutionInfo {
+            operation_id: self.run.workflow.workflow.as_str().strip_prefix(nexus::PREFIX).unwrap_or_default().into(),
+            run_id: self.run.run.to_string(),
+            status: nexus::status(self.execution.status()).into(),
+            schedule_time: Some(start.time.into()),
+            close_time: closed.map(Into::into),
+            execution_duration: Some(proto_duration(closed.unwrap_or(now).since(start.time))),
+            state_transition_count: self.local.state_transitions,
+            state_size_bytes: self.local.history_size,
+            search_attributes: Some(SearchAttributes { indexed_fields: self.execution.search_attributes.clone() }),
+            user_metadata: start.user_metadata.clone(),
+            identity: start.attributes.identity.clone(),
+            ..self.operation_info(now)
+        };
+        if let Some((asked, order)) = info.cancellation_info.as_mut().zip(remembered.cancel) {
+            asked.reason = order.reason;
+        }
+        let shown = |outcome: Outcome| {
+            outcome.failure.map_or_else(|| Shown::Result(outcome.result.unwrap_or_default()), Shown::Failure)
+        };
+        DescribeNexusOperationExecutionResponse {
+            run_id: self.run.run.to_string(),
+            info: Some(info),
+            input: self.only_input(),
+            outcome: remembered.outcome.map(shown),
+            completion_callbacks: self.callbacks.of_operation(now),
+            ..DescribeNexusOperationExecutionResponse::default()
+        }
+    }
+
+    /// How far the operation is, or was when it ended.
+    fn operation_info(&self, now: Timestamp) -> NexusOperationExecutionInfo {
+        let Some((scheduled, operation)) = self.operations.open().next() else {
+            return self.standalone_operation().info.unwrap_or_default();
+        };
+        let pending = operation.describe(scheduled, now);
+        // Here an attempt counts when it begins.
+        let is_repeated = pending.state() == State::Scheduled && operation.attempts.next.is_some();
+        NexusOperationExecutionInfo {
+            attempt: pending.attempt.saturating_add(is_repeated.into()).max(1),
+            endpoint: pending.endpoint,
+            service: pending.service,
+            operation: pending.operation,
+            operation_token: pending.operation_token,
+            state: pending.state,
+            schedule_to_close_timeout: pending.schedule_to_close_timeout,
+            schedule_to_start_timeout: pending.schedule_to_start_timeout,
+            start_to_close_timeout: pending.start_to_close_timeout,
+            last_attempt_complete_time: pending.last_attempt_complete_time,
+            last_attempt_failure: pending.last_attempt_failure,
+            next_attempt_schedule_time: pending.next_attempt_schedule_time,
+            blocked_reason: pending.blocked_reason,
+            expiration_time: operation.expiration().map(Into::into),
+            request_id: operation.scheduled.request_id.clone(),
+            nexus_header: operation.scheduled.nexus_header.clone(),
+            links: operation.start.as_ref().map(|start| start.links.clone()).unwrap_or_default(),
+            cancellation_info: pending.cancellation_info.map(|asked| NexusOperationExecutionCancellationInfo {
+                requested_time: asked.requested_time,
+                state: asked.state,
+                attempt: asked.attempt,
+                last_attempt_complete_time: asked.last_attempt_complete_time,
+                last_attempt_failure: asked.last_attempt_failure,
+                next_attempt_schedule_time: asked.next_attempt_schedule_time,
+                blocked_reason: asked.blocked_reason,
+                reason: String::new(),
+            }),
+            ..NexusOperationExecutionInfo::default()
+        }
+    }
+}
+
+impl Transition<'_> {
+    /// This event ends the operation, and with it the run.
+    pub(super) fn close_with_operation(&mut self, ended: Attributes, meta: EventMeta) {
+        use Attributes as A;
+        let failed = |failure: &Option<Failure>, is_canceled| {
+            let cause = failure.as_ref().and_then(|failure| failure.cause.as_deref().cloned());
+            Outcome { result: None, failure: Some(cause.unwrap_or_default()), is_canceled }
+        };
+        let (outcome, closed) = match &ended {
+            A::NexusOperationCompletedEventAttributes(a) => (
+                Outcome { result: a.result.clone(), ..Outcome::default() },
+                A::WorkflowExecutionCompletedEventAttributes(Default::default()),
+            ),
+            A::NexusOperationFailedEventAttributes(a) => {
+                (failed(&a.failure, false), A::WorkflowExecutionFailedEventAttributes(Default::default()))
+            }
+            A::NexusOperationCanceledEventAttributes(a) => {
+                (failed(&a.failure, true), A::WorkflowExecutionCanceledEventAttributes(Default::default()))
+            }
+            A::NexusOperationTimedOutEventAttributes(a) => {
+                (failed(&a.failure, false), A::WorkflowExecutionTimedOutEventAttributes(Default::default()))
+            }
+            _ => unreachable!("nothing else ends an operation"),
+        };
+        let mut info = self.last_info();
+        info.links.extend(meta.links.iter().cloned());
+        // As Temporal shows the attempt that ended it.
+        if info.operation_token.is_empty() && !matches!(ended, A::NexusOperationTimedOutEventAttributes(_)) {
+            info.last_attempt_failure.clone_from(&outcome.failure);
+            info.last_attempt_complete_time.take_if(|_| outcome.failure.is_none());
+        }
+        self.record_with(ended, meta);
+        self.remember_operation(|state| (state.outcome, state.info) = (Some(outcome), Some(info)));
+        self.record(closed);
+    }
+
+    /// Somebody asks the operation to stop.
+    pub(in crate::workflow) fn cancel_operation(&mut self, order: Order) {
+        let Some((scheduled, _)) = self.run.state.operations.open().next() else { return };
+        self.remember_operation(|state| state.cancel = Some(order));
+        let requested = history::NexusOperationCancelRequestedEventAttributes {
+            scheduled_event_id: scheduled.0,
+            ..Default::default()
+        };
+        self.record(Attributes::NexusOperationCancelRequestedEventAttributes(requested));
+    }
+
+    /// Somebody ends the operation. Its handler is not told.
+    pub(in crate::workflow) fn terminate_operation(&mut self, order: Order) {
+        let Order { identity, reason, .. } = order.clone();
+        let how = FailureInfo::TerminatedFailureInfo(TerminatedFailureInfo { identity: identity.clone() });
+        let (outcome, info) =
+            (Outcome { failure: Some(failure(&reason, how)), ..Outcome::default() }, self.last_info());
+        self.remember_operation(|state| {
+            (state.terminate, state.outcome, state.info) = (Some(order), Some(outcome), Some(info))
+        });
+        let terminated = history::WorkflowExecutionTerminatedEventAttributes { reason, identity, details: None };
+        self.record(Attributes::WorkflowExecutionTerminatedEventAttributes(terminated));
+    }
+
+    fn last_info(&self) -> NexusOperationExecutionInfo {
+        NexusOperationExecutionInfo {
+            state: State::Unspecified.into(),
+            next_attempt_schedule_time: None,
+            blocked_reason: String::new(),
+            ..self.run.state.operation_info(self.now)
+        }
+    }
+
+    fn remember_operation(&mut self, change: impl FnOnce(&mut Standalone)) {
+        let mut state = self.run.state.standalone_operation();
+        change(&mut state);
+        let upserted_memo = Some(Memo { fields: [(nexus::STATE.to_string(), payload(&state))].into() });
+        let modified = history::WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };
+        self.record(Attributes::WorkflowPropertiesModifiedEventAttributes(modified));
+    }
+}

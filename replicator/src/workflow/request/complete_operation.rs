@@ -1,0 +1,56 @@
+//! A handler says how a Nexus operation ended.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use proto::meridian::nexus::v1::{Completion, Reference};
+
+use super::find;
+use crate::{
+    defects::{Defect, planted},
+    ids::{EventId, RunId},
+    io::{Failure, Request, Response},
+    time::Timestamp,
+    version::{FailoverVersion, VersionHistoryItem},
+    workflow::{draft::Draft, failover},
+};
+
+pub(super) fn handle(
+    draft: &mut Draft<'_>,
+    request: &Request,
+    named: &Reference,
+    completion: &Completion,
+) -> Result<Response, Failure> {
+    let scheduled = EventId(named.event_id);
+    let waits = |run: &RunId| {
+        let state = &draft.runs[run].state;
+        find::is_running(state) && state.operations.of_request(scheduled, &named.request_id).is_some()
+    };
+    // After a reset, the new run goes on with the operation.
+    let Some(run) = draft.resolve(None).filter(waits) else {
+        return Err(match may_still_come(draft, request, named, completion) {
+            true => Failure::WorkflowNotReady("the operation has not reached this cluster since a failover".into()),
+            false => Failure::NotFound("operation not found".into()),
+        });
+    };
+    let mut transition = draft.transition(run).expect("the run is loaded");
+    failover::on_version_change(&mut transition);
+    // The handler may be quicker than the answer to the start.
+    transition.start_operation(scheduled, completion.operation_token.clone(), completion.links.clone());
+    transition.end_operation(scheduled, completion.outcome.clone().unwrap_or_default(), Vec::new());
+    Ok(Response::Done)
+}
+
+/// Whether the operation was scheduled in another cluster, and may become pending here when that one is heard.
+fn may_still_come(draft: &Draft<'_>, request: &Request, named: &Reference, completion: &Completion) -> bool {
+    let scheduled = VersionHistoryItem { event_id: EventId(named.event_id), version: FailoverVersion(named.version) };
+    let state = request.run.and_then(|run| draft.runs.get(&run)).map(|run| &run.state);
+    let is_known = state
+        .is_some_and(|state| !state.execution.is_zombie() && state.histories.current().versions.contains(scheduled));
+    let is_recent = completion.close_time.is_none_or(|closed| draft.now < Timestamp::from(closed) + PATIENCE);
+    let has_moved = scheduled.version != draft.namespace.failover_version;
+    has_moved && !is_known && is_recent && !planted(Defect::EarlyCompletionIsRefused)
+}
+
+/// For so long after its end, a handler is asked to call again.
+const PATIENCE: Duration = Duration::from_secs(3 * 86_400);

@@ -1,0 +1,115 @@
+//! What callers want of Nexus operations without a workflow.
+
+use alloc::{boxed::Box, format, string::ToString};
+use core::time::Duration;
+
+use proto::{
+    meridian::{activity::v1::Order, nexus::v1::Standalone},
+    temporal::api::{
+        command::v1::ScheduleNexusOperationCommandAttributes,
+        common::v1::{Memo, Payloads, WorkflowType},
+        workflow::v1::OnConflictOptions,
+        workflowservice::v1::{StartNexusOperationExecutionRequest, StartWorkflowExecutionRequest},
+    },
+};
+
+use super::{find, normal_queue, standalone::start_run};
+use crate::{
+    history::event::Attributes,
+    ids::RunId,
+    io::{Failure, Request, Response},
+    nexus,
+    version::Feature,
+    workflow::{command::normalized_operation, draft::Draft, schedules::payload},
+};
+
+pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartNexusOperationExecutionRequest) -> Result<Response, Failure> {
+    draft.require_known(Feature::Nexus)?;
+    // Its input is that of the run.
+    let command = ScheduleNexusOperationCommandAttributes {
+        endpoint: wanted.endpoint.clone(),
+        service: wanted.service.clone(),
+        operation: wanted.operation.clone(),
+        input: None,
+        schedule_to_close_timeout: wanted.schedule_to_close_timeout,
+        schedule_to_start_timeout: wanted.schedule_to_start_timeout,
+        start_to_close_timeout: wanted.start_to_close_timeout,
+        nexus_header: wanted.nexus_header.clone(),
+    };
+    let mut scheduled = normalized_operation(&command, Duration::ZERO).map_err(Failure::InvalidArgument)?;
+    let unknown = || Failure::NotFound(format!("could not find Nexus endpoint by name: {}", wanted.endpoint));
+    scheduled.endpoint_id.clone_from(draft.endpoints.get(&wanted.endpoint).ok_or_else(unknown)?);
+    let request = StartWorkflowExecutionRequest {
+        workflow_id: nexus::workflow_id(&wanted.operation_id),
+        // Lists find it by these two.
+        workflow_type: Some(WorkflowType { name: wanted.operation.clone() }),
+        task_queue: Some(normal_queue(&wanted.service)),
+        input: wanted.input.clone().map(|input| Payloads { payloads: [input].into() }),
+        identity: wanted.identity.clone(),
+        request_id: wanted.request_id.clone(),
+        // The policies have the numbers of those for workflows.
+        workflow_id_reuse_policy: wanted.id_reuse_policy().into(),
+        workflow_id_conflict_policy: wanted.id_conflict_policy().into(),
+        memo: Some(Memo { fields: [(nexus::STATE.to_string(), payload(&Standalone::default()))].into() }),
+        search_attributes: wanted.search_attributes.clone(),
+        user_metadata: wanted.user_metadata.clone(),
+        links: wanted.links.clone(),
+        completion_callbacks: wanted.completion_callbacks.clone(),
+        on_conflict_options: wanted.on_conflict_options.map(|options| OnConflictOptions {
+            attach_request_id: options.attach_request_id,
+            attach_completion_callbacks: options.attach_completion_callbacks,
+            attach_links: options.attach_links,
+        }),
+        ..StartWorkflowExecutionRequest::default()
+    };
+    start_run(draft, &request, |transition| {
+        scheduled.request_id = transition.entropy.uuid().to_string();
+        transition.record(Attributes::NexusOperationScheduledEventAttributes(scheduled));
+    })
+}
+
+pub(super) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
+    let run = found(draft, request)?;
+    Ok(Response::DescribedOperation(Box::new(draft.runs[&run].state.describe_operation(draft.now))))
+}
+
+pub(super) fn cancel(draft: &mut Draft<'_>, request: &Request, order: &Order) -> Result<Response, Failure> {
+    let run = found(draft, request)?;
+    if is_news(draft, run, order, |state| state.cancel, "cancellation already requested")? {
+        draft.transition(run).expect("the run is loaded").cancel_operation(order.clone());
+    }
+    Ok(Response::Done)
+}
+
+pub(super) fn terminate(draft: &mut Draft<'_>, request: &Request, order: &Order) -> Result<Response, Failure> {
+    let run = found(draft, request)?;
+    if is_news(draft, run, order, |state| state.terminate, "already terminated")? {
+        draft.transition(run).expect("the run is loaded").terminate_operation(order.clone());
+    }
+    Ok(Response::Done)
+}
+
+/// Whether an order is still to be carried out. One that is repeated is not, and a second one is refused.
+fn is_news(
+    draft: &Draft<'_>,
+    run: RunId,
+    order: &Order,
+    before: fn(Standalone) -> Option<Order>,
+    refusal: &str,
+) -> Result<bool, Failure> {
+    let state = &draft.runs[&run].state;
+    match before(state.standalone_operation()) {
+        Some(before) if before.request_id == order.request_id => Ok(false),
+        Some(before) => Err(Failure::FailedPrecondition(format!("{refusal} with request ID {}", before.request_id))),
+        None if find::is_running(state) => Ok(true),
+        None => Err(Failure::FailedPrecondition("operation already completed".into())),
+    }
+}
+
+fn found(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
+    let run = find::run(draft, request).ok().filter(|run| draft.runs[run].state.is_operation());
+    run.ok_or_else(|| {
+        let id = request.workflow.workflow.as_str().strip_prefix(nexus::PREFIX).unwrap_or_default();
+        Failure::NotFound(format!("operation not found for ID: {id}"))
+    })
+}

@@ -1,0 +1,88 @@
+//! A Nexus operation ends once, and as its handler has it end. That it ends at all is part of coming to rest.
+
+use std::collections::BTreeMap;
+
+use replicator::{
+    history::event::{self, Attributes, HistoryEvent, OperationNews},
+    ids::EventId,
+    time::Timestamp,
+};
+
+use super::{AtRest, Checker, Finding, Seen, state_of};
+use crate::{
+    plan::Plan,
+    program::{self, AT_ONCE, NEVER, OPERATION_TIME, STOPPED},
+    trace::name,
+};
+
+/// Reads the histories of callers once everything is at rest.
+pub(super) struct Operated {
+    /// Whether any run has had an operation.
+    is_used: bool,
+    /// News of callbacks may come before the end of their run, and are dropped then.
+    may_overtake: bool,
+}
+
+impl Operated {
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { is_used: false, may_overtake: plan.may_conflict() || 2 < plan.clusters() }
+    }
+}
+
+impl Checker for Operated {
+    fn promise(&self) -> &'static str {
+        "an operation ends once, as its handler says"
+    }
+
+    fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
+        self.may_overtake |= matches!(seen, Seen::TakenBack);
+        let Seen::Committed { runs, .. } = seen else { return Ok(()) };
+        self.is_used |= runs.iter().any(|run| !run.operations.table.is_empty());
+        let mut alone = runs.iter().filter(|run| run.is_operation());
+        match alone.find(|run| run.is_open() == run.describe_operation(Timestamp::ZERO).outcome.is_some()) {
+            Some(run) => Err(Finding::of(&run.run, "the run and its operation do not end together".into())),
+            None => Ok(()),
+        }
+    }
+
+    fn rest(&mut self, world: &AtRest<'_>) -> Result<(), Finding> {
+        for (cluster, store) in world.stores.iter().enumerate().filter(|_| self.is_used) {
+            for run in store.runs() {
+                let state = state_of(store, run)?;
+                if !self.may_overtake && state.callbacks.due().next().is_some() {
+                    return Err(Finding::of(run, format!("{} would deliver its callback again", name(cluster))));
+                }
+                let batches = store.history(&state.histories.current().branch, EventId::FIRST, state.next_event_id());
+                let events: Vec<_> = batches.iter().flat_map(|batch| program::events(batch)).collect();
+                check(&events).map_err(|text| Finding::of(run, text))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check(events: &[HistoryEvent]) -> Result<(), String> {
+    let mut pending = BTreeMap::new();
+    for event in events {
+        let (Some(attributes), Some(time)) = (&event.attributes, event.event_time.map(Timestamp::from)) else {
+            continue;
+        };
+        if let Attributes::NexusOperationScheduledEventAttributes(scheduled) = attributes {
+            pending.insert(scheduled.request_id.as_str(), (scheduled.operation.as_str(), time));
+        }
+        let Some((_, OperationNews::Closed(request))) = event::of_operation(attributes) else { continue };
+        let (handler, began) = pending.remove(request).ok_or_else(|| format!("{request} ends and is not pending"))?;
+        let is_right = match attributes {
+            Attributes::NexusOperationCompletedEventAttributes(done) => done.result.as_ref().is_some_and(|result| {
+                (result.data == request) == (handler == AT_ONCE) && handler != NEVER && !handler.ends_with("fail")
+            }),
+            Attributes::NexusOperationFailedEventAttributes(_) => handler.ends_with("fail"),
+            Attributes::NexusOperationCanceledEventAttributes(_) => handler == STOPPED,
+            _ => handler == NEVER && began + OPERATION_TIME <= time,
+        };
+        if !is_right {
+            return Err(format!("the operation {handler:?} ends with {:?}", event.event_type()));
+        }
+    }
+    Ok(())
+}

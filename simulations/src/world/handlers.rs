@@ -1,0 +1,111 @@
+//! Nexus handlers as SDKs have them: most start a workflow, whose callback ends the operation. Each namespace has an
+//! endpoint of its name.
+
+use prost::Message;
+use proto::{
+    meridian::nexus::v1::{Outcome, Reference},
+    temporal::api::{
+        common::v1::{Callback, Payload, WorkflowType, callback},
+        workflowservice::v1 as api,
+    },
+};
+use replicator::{
+    ids::{NamespaceId, RunId, WorkflowKey},
+    io::{Call, Delivery, Failure, Outbound, OutboundId, Reply, Request},
+    nexus::SYSTEM_URL,
+    time::proto_duration,
+};
+
+use super::{World, calls::Purpose, shards::NodeId};
+use crate::{
+    plan::tenant_name,
+    program::{self, AT_ONCE, NEVER, Program},
+};
+
+/// A request of a run under way.
+pub(super) struct Trip {
+    node: NodeId,
+    id: OutboundId,
+    /// What the run hears if it goes well.
+    success: Delivery,
+}
+
+impl World {
+    /// A shard sends a request.
+    pub(super) fn send_outbound(&mut self, node: NodeId, cluster: usize, id: OutboundId, outbound: Outbound) {
+        let (request, success) = match outbound {
+            Outbound::Start { operation, reference, .. } => {
+                self.coverage.hit("path: Nexus operation started");
+                let token = program::child_name(&operation.request_id, 0);
+                let result = Some(Payload { data: operation.request_id.clone().into(), ..Payload::default() });
+                let request = match operation.operation.as_str() {
+                    // These only take the time that a call takes.
+                    AT_ONCE | NEVER => {
+                        Request { workflow: id.run.workflow.clone(), run: Some(id.run.run), call: Call::View }
+                    }
+                    program => self.at_handler(&operation.endpoint, &token, start(&token, program, &reference)),
+                };
+                let ended = Delivery::Ended(Outcome { result, ..Outcome::default() }, Vec::new());
+                (request, if operation.operation == AT_ONCE { ended } else { Delivery::Started(token, Vec::new()) })
+            }
+            Outbound::Cancel { operation, token } => {
+                self.coverage.hit("path: Nexus operation asked to stop");
+                (self.at_handler(&operation.endpoint, &token, Call::RequestCancel(Box::default())), Delivery::Accepted)
+            }
+            Outbound::Callback { to, completion } => {
+                self.coverage.hit("path: callback sent");
+                let bytes: Vec<u8> = to.header[TOKEN].chars().map(|byte| byte as u8).collect();
+                let named = Reference::decode(bytes.as_slice()).expect("the handler wrote it");
+                let namespace = NamespaceId::parse(&named.namespace_id).expect("the core wrote it");
+                let (workflow, run) = (
+                    WorkflowKey { namespace, workflow: named.workflow_id.as_str().into() },
+                    RunId::parse(&named.run_id).ok(),
+                );
+                let call = Call::CompleteOperation(named.into(), completion.as_ref().clone().into());
+                (Request { workflow, run, call }, Delivery::Accepted)
+            }
+        };
+        let to = self.believed_active(cluster, request.workflow.namespace);
+        self.call(cluster, to, request, Purpose::Outbound(Box::new(Trip { node, id, success })));
+    }
+
+    fn at_handler(&self, endpoint: &str, workflow: &str, call: Call) -> Request {
+        let named = (0..self.namespaces.len()).find(|number| tenant_name(*number as u32) == endpoint);
+        let namespace = self.namespaces[named.expect("the core knows the endpoint")].id;
+        Request { workflow: WorkflowKey { namespace, workflow: workflow.into() }, run: None, call }
+    }
+
+    /// The run hears what came of it.
+    pub(super) fn on_outbound_answered(&mut self, Trip { node, id, success }: Trip, reply: Option<Reply>) {
+        let is_lost = !self.is_healed && self.random.clients.chance(50_000);
+        let delivery = match reply.filter(|_| !is_lost) {
+            Some(Ok(_) | Err(Failure::AlreadyStarted { .. })) => success,
+            Some(Err(Failure::NotFound(why))) if success == Delivery::Accepted => {
+                Delivery::Refused(program::failure(&why))
+            }
+            // A real cluster waits for days for a caller that a failover has lost.
+            Some(Err(Failure::WorkflowNotReady(why))) if self.is_calm => Delivery::Refused(program::failure(&why)),
+            _ => Delivery::Failed(program::failure("no answer")),
+        };
+        self.tell(node, |core, now| core.handle_delivery(now, id, delivery));
+    }
+}
+
+/// The start of the workflow that works on an operation.
+fn start(workflow: &str, program: &str, caller: &Reference) -> Call {
+    let token = caller.encode_to_vec().into_iter().map(char::from).collect();
+    let to = callback::Nexus { url: SYSTEM_URL.into(), header: [(TOKEN.to_owned(), token)].into() };
+    Call::Start(Box::new(api::StartWorkflowExecutionRequest {
+        workflow_id: workflow.into(),
+        workflow_type: Some(WorkflowType { name: "errand".into() }),
+        task_queue: Some(program::queue()),
+        input: Program::parse(program).map(|program| program.to_input()),
+        workflow_task_timeout: Some(proto_duration(program::WORKFLOW_TASK_TIME)),
+        request_id: caller.request_id.clone(),
+        completion_callbacks: vec![Callback { variant: Some(callback::Variant::Nexus(to)), links: Vec::new() }],
+        ..Default::default()
+    }))
+}
+
+/// The header that names the operation, with a character for each byte.
+const TOKEN: &str = "token";
