@@ -27,7 +27,12 @@ const ANY_CASE: &str = "the dev server searches lists as texts, in any case; the
 const TRANSITIONS: &str =
     "the real server counts what an operator wants of an activity as two changes, and Meridian as one";
 
+const CREATED: &str = "the real server forgets when an endpoint was created once it is changed";
+
 const KNOWN: &[Known] = &[
+    known("endpoints", "change version 1", CREATED),
+    known("endpoints", r#"list {"name":"renamed"}"#, CREATED),
+    known("endpoints", "get after deleting 0", CREATED),
     known("standalone activities that are stopped", "describe asked", TRANSITIONS),
     known("standalone activities that are stopped", "describe ended", TRANSITIONS),
     known(

@@ -21,6 +21,7 @@ const OPAQUE: &[&str] = &[
     "stateSizeBytes",
     "taskId",
     "taskToken",
+    "temporal-callback-token",
 ];
 
 /// Fields that are not compared at all: hints, and versions, which are zero only where nothing is global. Also what is
