@@ -76,6 +76,7 @@ var operations = map[string]func(*driver, *request) (any, error){
 	"complete_activity": (*driver).completeActivity,
 	"list":              (*driver).list,
 	"count":             (*driver).count,
+	"serve":             (*driver).serve,
 	"open_gate":         (*driver).openGate,
 }
 
@@ -158,6 +159,7 @@ func (driver *driver) work(request *request) (any, error) {
 	}
 	working := worker.New(client, request.Queue, worker.Options{})
 	register(working)
+	working.RegisterWorkflow(Customer)
 	registerActivities(working)
 	if err := working.Start(); err != nil {
 		return nil, err

@@ -49,6 +49,7 @@ from temporalio.service import TLSConfig
 from temporalio.worker import Replayer, UnsandboxedWorkflowRunner, Worker
 
 import activities
+import bank
 import workflows
 
 
@@ -95,10 +96,21 @@ class Driver:
         worker = Worker(
             await self.client(address),
             task_queue=queue,
-            workflows=workflows.ALL,
+            workflows=[*workflows.ALL, bank.Customer],
             activities=activities.ALL,
             workflow_runner=UnsandboxedWorkflowRunner(),
             max_cached_workflows=cache,
+        )
+        self.workers[name] = (worker, asyncio.create_task(worker.run()))
+
+    async def serve(self, name: str, address: str, queue: str) -> None:
+        """Start a worker for the Nexus service `bank`, in the namespace `bank`."""
+        worker = Worker(
+            Client((await self.client(address)).service_client, namespace="bank"),
+            task_queue=queue,
+            workflows=[bank.Transfer],
+            nexus_service_handlers=[bank.Bank()],
+            workflow_runner=UnsandboxedWorkflowRunner(),
         )
         self.workers[name] = (worker, asyncio.create_task(worker.run()))
 

@@ -15,6 +15,8 @@ const {
 } = require('@temporalio/client');
 const failures = require('@temporalio/common');
 const { Worker, NativeConnection, Runtime, DefaultLogger, bundleWorkflowCode } = require('@temporalio/worker');
+const { WorkflowRunOperationHandler, startWorkflow } = require('@temporalio/nexus');
+const nexus = require('nexus-rpc');
 const { activities, gate } = require('./activities');
 
 // Standard output belongs to the protocol.
@@ -59,6 +61,28 @@ const operations = {
       workflowBundle: await bundle(require.resolve('./workflows')),
       activities,
       maxCachedWorkflows: cache,
+      shutdownForceTime: '5s',
+    });
+    workers.set(name, { worker, running: worker.run() });
+  },
+
+  /** Start a worker for the Nexus service `bank`, in the namespace `bank`. */
+  async serve({ name, address, queue }) {
+    const bank = nexus.serviceHandler(require('./bank'), {
+      async double(_, amount) {
+        if (amount < 0) throw new nexus.HandlerError('BAD_REQUEST', 'negative');
+        return 2 * amount;
+      },
+      transfer: new WorkflowRunOperationHandler((context, amount) =>
+        startWorkflow(context, 'Transfer', { workflowId: `transfer-${context.requestId}`, args: [amount] }),
+      ),
+    });
+    const worker = await Worker.create({
+      connection: await nativeOf(address),
+      namespace: 'bank',
+      taskQueue: queue,
+      workflowBundle: await bundle(require.resolve('./workflows')),
+      nexusServices: [bank],
       shutdownForceTime: '5s',
     });
     workers.set(name, { worker, running: worker.run() });

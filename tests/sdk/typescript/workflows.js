@@ -184,3 +184,27 @@ exports.Family = async (waits) => {
   }
   return results;
 };
+
+/** Answers its amount after a moment. Without one it waits until it is cancelled. */
+exports.Transfer = async (amount) => {
+  await wf.sleep(amount ? 200 : '1 hour');
+  return amount;
+};
+
+/** Calls the bank again and again until it is told to leave. One more operation runs all that time. */
+exports.Customer = async () => {
+  let leaves = false;
+  wf.setHandler(wf.defineSignal('leave'), () => void (leaves = true));
+  const bank = wf.createNexusServiceClient({ endpoint: 'bank', service: require('./bank') });
+  const scope = new wf.CancellationScope();
+  const standing = await scope.run(() => bank.startOperation('transfer', 0));
+  const results = [];
+  while (!leaves) {
+    const doubled = await bank.executeOperation('double', results.length + 1);
+    results.push(await bank.executeOperation('transfer', doubled));
+  }
+  scope.cancel();
+  const stopped = await standing.result().catch((error) => error.cause instanceof wf.CancelledFailure);
+  const refused = await bank.executeOperation('double', -1).catch((error) => error.cause.type === 'BAD_REQUEST');
+  return [results, stopped, refused];
+};
