@@ -1,4 +1,4 @@
-//! What an activity without a workflow costs, beside Temporal's dev server.
+//! What an activity or a Nexus operation without a workflow costs, beside Temporal's dev server.
 
 use std::{
     sync::{
@@ -20,12 +20,13 @@ use tokio::task::{JoinSet, block_in_place};
 
 use crate::{
     load::{connect, input_of, percentile},
+    operations,
     side::{Side, milliseconds, on_disk},
     usage::Usage,
     worker::{self, Client, Place, queue_named, result_for, with_deadline},
 };
 
-/// Measures activities without a workflow.
+/// Measures activities or Nexus operations without a workflow.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     /// How many there are.
@@ -37,6 +38,9 @@ pub(crate) struct Options {
     /// How many at a time.
     #[arg(long, default_value_t = 50)]
     concurrency: usize,
+    /// Measure Nexus operations in the place of activities.
+    #[arg(long)]
+    nexus: bool,
 }
 
 /// What was found.
@@ -69,16 +73,16 @@ impl Figures {
 
 /// Measure both servers.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
-    let temporal = one(Side::Temporal, options.theirs, options.concurrency).await?;
-    let meridian = one(Side::Meridian, options.activities, options.concurrency).await?;
+    let temporal = one(Side::Temporal, options.theirs, options).await?;
+    let meridian = one(Side::Meridian, options.activities, options).await?;
     Ok(Figures { ratio: temporal.cpu_seconds_per_1000 / meridian.cpu_seconds_per_1000, meridian, temporal })
 }
 
-async fn one(side: Side, activities: usize, concurrency: usize) -> anyhow::Result<Costs> {
+async fn one(side: Side, activities: usize, options: &Options) -> anyhow::Result<Costs> {
     let server = block_in_place(|| on_disk(side));
-    run(server.address(0), "warm-up", activities / 20, concurrency).await?;
+    run(server.address(0), "warm-up", activities / 20, options).await?;
     let (used, began) = (Usage::of(server.process().id())?, Instant::now());
-    let latencies = run(server.address(0), "alone", activities, concurrency).await?;
+    let latencies = run(server.address(0), "alone", activities, options).await?;
     let (elapsed, used) = (began.elapsed(), Usage::of(server.process().id())?.since(used));
     #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
     let count = activities as f64;
@@ -93,14 +97,18 @@ async fn one(side: Side, activities: usize, concurrency: usize) -> anyhow::Resul
 }
 
 /// Run so many. Answers how long each took, in order of size.
-async fn run(address: &str, queue: &str, activities: usize, concurrency: usize) -> anyhow::Result<Vec<Duration>> {
+async fn run(address: &str, queue: &str, activities: usize, options: &Options) -> anyhow::Result<Vec<Duration>> {
     let place = Place { namespace: "default".to_owned(), queue: queue.to_owned() };
     let [client, workflow, activity] = [connect(address).await?, connect(address).await?, connect(address).await?];
-    let mut workers = worker::start(&workflow, &activity, &place, concurrency);
+    let Options { concurrency, nexus, .. } = *options;
+    let mut workers = match nexus {
+        true => operations::handle(address, &activity, &place, concurrency).await?,
+        false => worker::start(&workflow, &activity, &place, concurrency),
+    };
     let next = Arc::new(AtomicUsize::new(0));
     let mut drivers = JoinSet::new();
     for _ in 0..concurrency {
-        drivers.spawn(drive(client.clone(), place.clone(), activities, next.clone()));
+        drivers.spawn(drive(client.clone(), place.clone(), activities, next.clone(), nexus));
     }
     let mut latencies = Vec::with_capacity(activities);
     loop {
@@ -122,6 +130,7 @@ async fn drive(
     place: Place,
     activities: usize,
     next: Arc<AtomicUsize>,
+    nexus: bool,
 ) -> anyhow::Result<Vec<Duration>> {
     let mut latencies = Vec::new();
     loop {
@@ -131,27 +140,36 @@ async fn drive(
         }
         let began = Instant::now();
         let activity_id = format!("{}-{number}", place.queue);
-        let input = input_of(&activity_id);
-        let start = StartActivityExecutionRequest {
-            namespace: place.namespace.clone(),
-            request_id: activity_id.clone(),
-            activity_id: activity_id.clone(),
-            activity_type: Some(ActivityType { name: "work".to_owned() }),
-            task_queue: Some(queue_named(&place.queue)),
-            start_to_close_timeout: Some(prost_types::Duration { seconds: 60, nanos: 0 }),
-            input: Some(input.clone()),
-            ..Default::default()
-        };
-        let run_id = client.start_activity_execution(with_deadline(start)).await.context("start")?.into_inner().run_id;
-        let value = loop {
-            let (namespace, activity_id, run_id) = (place.namespace.clone(), activity_id.clone(), run_id.clone());
-            let poll = PollActivityExecutionRequest { namespace, activity_id, run_id };
-            let polled = client.poll_activity_execution(with_deadline(poll)).await.context("wait")?.into_inner();
-            if let Some(outcome) = polled.outcome {
-                break outcome.value;
-            }
-        };
-        ensure!(value == Some(Value::Result(result_for(input))), "wrong result of {activity_id}: {value:?}");
+        match nexus {
+            true => operations::execute(&mut client, &place, activity_id).await?,
+            false => execute(&mut client, &place, activity_id).await?,
+        }
         latencies.push(began.elapsed());
     }
+}
+
+/// Run one activity, and check its result.
+async fn execute(client: &mut Client, place: &Place, activity_id: String) -> anyhow::Result<()> {
+    let input = input_of(&activity_id);
+    let start = StartActivityExecutionRequest {
+        namespace: place.namespace.clone(),
+        request_id: activity_id.clone(),
+        activity_id: activity_id.clone(),
+        activity_type: Some(ActivityType { name: "work".to_owned() }),
+        task_queue: Some(queue_named(&place.queue)),
+        start_to_close_timeout: Some(prost_types::Duration { seconds: 60, nanos: 0 }),
+        input: Some(input.clone()),
+        ..Default::default()
+    };
+    let run_id = client.start_activity_execution(with_deadline(start)).await.context("start")?.into_inner().run_id;
+    let value = loop {
+        let (namespace, activity_id, run_id) = (place.namespace.clone(), activity_id.clone(), run_id.clone());
+        let poll = PollActivityExecutionRequest { namespace, activity_id, run_id };
+        let polled = client.poll_activity_execution(with_deadline(poll)).await.context("wait")?.into_inner();
+        if let Some(outcome) = polled.outcome {
+            break outcome.value;
+        }
+    };
+    ensure!(value == Some(Value::Result(result_for(input))), "wrong result of {activity_id}: {value:?}");
+    Ok(())
 }

@@ -16,6 +16,7 @@ mod hosts;
 mod isolation;
 mod load;
 mod memory;
+mod operations;
 mod outages;
 mod postgres;
 mod regions;
