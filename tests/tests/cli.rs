@@ -159,8 +159,16 @@ fn activities() {
     let _ = temporal(&format!("activity unpause {of}")).ok();
     let _ = temporal(&format!("activity update-options {of} --heartbeat-timeout 30s")).ok();
     assert_eq!(pending()["activityOptions"]["heartbeatTimeout"], "30s");
+    let _ = temporal(&format!("activity reset {of}")).ok();
+    assert_eq!(pending()["attempt"], 1);
     let _ = temporal(&format!("activity complete {of} --result '\"by hand\"'")).ok();
     wait::until_eq(&json!("WORKFLOW_EXECUTION_STATUS_COMPLETED"), || status("elsewhere"));
+
+    start("failing", "Elsewhere");
+    let pending = || temporal("workflow describe --workflow-id failing -o json").json()["pendingActivities"][0].clone();
+    wait::until_eq(&json!("PENDING_ACTIVITY_STATE_STARTED"), || pending()["state"].clone());
+    let _ = temporal("activity fail --workflow-id failing --activity-id elsewhere --reason broken").ok();
+    wait::until_eq(&json!("WORKFLOW_EXECUTION_STATUS_FAILED"), || status("failing"));
 }
 
 #[test]
