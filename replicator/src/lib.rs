@@ -27,6 +27,8 @@ pub mod schedule;
 
 pub mod ids;
 
+pub mod routing;
+
 pub mod entropy;
 
 pub mod history;

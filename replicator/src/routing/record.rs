@@ -1,0 +1,122 @@
+//! How the entries of a record are stamped, and how two records become one.
+//!
+//! Of two entries, that of the later life stays. Within a life the later change stays, and builds and task queues are
+//! united. So clusters that heard the same agree, and a worker's first poll in one cluster undoes nothing that an operator
+//! did in another.
+
+use alloc::{collections::BTreeMap, string::String};
+use core::{cmp::Ordering, mem::take};
+
+use prost::Message;
+use proto::{
+    meridian::routing::v1::{Build, Deployment, Queue, Record, Stamp},
+    temporal::api::enums::v1::TaskQueueType,
+};
+
+use crate::time::Timestamp;
+
+/// A deployment or a build.
+pub trait Entry: Message + Clone + Default {
+    /// Its stamp.
+    fn stamp(&self) -> Stamp;
+
+    /// One without contents.
+    fn bare(life: u64, created: Option<Timestamp>) -> Self;
+
+    /// Whether it was created, and not deleted since.
+    fn exists(&self) -> bool {
+        self.stamp().life % 2 == 1
+    }
+
+    /// Create it, unless it exists.
+    fn create(&mut self, now: Timestamp) -> &mut Self {
+        if !self.exists() {
+            *self = Self::bare(self.stamp().life | 1, Some(now));
+        }
+        self
+    }
+
+    /// Delete it. Its stamp stays, so that no peer brings it back.
+    fn delete(&mut self) {
+        if self.exists() {
+            *self = Self::bare(self.stamp().life.saturating_add(1), None);
+        }
+    }
+
+    /// Its stamp after a change by an operator.
+    fn next_stamp(&self, now: Timestamp) -> Option<Stamp> {
+        Some(Stamp { changed: later(self.stamp().changed, now), ..self.stamp() })
+    }
+}
+
+macro_rules! entries {
+    ($($message:ty),*) => {$(
+        impl Entry for $message {
+            fn stamp(&self) -> Stamp {
+                self.stamp.unwrap_or_default()
+            }
+
+            fn bare(life: u64, created: Option<Timestamp>) -> Self {
+                Self { stamp: Some(Stamp { life, changed: 0 }), created: created.map(Into::into), ..Self::default() }
+            }
+        }
+    )*};
+}
+entries!(Deployment, Build);
+
+/// The time of a change that follows another one.
+#[must_use]
+pub fn later(before: i64, now: Timestamp) -> i64 {
+    now.0.max(before.saturating_add(1))
+}
+
+/// The task queues that the workers of a build have polled.
+pub fn queues_of(build: &Build) -> impl Iterator<Item = (TaskQueueType, &str)> {
+    build.queues.iter().flat_map(|(name, bits)| {
+        let kinds = [TaskQueueType::Workflow, TaskQueueType::Activity, TaskQueueType::Nexus].into_iter();
+        kinds.filter(move |kind| bits & 1 << *kind as u32 != 0).map(move |kind| (kind, name.as_str()))
+    })
+}
+
+/// Take over what is newer in a peer's record.
+pub fn merge(ours: &mut Record, theirs: Record) {
+    let queues = |ours: &mut BTreeMap<String, u32>, theirs: BTreeMap<String, u32>| {
+        theirs.into_iter().for_each(|(name, bits)| *ours.entry(name).or_default() |= bits);
+    };
+    let builds = |ours: &mut _, theirs| merge_entries(ours, theirs, |build: &mut Build| &mut build.queues, queues);
+    merge_entries(&mut ours.deployments, theirs.deployments, |deployment| &mut deployment.builds, builds);
+    for (name, queues) in theirs.queues {
+        let known = &mut ours.queues.entry(name).or_default().types;
+        for (kind, queue) in queues.types {
+            let order = |queue: &Queue| (queue.changed, queue.encode_to_vec());
+            if known.get(&kind).is_none_or(|known| order(known) < order(&queue)) {
+                known.insert(kind, queue);
+            }
+        }
+    }
+}
+
+/// `parts` are what an entry has that is united and not replaced.
+fn merge_entries<E: Entry, P: Default>(
+    all: &mut BTreeMap<String, E>,
+    received: BTreeMap<String, E>,
+    parts: fn(&mut E) -> &mut P,
+    unite: impl Fn(&mut P, P),
+) {
+    for (name, mut theirs) in received {
+        let ours = all.entry(name).or_default();
+        match ours.stamp().life.cmp(&theirs.stamp().life) {
+            Ordering::Greater => {}
+            Ordering::Less => *ours = theirs,
+            Ordering::Equal => {
+                let mut united = take(parts(ours));
+                unite(&mut united, take(parts(&mut theirs)));
+                let order = |entry: &E| (entry.stamp().changed, entry.encode_to_vec());
+                if order(ours) < order(&theirs) {
+                    *ours = theirs;
+                }
+                *parts(ours) = united;
+            }
+        }
+    }
+}

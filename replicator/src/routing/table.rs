@@ -1,0 +1,152 @@
+//! A record, ready to say where a task goes.
+
+use alloc::{collections::BTreeMap, format, string::String, sync::Arc};
+
+use proto::{
+    meridian::routing::v1::{Build, Deployment, Record},
+    temporal::api::{deployment::v1::RoutingConfig, enums::v1::TaskQueueType, taskqueue::v1::TaskQueueConfig},
+};
+
+use super::{Affinity, Entry, Version, queues_of};
+use crate::{fingerprint::fingerprint32, ids::NamespaceId, time::Timestamp};
+
+/// Those of all namespaces that have one.
+pub type Routings = BTreeMap<NamespaceId, Arc<Routing>>;
+
+/// The worker deployments of a namespace, and the settings of its task queues.
+#[derive(Debug, Default, PartialEq)]
+pub struct Routing {
+    record: Record,
+    /// For each task queue of a current or ramping version.
+    splits: BTreeMap<TaskQueueType, BTreeMap<String, Split>>,
+}
+
+/// Who gets the new work of a task queue. No version means the workers that have none.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Split {
+    /// Gets the rest.
+    pub current: Option<Version>,
+    /// Gets a percentage.
+    pub ramp: Option<(Option<Version>, f32)>,
+    /// Since when.
+    pub since: Timestamp,
+}
+
+impl Routing {
+    /// That of a namespace without a record.
+    pub const NONE: &'static Self =
+        &Self { record: Record { deployments: BTreeMap::new(), queues: BTreeMap::new() }, splits: BTreeMap::new() };
+
+    /// That of a namespace.
+    #[must_use]
+    pub fn of(all: &Routings, namespace: NamespaceId) -> &Self {
+        all.get(&namespace).map_or(Self::NONE, Arc::as_ref)
+    }
+
+    /// If several deployments have a task queue, the one decides whose routing was changed last.
+    #[must_use]
+    pub fn new(record: Record) -> Self {
+        let this = Self { record, splits: BTreeMap::new() };
+        let mut splits = BTreeMap::<_, BTreeMap<String, Split>>::new();
+        for config in this.record.deployments.values().filter_map(|deployment| deployment.routing.as_ref()) {
+            let active = config.current_deployment_version.iter().chain(&config.ramping_deployment_version);
+            for (kind, queue) in active.filter_map(|version| this.build(&version.into())).flat_map(queues_of) {
+                let split = this.divide(config, kind, queue);
+                let known = splits.entry(kind).or_default().entry(queue.into()).or_default();
+                if known.since <= split.since {
+                    // A deployment that only ramps takes its part from the one that has the queue.
+                    *known = Split { current: split.current.or(known.current.take()), ..split };
+                } else if known.current.is_none() {
+                    known.current = split.current;
+                }
+            }
+        }
+        Self { splits, ..this }
+    }
+
+    fn divide(&self, config: &RoutingConfig, kind: TaskQueueType, queue: &str) -> Split {
+        let polls = |version: &Version| self.polls(version, kind, queue);
+        let percentage = config.ramping_version_percentage;
+        let ramping = config.ramping_deployment_version.as_ref().map(Version::from);
+        let times = [config.current_version_changed_time, config.ramping_version_percentage_changed_time];
+        Split {
+            current: config.current_deployment_version.as_ref().map(Version::from).filter(polls),
+            ramp: ramping.as_ref().map_or(0.0 < percentage, polls).then_some((ramping, percentage)),
+            since: times.into_iter().flatten().map(Timestamp::from).max().unwrap_or_default(),
+        }
+    }
+
+    /// What it was made of.
+    #[must_use]
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// The deployment of this name, if it exists.
+    #[must_use]
+    pub fn deployment(&self, name: &str) -> Option<&Deployment> {
+        self.record.deployments.get(name).filter(|deployment| deployment.exists())
+    }
+
+    /// A version, if it exists.
+    #[must_use]
+    pub fn build(&self, version: &Version) -> Option<&Build> {
+        self.deployment(version.deployment())?.builds.get(version.build()).filter(|build| build.exists())
+    }
+
+    /// Whether workers of a version have polled a task queue.
+    #[must_use]
+    pub fn polls(&self, version: &Version, kind: TaskQueueType, queue: &str) -> bool {
+        self.build(version).and_then(|build| build.queues.get(queue)).is_some_and(|bits| bits & 1 << kind as u32 != 0)
+    }
+
+    /// Who gets the new work of a task queue, if a deployment says so.
+    #[must_use]
+    pub fn split(&self, kind: TaskQueueType, queue: &str) -> Option<&Split> {
+        self.splits.get(&kind)?.get(queue)
+    }
+
+    /// What operators have set for a task queue.
+    #[must_use]
+    pub fn config(&self, kind: TaskQueueType, queue: &str) -> Option<&TaskQueueConfig> {
+        self.record.queues.get(queue)?.types.get(&kind.into())?.config.as_ref()
+    }
+
+    /// The version whose workers get a task of a workflow; `None`: workers without a version.
+    ///
+    /// A workflow has the same place in a ramp in every cluster and at every time. So a ramp that grows takes none back.
+    #[must_use]
+    pub fn version_for(
+        &self,
+        kind: TaskQueueType,
+        queue: &str,
+        workflow: &str,
+        affinity: &Affinity,
+    ) -> Option<Version> {
+        // An activity on a queue of other workers is not bound to the version of its workflow.
+        if let Affinity::Pinned(version) = affinity
+            && (kind == TaskQueueType::Workflow || self.polls(version, kind, queue))
+        {
+            return Some(version.clone());
+        }
+        let split = self.split(kind, queue)?;
+        // The fingerprint is only for keys that are as long as an id.
+        let key = || format!("{workflow:40}");
+        let place = || f64::from(fingerprint32(key().as_bytes())) * 100.0 / (f64::from(u32::MAX) + 1.0);
+        match &split.ramp {
+            Some((version, percentage)) if *affinity == Affinity::Ramp || place() < f64::from(*percentage) => {
+                version.clone()
+            }
+            _ => split.current.clone(),
+        }
+    }
+}
+
+impl Version {
+    /// Note in a record that a worker of this version polls a task queue.
+    pub fn enrol(&self, record: &mut Record, kind: TaskQueueType, queue: &str, now: Timestamp) {
+        let deployment = record.deployments.entry(self.deployment().into()).or_default().create(now);
+        let build = deployment.builds.entry(self.build().into()).or_default().create(now);
+        *build.queues.entry(queue.into()).or_default() |= 1 << kind as u32;
+    }
+}

@@ -1,0 +1,100 @@
+//! Where tasks go, and that clusters agree on it.
+
+use alloc::{collections::BTreeSet, string::ToString};
+
+use proto::{
+    meridian::routing::v1::Record,
+    temporal::api::{
+        deployment::v1::RoutingConfig,
+        enums::v1::TaskQueueType::{Activity, Workflow},
+    },
+};
+
+use super::*;
+use crate::{entropy::Entropy, time::Timestamp};
+
+fn version(build: &str) -> Version {
+    Version::new("shop", build)
+}
+
+/// `old` is current, and `new` is ramping.
+fn ramping(percentage: f32) -> Record {
+    let mut record = Record::default();
+    for (build, kind) in [("old", Workflow), ("old", Activity), ("new", Workflow)] {
+        version(build).enrol(&mut record, kind, "q", Timestamp(1));
+    }
+    let deployment = record.deployments.get_mut("shop").unwrap();
+    deployment.stamp = deployment.next_stamp(Timestamp(2));
+    deployment.routing = Some(RoutingConfig {
+        current_deployment_version: Some(version("old").to_wire()),
+        ramping_deployment_version: Some(version("new").to_wire()),
+        ramping_version_percentage: percentage,
+        ..RoutingConfig::default()
+    });
+    record
+}
+
+#[test]
+fn a_ramp_gets_its_share_and_keeps_its_workflows_when_it_grows() {
+    let [none, tenth, half, all] = [0.0, 10.0, 50.0, 100.0].map(|percentage| {
+        let routing = Routing::new(ramping(percentage));
+        let is_new =
+            |n: &i32| routing.version_for(Workflow, "q", &n.to_string(), &Affinity::Target) == Some(version("new"));
+        (0..10_000).filter(is_new).collect::<BTreeSet<_>>()
+    });
+    assert_eq!([none.len(), (tenth.len() + 100) / 200, (half.len() + 100) / 200, all.len()], [0, 5, 25, 10_000]);
+    assert!(tenth.is_subset(&half));
+}
+
+#[test]
+fn no_activity_goes_to_a_version_that_never_polled_its_queue() {
+    let routing = Routing::new(ramping(100.0));
+    for affinity in [Affinity::Target, Affinity::Ramp, Affinity::Pinned(version("new"))] {
+        assert_eq!(routing.version_for(Activity, "q", "w", &affinity), Some(version("old")));
+        assert_eq!(routing.version_for(Activity, "other", "w", &affinity), None);
+    }
+}
+
+#[test]
+fn a_run_stays_pinned_in_a_cluster_that_never_heard_of_its_version() {
+    assert_eq!(Routing::NONE.version_for(Workflow, "q", "w", &Affinity::Pinned(version("old"))), Some(version("old")));
+}
+
+#[test]
+fn a_later_poll_in_another_cluster_does_not_undo_a_rollout() {
+    let mut record = Record::default();
+    version("third").enrol(&mut record, Workflow, "q", Timestamp(99));
+    merge(&mut record, ramping(0.0));
+    let routing = Routing::new(record);
+    assert_eq!(routing.version_for(Workflow, "q", "w", &Affinity::Target), Some(version("old")));
+    assert!(routing.polls(&version("third"), Workflow, "q"));
+}
+
+#[test]
+fn clusters_that_heard_the_same_agree_in_whatever_order() {
+    for seed in 0..300 {
+        let mut entropy = Entropy::new(seed);
+        let mut draw = |count: u64| (entropy.next_u64() % count) as usize;
+        let mut records = [Record::default(), Record::default(), Record::default()];
+        for step in 0..30 {
+            let (other, now, build) = (records[draw(3)].clone(), Timestamp(draw(4) as i64), draw(2).to_string());
+            let record = &mut records[draw(3)];
+            match (draw(10), record.deployments.get_mut("shop").filter(|deployment| deployment.exists())) {
+                (0, Some(deployment)) => deployment.delete(),
+                (1, Some(deployment)) => deployment.builds.entry(build).or_default().delete(),
+                (2 | 3, Some(deployment)) => {
+                    (deployment.stamp, deployment.manager) = (deployment.next_stamp(now), step.to_string())
+                }
+                (4 | 5, _) => merge(record, other),
+                _ => version(&build).enrol(record, [Workflow, Activity][draw(2)], &draw(3).to_string(), now),
+            }
+        }
+        let heard = |order: &[usize]| {
+            let mut all = Record::default();
+            order.iter().for_each(|from| merge(&mut all, records[*from].clone()));
+            all
+        };
+        assert_eq!(heard(&[0, 1, 2]), heard(&[2, 1, 0, 1]), "seed {seed}");
+        assert_eq!(heard(&[0, 1, 2]), heard(&[1, 2, 0]), "seed {seed}");
+    }
+}
