@@ -18,12 +18,14 @@ pub mod peer;
 
 mod confirm;
 mod detached;
+mod documents;
 mod feed;
 mod names;
 pub mod nexus_endpoints;
 mod pull;
 mod recall;
 mod refresh;
+pub mod routings;
 
 pub mod endpoint;
 pub mod service;
@@ -37,12 +39,14 @@ pub use nexus_endpoints::NexusEndpoints;
 pub use peer::{Peer, PeerChannel, Signature};
 pub use ports::{Ports, Sign};
 pub use pull::SetAside;
+pub use routings::Routings;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
+use futures_util::future::join;
 use replicator::{
     ids::{ClusterId, Life, NamespaceId},
     namespace::{Collision, Namespace, NamespaceState},
@@ -60,6 +64,7 @@ pub struct Metadata {
     clusters: Clusters,
     namespaces: Namespaces,
     nexus_endpoints: NexusEndpoints,
+    routings: Routings,
     feed: Feed,
     pullers: Pullers,
     refresher: Refresher,
@@ -86,7 +91,9 @@ impl Metadata {
         let refresher = Refresher::new(clusters.clone(), namespaces.clone());
         let nexus_endpoints = NexusEndpoints::new(ports.clone(), clusters.clone());
         nexus_endpoints.read().await.map_err(OpenError::Unavailable)?;
-        Ok(Self { ports, clusters, namespaces, nexus_endpoints, feed, pullers, refresher, stop })
+        let routings = Routings::new(ports.clone(), clusters.clone(), namespaces.clone());
+        routings.read().await.map_err(OpenError::Unavailable)?;
+        Ok(Self { ports, clusters, namespaces, nexus_endpoints, routings, feed, pullers, refresher, stop })
     }
 
     /// From now on receive the namespaces of every connected peer.
@@ -102,7 +109,8 @@ impl Metadata {
 
     /// Receive the namespaces of every connected peer until `stop`. In a cluster of several hosts only one does so.
     pub fn hear_peers(&self, stop: CancellationToken) {
-        let in_step = stop.clone().run_until_cancelled_owned(self.nexus_endpoints.clone().keep_in_step());
+        let both = join(self.nexus_endpoints.clone().keep_in_step(), self.routings.clone().keep_in_step());
+        let in_step = stop.clone().run_until_cancelled_owned(both);
         (self.ports.spawn)(Box::pin(async move { _ = in_step.await }));
         (self.ports.spawn)(Box::pin(self.pullers.until(stop).run()));
     }
@@ -116,6 +124,7 @@ impl Metadata {
         // Clusters first, because namespaces name them.
         self.clusters.read_again().await?;
         self.namespaces.read_again().await?;
+        self.routings.read().await.map_err(|cause| status::unavailable(&cause))?;
         self.nexus_endpoints.read().await.map(drop).map_err(|cause| status::unavailable(&cause))
     }
 
@@ -128,6 +137,12 @@ impl Metadata {
     #[must_use]
     pub fn namespaces(&self) -> &Namespaces {
         &self.namespaces
+    }
+
+    /// The worker deployments, and the settings of task queues.
+    #[must_use]
+    pub fn routings(&self) -> &Routings {
+        &self.routings
     }
 
     /// The Nexus endpoints.

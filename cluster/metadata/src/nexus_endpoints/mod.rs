@@ -30,7 +30,8 @@ pub use self::table::Table;
 use crate::{
     Clusters, Peer, Ports,
     detached::detached,
-    status::{status, unavailable},
+    documents::{self, AGAIN, PATIENCE, SOON},
+    status::status,
 };
 
 /// The endpoints of a cluster. Clones share them.
@@ -60,13 +61,8 @@ impl NexusEndpoints {
 
     /// Read what the store has.
     pub(crate) async fn read(&self) -> Result<Arc<Table>, Unavailable> {
-        let stored = self.0.ports.store.document(DOCUMENT).await?;
-        let Some((version, bytes)) = stored.filter(|(version, _)| self.table().version < Some(*version)) else {
-            return Ok(self.table());
-        };
-        let stored =
-            wire::Endpoints::decode(bytes).map_err(|error| Unavailable(format!("the Nexus endpoints: {error}")))?;
-        Ok(self.keep(Table::new(stored, Some(version))))
+        let (stored, version) = documents::read(&self.0.ports, DOCUMENT).await?;
+        Ok(self.keep(Table::new(stored, version)))
     }
 
     fn keep(&self, table: Table) -> Arc<Table> {
@@ -125,23 +121,9 @@ impl NexusEndpoints {
         let this = self.clone();
         let work = async move {
             let _writer = this.0.writer.lock().await;
-            for _ in 0..ATTEMPTS {
-                let table = this.read().await.map_err(|cause| unavailable(&cause))?;
-                let mut next = table.stored.clone();
-                decide(&table, &mut next)?;
-                if next == table.stored {
-                    return Ok(table);
-                }
-                let written =
-                    this.0.ports.store.put_document(DOCUMENT, table.version, next.encode_to_vec().into()).await;
-                let written = written.map(|version| version.map(|version| this.keep(Table::new(next, Some(version)))));
-                // A write that has failed may be there all the same.
-                this.0.ports.tell().await;
-                if let Some(table) = written.map_err(|cause| unavailable(&cause))? {
-                    return Ok(table);
-                }
-            }
-            Err(Status::unavailable("other hosts are changing endpoints; try again"))
+            let decide = move |next: &mut wire::Endpoints| decide(&Table::new(next.clone(), None), next);
+            let (stored, version) = documents::change(&this.0.ports, DOCUMENT, decide).await?;
+            Ok(this.keep(Table::new(stored, version)))
         };
         detached(&self.0.ports.spawn, work).await
     }
@@ -210,13 +192,3 @@ const DOCUMENT: &str = "nexus-endpoints";
 
 /// Bytes of all endpoints.
 const LARGEST: usize = 4 << 20;
-
-/// How often a change is decided again because another host was quicker.
-const ATTEMPTS: usize = 8;
-
-/// How long an operator waits for the peers to hear of a change.
-const SOON: Duration = Duration::from_secs(1);
-
-/// Between two comparisons, and how long one may take.
-const AGAIN: Duration = Duration::from_secs(3);
-const PATIENCE: Duration = Duration::from_secs(10);

@@ -30,8 +30,7 @@ impl Table {
         for (_, id, name) in named {
             names.entry(name.clone()).or_insert_with(|| id.clone());
         }
-        let digest =
-            stored.encode_to_vec().iter().fold(0, |sum: u64, byte| (sum ^ u64::from(*byte)).wrapping_mul(FNV_PRIME));
+        let digest = crate::documents::digest(&stored);
         Self { stored, version, digest, names: Arc::new(names) }
     }
 
@@ -86,8 +85,6 @@ pub(super) fn merge(ours: &mut wire::Endpoints, theirs: &wire::Endpoints) {
 fn time(time: Option<impl Into<Timestamp>>) -> Option<Timestamp> {
     time.map(Into::into)
 }
-
-const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
 #[cfg(test)]
 mod tests {

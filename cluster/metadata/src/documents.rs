@@ -1,0 +1,53 @@
+//! Messages that the store keeps whole, and that every host of the cluster may change.
+
+use std::time::Duration;
+
+use prost::Message;
+use store::Unavailable;
+use tonic::Status;
+
+use crate::{Ports, status::unavailable};
+
+/// A document and its version. One that was never written is empty, and has none.
+pub(crate) async fn read<M: Message + Default>(ports: &Ports, name: &str) -> Result<(M, Option<i64>), Unavailable> {
+    let Some((version, bytes)) = ports.store.document(name).await? else { return Ok((M::default(), None)) };
+    Ok((M::decode(bytes).map_err(|error| Unavailable(format!("document {name}: {error}")))?, Some(version)))
+}
+
+/// Write what `decide` makes of a document, and tell the other hosts. Answers how it is then.
+pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
+    ports: &Ports,
+    name: &str,
+    mut decide: impl FnMut(&mut M) -> Result<(), Status>,
+) -> Result<(M, Option<i64>), Status> {
+    for _ in 0..ATTEMPTS {
+        let (before, version) = read::<M>(ports, name).await.map_err(|cause| unavailable(&cause))?;
+        let mut next = before.clone();
+        decide(&mut next)?;
+        if next == before {
+            return Ok((next, version));
+        }
+        let written = ports.store.put_document(name, version, next.encode_to_vec().into()).await;
+        // A write that has failed may be there all the same.
+        ports.tell().await;
+        if let Some(version) = written.map_err(|cause| unavailable(&cause))? {
+            return Ok((next, Some(version)));
+        }
+    }
+    Err(Status::unavailable("other hosts are changing the same; try again"))
+}
+
+/// A number by which clusters compare a document: FNV-1a. That of an empty one is 0.
+pub(crate) fn digest(document: &impl Message) -> u64 {
+    document.encode_to_vec().iter().fold(0, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// How often a change is decided again because another host was quicker.
+const ATTEMPTS: usize = 8;
+
+/// How long an operator waits for the peers to hear of a change.
+pub(crate) const SOON: Duration = Duration::from_secs(1);
+
+/// Between two comparisons, and how long one may take.
+pub(crate) const AGAIN: Duration = Duration::from_secs(3);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);

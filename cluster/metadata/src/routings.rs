@@ -1,0 +1,232 @@
+//! The worker deployments of namespaces, and the settings of their task queues.
+//!
+//! A namespace that has any has one document in the store. A cluster compares it with those of the namespace's other
+//! clusters after a change and every few seconds. A cluster that has none sends nothing.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures_util::future::{join_all, try_join_all};
+use prost::Message;
+use proto::meridian::routing::v1::{
+    Index, Record, TellRoutingsRequest, TellRoutingsResponse, routing_service_client::RoutingServiceClient,
+    routing_service_server::RoutingService,
+};
+use replicator::{
+    ids::NamespaceId,
+    routing::{self, Routing},
+};
+use store::Unavailable;
+use tokio::time::{sleep, timeout};
+use tonic::{Request, Response, Status};
+
+use crate::{
+    Clusters, Namespaces, Peer, Ports,
+    detached::detached,
+    documents::{self, AGAIN, PATIENCE, SOON},
+};
+
+/// Changes a record, or refuses to. It may be asked again if another host was quicker.
+pub type Decide = Box<dyn FnMut(&mut Record) -> Result<(), Status> + Send>;
+
+/// Gets every new routing of a namespace before anybody else sees it.
+pub type Listener = Box<dyn Fn(NamespaceId, Arc<Routing>) + Send>;
+
+/// Those of a cluster. Clones share them.
+#[derive(Clone)]
+pub struct Routings(Arc<Shared>);
+
+struct Shared {
+    ports: Ports,
+    clusters: Clusters,
+    namespaces: Namespaces,
+    known: Mutex<Known>,
+    writer: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Known {
+    all: Arc<routing::Routings>,
+    /// The version and the digest of each document.
+    documents: BTreeMap<NamespaceId, (Option<i64>, u64)>,
+    listener: Option<Listener>,
+}
+
+impl Routings {
+    /// There are none until they are read.
+    pub(crate) fn new(ports: Ports, clusters: Clusters, namespaces: Namespaces) -> Self {
+        Self(Arc::new(Shared { ports, clusters, namespaces, known: Mutex::default(), writer: Default::default() }))
+    }
+
+    /// As they are now.
+    #[must_use]
+    pub fn all(&self) -> Arc<routing::Routings> {
+        self.known().all.clone()
+    }
+
+    /// Tell a listener of those that there are, and from now on of every change.
+    pub fn listen(&self, listener: Listener) {
+        let mut known = self.known();
+        known.all.iter().for_each(|(namespace, routing)| listener(*namespace, routing.clone()));
+        known.listener = Some(listener);
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn digest(&self, namespace: NamespaceId) -> u64 {
+        self.known().documents.get(&namespace).map_or(0, |(_, digest)| *digest)
+    }
+
+    /// Read what the store has.
+    pub(crate) async fn read(&self) -> Result<(), Unavailable> {
+        let (index, _) = documents::read::<Index>(&self.0.ports, INDEX).await?;
+        let ids: Vec<_> = index.namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok()).collect();
+        let reads = ids.into_iter().map(|id| async move {
+            documents::read(&self.0.ports, &name(id)).await.map(|document| self.keep(id, document))
+        });
+        try_join_all(reads).await.map(drop)
+    }
+
+    /// Answers whether the document is news.
+    fn keep(&self, namespace: NamespaceId, (record, version): (Record, Option<i64>)) -> bool {
+        let mut known = self.known();
+        if known.documents.get(&namespace).is_some_and(|(newest, _)| version <= *newest) {
+            return false;
+        }
+        known.documents.insert(namespace, (version, documents::digest(&record)));
+        let routing = Arc::new(Routing::new(record));
+        known.listener.iter().for_each(|listener| listener(namespace, routing.clone()));
+        Arc::make_mut(&mut known.all).insert(namespace, routing);
+        true
+    }
+
+    /// Change the record of a namespace. This waits a moment for its other clusters to hear of it.
+    ///
+    /// # Errors
+    ///
+    /// What `decide` says, or that the record would be too large, or that the store does not answer.
+    pub async fn change(&self, namespace: NamespaceId, mut decide: Decide) -> Result<(), Status> {
+        let bounded = move |record: &mut Record| {
+            let most = LARGEST.max(record.encoded_len());
+            decide(record)?;
+            if most < record.encoded_len() {
+                let text = format!("the deployments and task queue settings of a namespace may have {LARGEST} bytes");
+                return Err(Status::failed_precondition(text));
+            }
+            Ok(())
+        };
+        if self.write(namespace, Box::new(bounded)).await? {
+            self.meet_peers(&[namespace], SOON).await;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, namespace: NamespaceId, decide: Decide) -> Result<bool, Status> {
+        let this = self.clone();
+        let work = async move {
+            let _writer = this.0.writer.lock().await;
+            if !this.all().contains_key(&namespace) {
+                let list = |index: &mut Index| {
+                    let id = Some(namespace.to_string()).filter(|id| !index.namespace_ids.contains(id));
+                    index.namespace_ids.extend(id);
+                    Ok(())
+                };
+                documents::change(&this.0.ports, INDEX, list).await?;
+            }
+            Ok(this.keep(namespace, documents::change(&this.0.ports, &name(namespace), decide).await?))
+        };
+        detached(&self.0.ports.spawn, work).await
+    }
+
+    /// The namespace of this id, if other clusters have it, too.
+    fn shared(&self, id: &str) -> Option<NamespaceId> {
+        let namespace = self.0.namespaces.get_by_id(NamespaceId::parse(id).ok()?)?;
+        (namespace.is_replicated() && !namespace.is_removed()).then_some(namespace.id)
+    }
+
+    async fn merge(&self, id: &str, theirs: Record) -> Result<Option<NamespaceId>, Status> {
+        let Some(namespace) = self.shared(id) else { return Ok(None) };
+        let merge = move |ours: &mut Record| {
+            routing::merge(ours, theirs.clone());
+            Ok(())
+        };
+        self.write(namespace, Box::new(merge)).await.map(|_| Some(namespace))
+    }
+
+    /// Compare them with those of the peers, for ever.
+    pub(crate) async fn keep_in_step(self) {
+        loop {
+            self.meet_peers(&Vec::from_iter(self.all().keys().copied()), PATIENCE).await;
+            sleep(AGAIN).await;
+        }
+    }
+
+    async fn meet_peers(&self, namespaces: &[NamespaceId], patience: Duration) {
+        let peers: Vec<Peer> = self.0.clusters.view().peers.values().cloned().collect();
+        let meetings = peers.into_iter().map(|peer| async move {
+            if let Err(status) = self.meet(&peer, namespaces).await {
+                tracing::debug!(cluster = %peer.name, %status, "worker deployments are not compared");
+            }
+        });
+        // Whoever is late hears of it next time.
+        let _ = timeout(patience, join_all(meetings)).await;
+    }
+
+    async fn meet(&self, peer: &Peer, namespaces: &[NamespaceId]) -> Result<(), Status> {
+        let is_there =
+            |id: &&NamespaceId| self.0.namespaces.get_by_id(**id).is_some_and(|known| known.is_on(&peer.name));
+        let digests: BTreeMap<_, _> =
+            namespaces.iter().filter(is_there).map(|id| (id.to_string(), self.digest(*id))).collect();
+        if digests.is_empty() {
+            return Ok(());
+        }
+        let mut client = RoutingServiceClient::new(peer.channel.clone()).max_decoding_message_size(8 * LARGEST);
+        let others =
+            client.tell_routings(TellRoutingsRequest { digests: digests.clone(), ..Default::default() }).await?;
+        for (id, theirs) in others.into_inner().records {
+            if digests.contains_key(&id)
+                && let Some(namespace) = self.merge(&id, theirs).await?
+            {
+                let records = [(id, Routing::of(&self.all(), namespace).record().clone())].into();
+                client.tell_routings(TellRoutingsRequest { records, ..Default::default() }).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl RoutingService for Routings {
+    async fn tell_routings(
+        &self,
+        request: Request<TellRoutingsRequest>,
+    ) -> Result<Response<TellRoutingsResponse>, Status> {
+        let told = request.into_inner();
+        for (id, theirs) in told.records {
+            self.merge(&id, theirs).await?;
+        }
+        let (mut records, mut bytes) = (BTreeMap::new(), 0);
+        for (id, digest) in told.digests {
+            if let Some(namespace) = self.shared(&id).filter(|id| bytes < LARGEST && self.digest(*id) != digest) {
+                let record = Routing::of(&self.all(), namespace).record().clone();
+                bytes += record.encoded_len();
+                records.insert(id, record);
+            }
+        }
+        Ok(Response::new(TellRoutingsResponse { records }))
+    }
+}
+
+fn name(namespace: NamespaceId) -> String {
+    format!("routing-{namespace}")
+}
+
+const INDEX: &str = "routings";
+
+/// Bytes of one record.
+const LARGEST: usize = 4 << 20;
