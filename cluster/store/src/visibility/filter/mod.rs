@@ -108,31 +108,40 @@ impl Comparison {
     }
 }
 
+/// Tells the values of an attribute.
+pub type Values<'a> = dyn Fn(&Attribute) -> Vec<Value> + 'a;
+
 impl Condition {
     /// Whether a record matches.
     #[must_use]
     pub fn matches(&self, record: &VisibilityRecord) -> bool {
-        self.truth(record) == Some(true)
+        self.holds_for(&|attribute| attribute.of(record))
+    }
+
+    /// Whether something matches whose attributes have these values.
+    #[must_use]
+    pub fn holds_for(&self, values_of: &Values<'_>) -> bool {
+        self.truth(values_of) == Some(true)
     }
 
     /// True, false, or `None`: null decides.
-    fn truth(&self, record: &VisibilityRecord) -> Option<bool> {
+    fn truth(&self, values_of: &Values<'_>) -> Option<bool> {
         match self {
-            Self::All(parts) => all(parts.iter().map(|part| part.truth(record))),
+            Self::All(parts) => all(parts.iter().map(|part| part.truth(values_of))),
             Self::Any(parts) => {
-                all(parts.iter().map(|part| part.truth(record).map(|truth| !truth))).map(|truth| !truth)
+                all(parts.iter().map(|part| part.truth(values_of).map(|truth| !truth))).map(|truth| !truth)
             }
-            Self::Not(part) => part.truth(record).map(|truth| !truth),
+            Self::Not(part) => part.truth(values_of).map(|truth| !truth),
             Self::Compare(attribute, comparison, value) => {
-                any(attribute, record, |found| comparison.holds(found, value))
+                any(attribute, values_of, |found| comparison.holds(found, value))
             }
-            Self::Between(attribute, low, high) => any(attribute, record, |found| *low <= *found && *found <= *high),
-            Self::In(attribute, values) => any(attribute, record, |found| values.contains(found)),
-            Self::StartsWith(attribute, prefix) => any(attribute, record, |found| match found {
+            Self::Between(attribute, low, high) => any(attribute, values_of, |found| *low <= *found && *found <= *high),
+            Self::In(attribute, values) => any(attribute, values_of, |found| values.contains(found)),
+            Self::StartsWith(attribute, prefix) => any(attribute, values_of, |found| match found {
                 Value::Text(text) => text.starts_with(prefix),
                 Value::Number(_) => false,
             }),
-            Self::IsNull(attribute) => Some(attribute.of(record).is_empty()),
+            Self::IsNull(attribute) => Some(values_of(attribute).is_empty()),
         }
     }
 
@@ -149,8 +158,8 @@ impl Condition {
 }
 
 /// Whether one of the values is so; `None`: null.
-fn any(attribute: &Attribute, record: &VisibilityRecord, is_so: impl Fn(&Value) -> bool) -> Option<bool> {
-    let values = attribute.of(record);
+fn any(attribute: &Attribute, values_of: &Values<'_>, is_so: impl Fn(&Value) -> bool) -> Option<bool> {
+    let values = values_of(attribute);
     (attribute.is_plural() || !values.is_empty()).then(|| values.iter().any(is_so))
 }
 
