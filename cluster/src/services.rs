@@ -19,6 +19,7 @@ use proto::{
         nexus::v1::nexus_service_server::NexusServiceServer,
         quarantine::v1::quarantine_service_server::QuarantineServiceServer,
         quorum::v1::{member_service_server::MemberServiceServer, quorum_service_server::QuorumServiceServer},
+        routing::v1::routing_service_server::RoutingServiceServer,
         status::v1::status_service_server::StatusServiceServer,
         verification::v1::verification_service_server::VerificationServiceServer,
     },
@@ -170,11 +171,13 @@ impl Services {
         (ports.spawn)(Box::pin(quorum.clone().keep_company()));
         let drills = Drills::new(ground.store.clone(), metadata.clusters().clone(), notifications);
         let nexus = NexusServiceServer::new(NexusService { frontend: frontend.clone(), metadata: metadata.clone() });
+        let routings = RoutingServiceServer::new(metadata.routings().clone());
         let everybody = Routes::new(WorkflowService::new(frontend.clone()))
             .add_service(doors.before(operator))
             .add_service(InterceptedService::new(of_peers, check))
             .add_service(doors.before(StatusServiceServer::new(lags)))
             .add_service(doors.before(members))
+            .add_service(doors.before(routings.max_decoding_message_size(LONGEST_MESSAGE)))
             .add_service(doors.before(nexus.max_decoding_message_size(LONGEST_MESSAGE)))
             .add_service(doors.before(errands.max_decoding_message_size(LONGEST_MESSAGE)))
             .add_service(doors.before(QuarantineServiceServer::new(operations.clone())))

@@ -198,6 +198,8 @@ impl Engine {
     async fn new(ground: &Ground, config: &Config, ports: &Ports, entropy: &mut Entropy) -> Result<Self, StartError> {
         let Ground { metadata, hosts, .. } = ground;
         let matching = Matching::new(ports.now.clone());
+        let (queues, routings) = (matching.clone(), metadata.routings().clone());
+        routings.listen(Box::new(move |namespace, routing| queues.route(namespace, routing)));
         if hosts.is_none() {
             // Another host may be handing a namespace over.
             keeper::release_orphans(metadata.namespaces()).await;
@@ -238,6 +240,7 @@ impl Engine {
                 run_limits: ports.run_limits.clone(),
                 call_elsewhere: Some(call_elsewhere(hosts.clone(), metadata.clone())),
                 courier: Some(courier.clone()),
+                routings: Arc::new(move || routings.all()),
                 claim: among.as_ref().map(|among| among.claims.claim()),
             },
         );
@@ -338,7 +341,7 @@ fn frontend(
             failover_version_increment: config.cluster.failover_version_increment,
             store: storage::name(&config.persistence.location).to_owned(),
         },
-        namespaces: Arc::new(Registry::new(metadata.namespaces().clone(), namespaces.clone())),
+        namespaces: Arc::new(Registry::new(metadata, namespaces.clone())),
         shards: Arc::new(engine.history.clone()),
         matching: engine.matching.clone(),
         hosts: ground.hosts.clone(),
@@ -512,6 +515,8 @@ fn offer() -> Offer {
         workflow_pause: true,
         standalone_activities: true,
         standalone_nexus_operation: true,
+        worker_heartbeats: true,
+        poller_autoscaling: true,
         ..Default::default()
     };
     Offer { capabilities, schedules: true }

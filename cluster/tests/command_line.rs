@@ -198,7 +198,7 @@ fn services_tell_about_themselves() {
         };
         let services: Vec<_> = services.service.into_iter().map(|service| service.name).collect();
         let mut operator = OperatorServiceClient::new(channel);
-        let other = operator.list_nexus_endpoints(ListNexusEndpointsRequest::default()).await.unwrap_err();
+        let other = operator.list_nexus_endpoints(ListNexusEndpointsRequest::default()).await.unwrap();
         (health, services, other)
     });
     const SERVING: i32 = 1;
@@ -208,7 +208,7 @@ fn services_tell_about_themselves() {
     {
         assert!(services.iter().any(|found| found == service), "{services:?}");
     }
-    assert_eq!((other.code(), other.message()), (Code::Unimplemented, "ListNexusEndpoints is not implemented"));
+    assert_eq!(other.into_inner().endpoints, []);
     dev.stop();
 }
 

@@ -127,6 +127,12 @@ defects! {
     CallbacksAreNotCarried,
     /// A callback that comes before the events of its caller is refused for good.
     EarlyCompletionIsRefused,
+    /// A run that is read from the store is not pinned any more.
+    PinIsForgotten,
+    /// Children and next runs of a pinned run begin on the current version of workers.
+    PinIsNotInherited,
+    /// Tasks do not go to the version of workers that an operator chose for their run.
+    OverrideIsIgnored,
     /// A batch job that another cluster goes on with begins anew.
     BatchBeginsAnew,
     /// Peers' tasks bring runs of a removed namespace back.

@@ -39,6 +39,9 @@ pub struct Plan {
     /// Whether the standby of two clusters has to confirm every write.
     #[serde(default)]
     pub is_paired: bool,
+    /// Whether workers have versions, which are rolled out all the time.
+    #[serde(default)]
+    pub has_versions: bool,
     /// How long faults and clients go on. Afterwards everything is healed, and must come to rest.
     #[serde(with = "written::time")]
     pub duration: Duration,
@@ -246,6 +249,8 @@ pub enum Ask {
     Operation(u32),
     /// End it.
     TerminateOperation,
+    /// Pin it to this build of the workers, or take that back.
+    Pin(Option<u32>),
     /// Begin a batch job of that name. It signals several workflows.
     Batch,
 }
@@ -376,6 +381,8 @@ impl fmt::Display for Wish {
             Ask::Activity => write!(f, "client of {from} starts the activity {workflow} in {namespace}"),
             Ask::CancelActivity => write!(f, "client of {from} cancels the activity {workflow} in {namespace}"),
             Ask::Operation(_) => write!(f, "client of {from} starts the operation {workflow} in {namespace}"),
+            Ask::Pin(Some(build)) => write!(f, "client of {from} pins {workflow} in {namespace} to build {build}"),
+            Ask::Pin(None) => write!(f, "client of {from} unpins {workflow} in {namespace}"),
             Ask::TerminateOperation => write!(f, "client of {from} ends the operation {workflow} in {namespace}"),
             Ask::Batch => write!(f, "client of {from} begins the batch job {workflow} in {namespace}"),
             Ask::Unschedule => write!(f, "client of {from} ends the schedule {workflow} in {namespace}"),

@@ -35,6 +35,7 @@ pub fn plan(seed: u64) -> Plan {
         backlog: (!is_calm && random.chance(150_000)).then(|| pick(&mut random, [32, 64, 200])),
         retention: None,
         is_paired: false,
+        has_versions: false,
         duration: DURATION,
         steps: Vec::new(),
     };
@@ -92,6 +93,7 @@ pub fn plan(seed: u64) -> Plan {
         plan.steps.retain(|step| !matches!(&step.what, What::Client(wish) if wish.call == Ask::Delete));
     }
     add_operations(&mut plan, &mut Random::of(seed, "operations", 0));
+    add_versions(&mut plan, &mut Random::of(seed, "versions", 0));
     plan.steps.sort_by_key(|step| step.at);
     plan.is_paired = may_be_paired(&plan) && Random::of(seed, "partners", 0).chance(300_000);
     plan
@@ -256,6 +258,22 @@ fn add_pauses(plan: &mut Plan, random: &mut Random) {
         for _ in 0..1 + random.below(4) {
             at += random.duration(Range::millis(0, 3_000));
             let call = random.pick(&[Ask::Pause, Ask::Pause, Ask::Unpause, Ask::Anew]).clone();
+            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
+            plan.steps.push(Step { at, what: What::Client(wish) });
+        }
+    }
+}
+
+/// Workers have versions, and operators move some workflows between them.
+fn add_versions(plan: &mut Plan, random: &mut Random) {
+    plan.has_versions = !plan.old_wire.contains(&true) && random.chance(200_000);
+    if !plan.has_versions {
+        return;
+    }
+    for (mut at, namespace, workflow) in starts(plan) {
+        while random.chance(300_000) {
+            at += random.duration(Range::millis(0, 3_000));
+            let call = Ask::Pin(random.chance(700_000).then(|| random.below(3) as u32));
             let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
             plan.steps.push(Step { at, what: What::Client(wish) });
         }

@@ -38,9 +38,13 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
         (WORKFLOW, "GetSystemInfo") | (ADMIN, "DescribeCluster") => (Cluster, Nothing),
         (WORKFLOW, "ListNamespaces" | "GetClusterInfo" | "GetSearchAttributes") => (Cluster, Read),
         (WORKFLOW, "RegisterNamespace" | "UpdateNamespace" | "DeprecateNamespace") => (Namespace, Admin),
-        (WORKFLOW, "PollWorkflowExecutionUpdate" | "PollActivityExecution") => (Namespace, Read),
+        (WORKFLOW, "PollWorkflowExecutionUpdate" | "PollActivityExecution" | "PollNexusOperationExecution") => {
+            (Namespace, Read)
+        }
         (WORKFLOW, name)
-            if ["Get", "List", "Count", "Scan", "Describe", "Query"].iter().any(|look| name.starts_with(look)) =>
+            if ["Get", "List", "Count", "Scan", "Describe", "Query", "Validate"]
+                .iter()
+                .any(|look| name.starts_with(look)) =>
         {
             (Namespace, Read)
         }
@@ -54,6 +58,7 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
         ("meridian.divergence.v1.DivergenceService" | "meridian.verification.v1.VerificationService", _) => {
             (Namespace, Read)
         }
+        ("meridian.nexus.v1.NexusService", "DispatchNexusTask" | "CompleteNexusOperation") => (Namespace, Write),
         (_, name) if name.starts_with("Get") || name.starts_with("List") => (Cluster, Read),
         _ => (Cluster, Admin),
     }
@@ -100,8 +105,10 @@ async fn who_may_call_what() {
                 if code == Code::Unimplemented {
                     continue;
                 }
+                let is_off = outcome.as_ref().is_err_and(|refusal| refusal.message.contains(SWITCHED_OFF));
                 let over_http = by_http(server.address(0), &method, &issuer.token(&[permission]), namespace);
-                for (way, is_denied) in [("gRPC", code == Code::PermissionDenied), ("HTTP", over_http.unwrap_or(!may))]
+                for (way, is_denied) in
+                    [("gRPC", code == Code::PermissionDenied && !is_off), ("HTTP", over_http.unwrap_or(!may))]
                 {
                     seen += 1;
                     if is_denied == may {
@@ -140,8 +147,11 @@ fn by_http(grpc: &str, method: &MethodDescriptor, token: &str, namespace: &str) 
     let bearer = format!("Bearer {token}");
     let (code, text) = ask(&http(grpc), verb, &path, &[("authorization", &bearer), ("grpc-timeout", "5S")], &body);
     assert_ne!(code, 404 * u16::from(text.contains("\"Not Found\"")), "{verb} {path}");
-    Some(code == 403)
+    Some(code == 403 && !text.contains(SWITCHED_OFF))
 }
+
+/// Some methods answer this, with the code of a refusal, to those who may call them.
+const SWITCHED_OFF: &str = "is disabled";
 
 const WORKFLOW: &str = "temporal.api.workflowservice.v1.WorkflowService";
 const OPERATOR: &str = "temporal.api.operatorservice.v1.OperatorService";

@@ -13,106 +13,21 @@ use tonic::Code;
 
 static SERVER: LazyLock<Server> = LazyLock::new(|| Server::meridian("server", 1, &[]));
 
-/// RPCs that are built: those that the product promises, and the older forms of lists.
-const RPCS: &[&str] = &[
-    "AddOrUpdateRemoteCluster",
-    "AddSearchAttributes",
-    "CountActivityExecutions",
-    "CountNexusOperationExecutions",
-    "CountSchedules",
-    "CountWorkflowExecutions",
-    "CreateNexusEndpoint",
-    "CreateSchedule",
-    "DeleteActivityExecution",
-    "DeleteNamespace",
-    "DeleteNexusEndpoint",
-    "DeleteNexusOperationExecution",
-    "DeleteSchedule",
-    "DeleteWorkflowExecution",
-    "DeprecateNamespace",
-    "DescribeActivityExecution",
-    "DescribeBatchOperation",
-    "DescribeNamespace",
-    "DescribeNexusOperationExecution",
-    "DescribeSchedule",
-    "DescribeTaskQueue",
-    "DescribeWorkflowExecution",
-    "ExecuteMultiOperation",
-    "GetClusterInfo",
-    "GetNexusEndpoint",
-    "GetSearchAttributes",
-    "GetSystemInfo",
-    "GetWorkflowExecutionHistory",
-    "GetWorkflowExecutionHistoryReverse",
-    "ListActivityExecutions",
-    "ListBatchOperations",
-    "ListClosedWorkflowExecutions",
-    "ListClusters",
-    "ListNamespaces",
-    "ListNexusEndpoints",
-    "ListNexusOperationExecutions",
-    "ListOpenWorkflowExecutions",
-    "ListScheduleMatchingTimes",
-    "ListSchedules",
-    "ListSearchAttributes",
-    "ListTaskQueuePartitions",
-    "ListWorkflowExecutions",
-    "PatchSchedule",
-    "PauseActivity",
-    "PauseActivityExecution",
-    "PauseWorkflowExecution",
-    "PollActivityExecution",
-    "PollActivityTaskQueue",
-    "PollNexusOperationExecution",
-    "PollNexusTaskQueue",
-    "PollWorkflowExecutionUpdate",
-    "PollWorkflowTaskQueue",
-    "QueryWorkflow",
-    "RecordActivityTaskHeartbeat",
-    "RecordActivityTaskHeartbeatById",
-    "RegisterNamespace",
-    "RemoveRemoteCluster",
-    "RemoveSearchAttributes",
-    "RequestCancelActivityExecution",
-    "RequestCancelNexusOperationExecution",
-    "RequestCancelWorkflowExecution",
-    "ResetActivity",
-    "ResetActivityExecution",
-    "ResetStickyTaskQueue",
-    "ResetWorkflowExecution",
-    "RespondActivityTaskCanceled",
-    "RespondActivityTaskCanceledById",
-    "RespondActivityTaskCompleted",
-    "RespondActivityTaskCompletedById",
-    "RespondActivityTaskFailed",
-    "RespondActivityTaskFailedById",
-    "RespondNexusTaskCompleted",
-    "RespondNexusTaskFailed",
-    "RespondQueryTaskCompleted",
-    "RespondWorkflowTaskCompleted",
-    "RespondWorkflowTaskFailed",
-    "ScanWorkflowExecutions",
-    "ShutdownWorker",
-    "SignalWithStartWorkflowExecution",
-    "SignalWorkflowExecution",
-    "StartActivityExecution",
-    "StartBatchOperation",
-    "StartNexusOperationExecution",
-    "StartWorkflowExecution",
-    "StopBatchOperation",
-    "TerminateActivityExecution",
-    "TerminateNexusOperationExecution",
-    "TerminateWorkflowExecution",
-    "UnpauseActivity",
-    "UnpauseActivityExecution",
-    "UnpauseWorkflowExecution",
-    "UpdateActivityExecutionOptions",
-    "UpdateActivityOptions",
-    "UpdateNamespace",
-    "UpdateNexusEndpoint",
-    "UpdateSchedule",
-    "UpdateWorkflowExecution",
-    "UpdateWorkflowExecutionOptions",
+/// RPCs that are not built.
+const UNBUILT: &[&str] = &[
+    "CreateWorkflowRule",
+    "DeleteWorkflowRule",
+    "DescribeDeployment",
+    "DescribeWorkflowRule",
+    "FetchWorkerConfig",
+    "GetCurrentDeployment",
+    "GetDeploymentReachability",
+    "ListDeployments",
+    "ListWorkflowRules",
+    "PollWorkflowExecutionTimeSkipping",
+    "SetCurrentDeployment",
+    "TriggerWorkflowRule",
+    "UpdateWorkerConfig",
 ];
 
 /// Fields of a start that are built.
@@ -136,6 +51,7 @@ const FIELDS: &[&str] = &[
     "search_attributes",
     "task_queue",
     "user_metadata",
+    "versioning_override",
     "workflow_execution_timeout",
     "workflow_id",
     "workflow_id_conflict_policy",
@@ -169,12 +85,17 @@ async fn client() -> Client {
 #[tokio::test]
 async fn rpcs() {
     let client = client().await;
-    for method in raw::rpcs().filter(|method| !RPCS.contains(&method.name())) {
-        let refusal = client.call(method.name(), json!({})).await;
-        let refusal = refusal.expect_err(method.name());
-        assert_eq!(refusal.code, Code::Unimplemented, "{}: {refusal}", method.name());
-        assert!(refusal.message.contains(method.name()), "{}: {refusal}", method.name());
+    let mut unbuilt = Vec::new();
+    for method in raw::rpcs() {
+        if let Some(refusal) =
+            client.call(method.name(), json!({})).await.err().filter(|refusal| refusal.code == Code::Unimplemented)
+        {
+            assert!(refusal.message.contains(method.name()), "{}: {refusal}", method.name());
+            unbuilt.push(method.name().to_owned());
+        }
     }
+    unbuilt.sort();
+    assert_eq!(unbuilt, UNBUILT);
 }
 
 #[tokio::test]

@@ -108,6 +108,10 @@ pub enum Setting {
     ReadPartitions,
     /// Partitions of a task queue to which tasks are offered.
     WritePartitions,
+    /// Milliseconds for which a version of workers drains at least.
+    DrainageGrace,
+    /// Whether the polls of a worker end when it says that it shuts down.
+    EndPolls,
 }
 
 impl Setting {
@@ -117,6 +121,7 @@ impl Setting {
             Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::OtherNamespaces => false,
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
             Self::ReadPartitions | Self::WritePartitions | Self::PendingOperations | Self::Callbacks => true,
+            Self::DrainageGrace | Self::EndPolls => true,
             Self::BlobSize | Self::BlobWarning | Self::MemoSize | Self::MemoWarning => true,
             Self::HistorySize | Self::HistorySizeWarning | Self::HistorySizeSuggestion => true,
             Self::HistoryCount | Self::HistoryCountWarning | Self::HistoryCountSuggestion => true,
@@ -280,7 +285,10 @@ pub struct Change {
 fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Option<Option<(Option<String>, u64)>> {
     let mut entry = entry.in_any_case(report);
     let mut value = match setting {
-        Setting::OtherNamespaces => entry.boolean("value", report).map(i64::from),
+        Setting::OtherNamespaces | Setting::EndPolls => entry.boolean("value", report).map(i64::from),
+        Setting::DrainageGrace => {
+            entry.duration("value", report).map(|time| time.as_millis().min(1_000_000_000) as i64)
+        }
         setting => entry.integer("value", setting.range(), report),
     };
     if let Some((value, most)) = value.as_mut().zip(setting.most()).filter(|(value, most)| most < *value) {
@@ -312,7 +320,7 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
 }
 
 /// Keys, in any case of letters.
-const SETTINGS: [(&str, Setting); 26] = [
+const SETTINGS: [(&str, Setting); 28] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -336,6 +344,8 @@ const SETTINGS: [(&str, Setting); 26] = [
     ("component.nexusoperations.limit.operation.concurrency", Setting::PendingOperations),
     ("system.maxCallbacksPerWorkflow", Setting::Callbacks),
     ("system.enableCrossNamespaceCommands", Setting::OtherNamespaces),
+    ("frontend.enableCancelWorkerPollsOnShutdown", Setting::EndPolls),
+    ("matching.wv.VersionDrainageStatusVisibilityGracePeriod", Setting::DrainageGrace),
     ("matching.rps", Setting::MatchingRps),
     ("matching.numTaskqueueReadPartitions", Setting::ReadPartitions),
     ("matching.numTaskqueueWritePartitions", Setting::WritePartitions),

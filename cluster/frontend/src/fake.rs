@@ -87,6 +87,14 @@ impl FakeNamespaces {
 }
 
 impl Namespaces for Arc<FakeNamespaces> {
+    fn routing(&self, _: NamespaceId) -> Arc<replicator::routing::Routing> {
+        Arc::default()
+    }
+
+    fn reroute(&self, _: NamespaceId, mut decide: metadata::routings::Decide) -> Later<'_, ()> {
+        async move { decide(&mut Default::default()) }.boxed()
+    }
+
     fn by_name(&self, name: &str) -> Option<Arc<Namespace>> {
         self.0.borrow().values().find(|namespace| namespace.name == name).cloned()
     }

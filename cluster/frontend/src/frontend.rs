@@ -34,6 +34,7 @@ use crate::{
     redirection::{Peers, Policy},
     refused_workers::RefusedWorkers,
     shards::Shards,
+    workers::Workers,
 };
 
 /// Tells the time.
@@ -105,6 +106,7 @@ pub struct Frontend {
     pub(crate) long_polls: LongPolls,
     pub(crate) rates: Rates,
     pub(crate) refused_workers: RefusedWorkers,
+    pub(crate) workers: Arc<Workers>,
     /// This process: see [`Self::start_id`].
     life: Uuid,
     /// Counts polls, to spread them over the partitions of their queues.
@@ -127,6 +129,7 @@ impl Frontend {
             long_polls,
             rates: Rates::default(),
             refused_workers: RefusedWorkers::default(),
+            workers: Arc::default(),
             life,
             polls: Arc::default(),
             stopping,

@@ -10,6 +10,7 @@ use proto::meridian::internal::v1::{
 use replicator::{
     ids::{NamespaceId, RunKey},
     io::Failure,
+    routing::Version,
     time::duration,
 };
 use tonic::Status;
@@ -65,7 +66,7 @@ impl Frontend {
         };
         let until = self.now() + duration(request.patience.as_ref());
         let question = Question::Written { response: request.response, normal: request.normal_queue };
-        let key = QueueKey::new(namespace, kind, request.queue);
+        let key = QueueKey::new(namespace, kind, request.queue).for_version(Version::parse(&request.version));
         let outcome = match self.matching.query(key, question, until).await {
             Ok(answer) => Outcome::Answer(answer.encode_to_vec().into()),
             Err(QueryError::NoPoller) => Outcome::HasNoPoller(true),

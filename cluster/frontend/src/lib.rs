@@ -29,6 +29,9 @@ pub mod shards;
 
 mod validation;
 
+mod deployments;
+mod workers;
+
 mod frontend;
 mod long_polls;
 pub mod metrics;

@@ -3,9 +3,9 @@
 use std::{future::Future, pin::Pin, sync::Arc};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use metadata::service::NamespaceCalls;
+use metadata::{Metadata, Routings, routings::Decide, service::NamespaceCalls};
 use proto::temporal::api::workflowservice::v1 as api;
-use replicator::{ids::NamespaceId, namespace::Namespace};
+use replicator::{ids::NamespaceId, namespace::Namespace, routing::Routing};
 use tonic::Status;
 
 /// An answer that has to be waited for.
@@ -21,6 +21,12 @@ pub trait Namespaces: Send + Sync + 'static {
 
     /// Wait until a namespace differs from `seen`; `None` when it is gone.
     fn changed<'a>(&'a self, seen: &'a Arc<Namespace>) -> BoxFuture<'a, Option<Arc<Namespace>>>;
+
+    /// The worker deployments of a namespace, and the settings of its task queues.
+    fn routing(&self, id: NamespaceId) -> Arc<Routing>;
+
+    /// Change them.
+    fn reroute(&self, id: NamespaceId, decide: Decide) -> Later<'_, ()>;
 
     /// `RegisterNamespace`.
     fn register(&self, request: api::RegisterNamespaceRequest) -> Later<'_, api::RegisterNamespaceResponse>;
@@ -41,14 +47,15 @@ pub trait Namespaces: Send + Sync + 'static {
 /// The namespaces of a running cluster.
 pub struct Registry {
     namespaces: metadata::Namespaces,
+    routings: Routings,
     calls: NamespaceCalls,
 }
 
 impl Registry {
     /// Namespaces, and the calls that change them.
     #[must_use]
-    pub fn new(namespaces: metadata::Namespaces, calls: NamespaceCalls) -> Self {
-        Self { namespaces, calls }
+    pub fn new(metadata: &Metadata, calls: NamespaceCalls) -> Self {
+        Self { namespaces: metadata.namespaces().clone(), routings: metadata.routings().clone(), calls }
     }
 }
 
@@ -63,6 +70,14 @@ impl Namespaces for Registry {
 
     fn changed<'a>(&'a self, seen: &'a Arc<Namespace>) -> BoxFuture<'a, Option<Arc<Namespace>>> {
         self.namespaces.changed(seen).boxed()
+    }
+
+    fn routing(&self, id: NamespaceId) -> Arc<Routing> {
+        self.routings.all().get(&id).cloned().unwrap_or_default()
+    }
+
+    fn reroute(&self, id: NamespaceId, decide: Decide) -> Later<'_, ()> {
+        self.routings.change(id, decide).boxed()
     }
 
     fn register(&self, request: api::RegisterNamespaceRequest) -> Later<'_, api::RegisterNamespaceResponse> {

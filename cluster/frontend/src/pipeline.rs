@@ -195,7 +195,7 @@ impl Frontend {
             | Home::ActivityOf(..)
             | Home::Operation(_)
             | Home::Task => Service::History,
-            Home::Queue(_) | Home::Question | Home::Root(_) | Home::NexusTask(_) => Service::Matching,
+            Home::Queue(_) | Home::Question | Home::Root(_) | Home::NexusTask(_) | Home::Workers => Service::Matching,
             Home::Any | Home::Shard => return handlers::run(self, caller, namespace).await,
         };
         let count = Count::begin(self, service, caller.rpc, namespace.map_or(UNKNOWN, |namespace| &namespace.name));

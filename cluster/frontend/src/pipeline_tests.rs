@@ -639,6 +639,7 @@ fn answer(name: &str, request: &Request, view: RunView) -> Reply {
 
 fn direct(view: RunView, sticky: Option<&str>) -> DirectQuery {
     DirectQuery {
+        affinity: Default::default(),
         view,
         workflow_type: "order".into(),
         task_queue: "q".into(),
@@ -667,7 +668,14 @@ fn activity() -> TaskOf {
 
 fn dispatch(queue: DispatchQueue) -> Dispatch {
     let run = RunKey { workflow: key("orders"), run: RUN };
-    Dispatch { run, scheduled: EventId(2), attempt: 1, queue, scheduled_time: Timestamp::ZERO }
+    Dispatch {
+        run,
+        scheduled: EventId(2),
+        attempt: 1,
+        queue,
+        scheduled_time: Timestamp::ZERO,
+        directions: Default::default(),
+    }
 }
 
 fn poll() -> api::PollWorkflowTaskQueueRequest {

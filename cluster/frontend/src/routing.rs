@@ -145,6 +145,7 @@ impl What {
             Home::NexusTask(number) => {
                 QueryToken::decode(&field(request, number)?).ok().map(|token| Self::Queue(namespace, token.task_queue))
             }
+            Home::Workers => Some(Self::Queue(namespace, "/_sys/workers".into())),
             Home::Root(number) => Some(Self::Queue(namespace, text(&field(request, number)?, QUEUE_NAME)?)),
             Home::Queue(number) => {
                 let queue = field(request, number)?;

@@ -109,6 +109,8 @@ pub(crate) enum Home {
     Root(u32),
     /// The one that gave out the Nexus task whose token is in this field.
     NexusTask(u32),
+    /// The one that has the reports of the namespace's workers.
+    Workers,
 }
 
 /// A service at the public port.
@@ -146,7 +148,8 @@ pub(crate) static WORKFLOW: Service = Service {
     name: "temporal.api.workflowservice.v1.WorkflowService",
     rpcs: {
         use Home::{
-            Activity, ActivityOf, Any, Batch, NexusTask, Operation, Question, Queue, Root, Schedule, Task, Workflow,
+            Activity, ActivityOf, Any, Batch, NexusTask, Operation, Question, Queue, Root, Schedule, Task, Workers,
+            Workflow,
         };
         use Place::{Active, ActiveFirst, Wherever};
         use Scope::{Begins, Cluster, Field, Name, Token};
@@ -222,6 +225,30 @@ pub(crate) static WORKFLOW: Service = Service {
             rpc("ShutdownWorker", Wherever, Field(1), Any, WRITE),
             rpc("DescribeTaskQueue", Active, Field(1), Queue(2), READ),
             rpc("ListTaskQueuePartitions", Active, Field(1), Any, READ),
+            rpc("UpdateTaskQueueConfig", Active, Field(1), Any, WRITE),
+            rpc("RecordWorkerHeartbeat", Active, Field(1), Workers, WRITE),
+            rpc("DescribeWorker", Active, Field(1), Workers, READ),
+            rpc("ListWorkers", Active, Field(1), Workers, READ),
+            rpc("CountWorkers", Active, Field(1), Workers, READ),
+            rpc("DescribeWorkerDeployment", Active, Field(1), Any, READ),
+            rpc("DescribeWorkerDeploymentVersion", Active, Field(1), Any, READ),
+            rpc("ListWorkerDeployments", Active, Field(1), Any, READ),
+            rpc("CreateWorkerDeployment", Active, Field(1), Any, WRITE),
+            rpc("CreateWorkerDeploymentVersion", Active, Field(1), Any, WRITE),
+            rpc("DeleteWorkerDeployment", Active, Field(1), Any, WRITE),
+            rpc("DeleteWorkerDeploymentVersion", Active, Field(1), Any, WRITE),
+            rpc("SetWorkerDeploymentCurrentVersion", Active, Field(1), Any, WRITE),
+            rpc("SetWorkerDeploymentRampingVersion", Active, Field(1), Any, WRITE),
+            rpc("SetWorkerDeploymentManager", Active, Field(1), Any, WRITE),
+            rpc("UpdateWorkerDeploymentVersionMetadata", Active, Field(1), Any, WRITE),
+            rpc("UpdateWorkerDeploymentVersionComputeConfig", Active, Field(1), Any, WRITE),
+            rpc("ValidateWorkerDeploymentVersionComputeConfig", Active, Field(1), Any, READ),
+            rpc("GetWorkerBuildIdCompatibility", Active, Field(1), Any, READ),
+            rpc("UpdateWorkerBuildIdCompatibility", Active, Field(1), Any, WRITE),
+            rpc("GetWorkerVersioningRules", Active, Field(1), Any, READ),
+            rpc("UpdateWorkerVersioningRules", Active, Field(1), Any, WRITE),
+            rpc("GetWorkerTaskReachability", Active, Field(1), Any, READ),
+            rpc("ListArchivedWorkflowExecutions", Active, Field(1), Any, READ),
             rpc("CreateSchedule", Active, Begins(1), Schedule(2), WRITE),
             rpc("DescribeSchedule", Active, Field(1), Schedule(2), READ),
             rpc("UpdateSchedule", Active, Field(1), Schedule(2), WRITE),
@@ -244,7 +271,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services of operators and of other clusters.
-pub(crate) static OTHERS: [Service; 13] = {
+pub(crate) static OTHERS: [Service; 14] = {
     use Scope::{Cluster, Name};
     const fn of_shard(name: &'static str) -> Rpc {
         rpc(name, Place::Here, Scope::Cluster, Home::Shard, ADMIN).and_peers()
@@ -323,6 +350,10 @@ pub(crate) static OTHERS: [Service; 13] = {
                 here("SumRunDigests", Name(1), READ).and_peers(),
                 here("ListBatchDigests", Name(1), READ).and_peers(),
             ],
+        },
+        Service {
+            name: "meridian.routing.v1.RoutingService",
+            rpcs: &[here("TellRoutings", Cluster, ADMIN).and_peers()],
         },
         Service { name: "meridian.errand.v1.ErrandService", rpcs: &[here("Deliver", Cluster, ADMIN).and_peers()] },
         Service {
@@ -452,7 +483,7 @@ mod tests {
                     assert_eq!(field_type(message, field), ("job_id".into(), String::new()), "{}", rpc.name);
                 }
                 Home::Task | Home::Question => assert_eq!(token, Some(TOKEN), "{}", rpc.name),
-                Home::Any | Home::Shard => assert_eq!(token, None, "{}", rpc.name),
+                Home::Any | Home::Shard | Home::Workers => assert_eq!(token, None, "{}", rpc.name),
             }
         }
     }

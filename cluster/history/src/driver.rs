@@ -273,6 +273,7 @@ impl Driver {
                 {
                     self.shard.know_endpoints(courier.endpoints());
                 }
+                self.shard.know_routings((self.ports.routings)());
                 self.shard.handle_request(now, id, *request);
             }
             Event::Namespace(namespace) => self.shard.handle_namespace(now, *namespace),

@@ -16,6 +16,7 @@ use replicator::{
     },
     namespace::Namespace,
     nexus::Endpoints,
+    routing::Routings,
     shard::{Confirmation, Standing},
     stream::BacklogLimit,
     time::Timestamp,
@@ -98,6 +99,8 @@ pub struct Ports {
     pub call_elsewhere: Option<CallElsewhere>,
     /// `None`: there are no endpoints, and callbacks stay due.
     pub courier: Option<Arc<dyn Courier>>,
+    /// Tells which worker deployments there are now.
+    pub routings: Arc<dyn Fn() -> Arc<Routings> + Send + Sync>,
     /// Whether a shard may be taken. `None`: there are no other hosts, so shards are taken at once.
     pub claim: Option<Claim>,
 }

@@ -222,6 +222,7 @@ impl World {
             run_limits: Default::default(),
             call_elsewhere: None,
             courier: None,
+            routings: Arc::new(Arc::default),
             claim,
         };
         let history = History::new(SHARDS, ports);

@@ -4,6 +4,7 @@ use proto::meridian::internal::v1::{self as wire, Kind, change};
 use replicator::{
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::{Dispatch, DispatchQueue},
+    routing::{Affinity, Directions, Version},
     time::Timestamp,
 };
 
@@ -56,6 +57,12 @@ pub fn offered(dispatch: &Dispatch, partition: u32) -> wire::Change {
         normal_queue: normal,
         scheduled_time: Some(dispatch.scheduled_time.into()),
         partition,
+        priority: dispatch.directions.priority.clone(),
+        pinned: match &dispatch.directions.affinity {
+            Affinity::Pinned(version) => version.to_string(),
+            Affinity::Target | Affinity::Ramp => String::new(),
+        },
+        prefers_ramp: dispatch.directions.affinity == Affinity::Ramp,
     };
     wire::Change { change: Some(change::Change::Offered(task)) }
 }
@@ -90,12 +97,15 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
                 Kind::Activity => DispatchQueue::Activity(task.queue),
                 Kind::Nexus | Kind::Unspecified => return Err(Malformed("kind")),
             };
+            let free = if task.prefers_ramp { Affinity::Ramp } else { Affinity::Target };
+            let affinity = Version::parse(&task.pinned).map_or(free, Affinity::Pinned);
             let dispatch = Dispatch {
                 run: read_run(task.run)?,
                 scheduled: EventId(task.scheduled_event_id),
                 attempt: task.attempt,
                 queue,
                 scheduled_time: task.scheduled_time.map(Timestamp::from).ok_or(Malformed("scheduled_time"))?,
+                directions: Directions { priority: task.priority, affinity },
             };
             Ok(Change::Offered(dispatch, task.partition))
         }
@@ -112,6 +122,8 @@ pub struct Want {
     pub kind: Kind,
     /// Its name.
     pub queue: String,
+    /// The version of its workers.
+    pub version: Option<Version>,
     /// How many more would get work there at once.
     pub pollers: u32,
 }
@@ -123,6 +135,7 @@ pub fn want(want: Want) -> wire::Want {
         namespace_id: want.namespace.to_string(),
         kind: want.kind.into(),
         queue: want.queue,
+        version: want.version.map(|version| version.to_string()).unwrap_or_default(),
         pollers: want.pollers,
     }
 }
@@ -142,7 +155,7 @@ pub fn read_want(want: wire::Want) -> Result<Want, Malformed> {
     if want.queue.is_empty() {
         return Err(Malformed("queue"));
     }
-    Ok(Want { namespace, kind, queue: want.queue, pollers: want.pollers })
+    Ok(Want { namespace, kind, queue: want.queue, version: Version::parse(&want.version), pollers: want.pollers })
 }
 
 #[cfg(test)]
@@ -162,6 +175,10 @@ mod tests {
                 attempt: 2,
                 queue,
                 scheduled_time: Timestamp::from_millis(1_700_000_000_000),
+                directions: Directions {
+                    priority: Some(Default::default()),
+                    affinity: Affinity::Pinned(Version::new("shop", "1.0:a")),
+                },
             };
             assert_eq!(read_change(offered(&dispatch, 3)), Ok(Change::Offered(dispatch, 3)));
         }
@@ -173,7 +190,7 @@ mod tests {
     fn what_is_wanted_is_understood() {
         let namespace = example().workflow.namespace;
         for kind in [Kind::Workflow, Kind::Activity, Kind::Nexus] {
-            let wanted = Want { namespace, kind, queue: "q".into(), pollers: 3 };
+            let wanted = Want { namespace, kind, queue: "q".into(), version: Version::parse("shop:1"), pollers: 3 };
             assert_eq!(read_want(want(wanted.clone())), Ok(wanted.clone()));
             let sticky = wire::Want { kind: Kind::Sticky.into(), ..want(wanted.clone()) };
             assert_eq!(read_want(sticky), Err(Malformed("kind")));
@@ -203,6 +220,7 @@ mod tests {
             attempt: 1,
             queue: DispatchQueue::Workflow("q".into()),
             scheduled_time: Timestamp::ZERO,
+            directions: Directions::default(),
         };
         let Some(change::Change::Offered(mut task)) = offered(&dispatch, 0).change else { panic!("it is offered") };
         damage(&mut task);

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use proto::temporal::api::enums::v1::TaskQueueType;
 use replicator::{
     ids::NamespaceId,
     io::{Dispatch, DispatchQueue},
+    routing::Version,
 };
 
 /// Identifies a task queue. Workers and workflows meet at it.
@@ -16,6 +18,8 @@ pub struct QueueKey {
     pub kind: QueueKind,
     /// Its name there.
     pub name: Arc<str>,
+    /// Each version of workers has a queue of its own.
+    pub version: Option<Version>,
 }
 
 /// What waits in a queue.
@@ -31,11 +35,37 @@ pub enum QueueKind {
     Nexus,
 }
 
+impl From<QueueKind> for TaskQueueType {
+    fn from(kind: QueueKind) -> Self {
+        match kind {
+            QueueKind::Workflow | QueueKind::Sticky => Self::Workflow,
+            QueueKind::Activity => Self::Activity,
+            QueueKind::Nexus => Self::Nexus,
+        }
+    }
+}
+
+impl From<TaskQueueType> for QueueKind {
+    fn from(kind: TaskQueueType) -> Self {
+        match kind {
+            TaskQueueType::Workflow | TaskQueueType::Unspecified => Self::Workflow,
+            TaskQueueType::Activity => Self::Activity,
+            TaskQueueType::Nexus => Self::Nexus,
+        }
+    }
+}
+
 impl QueueKey {
     /// The queue of this name.
     #[must_use]
     pub fn new(namespace: NamespaceId, kind: QueueKind, name: impl Into<Arc<str>>) -> Self {
-        Self { namespace, kind, name: name.into() }
+        Self { namespace, kind, name: name.into(), version: None }
+    }
+
+    /// The same queue for the workers of a version.
+    #[must_use]
+    pub fn for_version(&self, version: Option<Version>) -> Self {
+        Self { version, name: self.name.clone(), ..*self }
     }
 
     /// Whether other hosts may have parts of it. The queue of a single worker is only on the host where the worker

@@ -10,6 +10,7 @@
 //! handed out, it is a [`MatchedTask`], which goes back to its queue when it is dropped. Only [`MatchedTask::taken`]
 //! prevents that.
 
+mod backlog;
 mod key;
 mod limiter;
 mod matching;
@@ -17,15 +18,17 @@ mod pollers;
 mod queue;
 mod rate;
 mod task_queues;
+mod throttle;
 mod wants;
 
 pub use crate::{
+    backlog::USUAL_PRIORITY,
     key::{MAX_NAME_BYTES, QueueKey, QueueKind},
     matching::{Clock, Match, MatchedTask, Matching, QueryAnswer, QueryError, QueryTask, Question},
     pollers::{Poller, SeenPoller},
+    queue::{Description, Load},
     task_queues::{
-        Description, HandedTask, MAX_POLLS, Matched, Output, PollRefused, PollerId, QueryId, Serial, TaskName,
-        TaskQueues,
+        HandedTask, MAX_POLLS, Matched, Output, PollRefused, PollerId, QueryId, Serial, TaskName, TaskQueues,
     },
     wants::HostId,
 };

@@ -65,6 +65,12 @@ impl Limiter {
         self.tokens = (self.tokens + 1.0).min(burst(self.per_second));
     }
 
+    /// Whether it has all the tokens that it can have.
+    pub(crate) fn is_full(&mut self, now: Timestamp) -> bool {
+        self.fill(now);
+        burst(self.per_second) <= self.tokens
+    }
+
     fn fill(&mut self, now: Timestamp) {
         let passed = now.since(self.filled).as_secs_f64();
         self.tokens = (self.tokens + passed * self.per_second).min(burst(self.per_second));

@@ -18,6 +18,7 @@ use proto::{
 use replicator::{
     ids::{EventId, NamespaceId, RunKey},
     io::{DirectQuery, Dispatch},
+    routing::Routing,
     time::Timestamp,
 };
 use tokio::{
@@ -29,7 +30,8 @@ use tokio::{
 use crate::{
     key::QueueKey,
     pollers::Poller,
-    task_queues::{Description, HandedTask, Matched, Output, PollRefused, PollerId, QueryId, TaskName, TaskQueues},
+    queue::Description,
+    task_queues::{HandedTask, Matched, Output, PollRefused, PollerId, QueryId, TaskName, TaskQueues},
     wants::HostId,
 };
 
@@ -369,6 +371,17 @@ impl Matching {
     #[must_use]
     pub fn describe(&self, queue: &QueueKey) -> Description {
         self.change(|state, now| state.queues.describe(now, queue))
+    }
+
+    /// The loaded queues of all versions of a queue.
+    #[must_use]
+    pub fn versions(&self, queue: &QueueKey) -> Vec<Arc<QueueKey>> {
+        self.lock().queues.versions(queue)
+    }
+
+    /// A namespace has another routing: see [`TaskQueues::route`].
+    pub fn route(&self, namespace: NamespaceId, routing: Arc<Routing>) {
+        self.change(|state, now| state.queues.route(now, namespace, routing));
     }
 
     /// How many queues are loaded, how many polls wait, and how many tasks wait or are handed out; for metrics.

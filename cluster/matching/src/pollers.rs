@@ -68,6 +68,10 @@ impl Pollers {
         self.by_identity.values().cloned().collect()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.by_age.len()
+    }
+
     fn forget_old(&mut self, now: Timestamp) {
         while self.by_age.first().is_some_and(|(seen, _)| MEMORY < now.since(*seen)) {
             self.forget_oldest();

@@ -8,11 +8,13 @@ use std::{
 use replicator::time::Timestamp;
 
 use crate::{
+    backlog::{Age, Backlog, Rank},
     key::QueueKind,
     limiter::{Limiter, Permit},
-    pollers::{Poller, Pollers},
+    pollers::{Poller, Pollers, SeenPoller},
     rate::Rate,
     task_queues::{PollerId, QueryId, Serial, TaskName},
+    throttle::Throttle,
 };
 
 /// Work and polls of one queue. Both wait at the same time only while the rate limiter holds tasks back.
@@ -20,14 +22,19 @@ use crate::{
 pub(crate) struct Queue {
     /// Polls that wait, and since when. Ids grow, so the first has waited longest.
     waiting: BTreeMap<PollerId, Timestamp>,
-    /// Tasks that wait, oldest first.
-    backlog: BTreeMap<(Timestamp, Serial), TaskName>,
+    /// Tasks that wait.
+    pub(crate) backlog: Backlog,
     /// Queries that wait, oldest first.
     queries: BTreeSet<(Timestamp, QueryId)>,
     limiter: Option<Limiter>,
-    pub(crate) pollers: Pollers,
-    pub(crate) added: Rate,
-    pub(crate) dispatched: Rate,
+    pollers: Pollers,
+    /// Tasks that came and went, by priority.
+    added: BTreeMap<i32, Rate>,
+    dispatched: BTreeMap<i32, Rate>,
+    /// Until then no worker is advised to poll more.
+    quiet_until: Timestamp,
+    /// When work was last handed out.
+    last_served: Option<Timestamp>,
     /// When a poller was last there. `None`: none was, or the last one has gone for good.
     last_polled: Option<Timestamp>,
     /// When the rate limiter allows the next task, if something waits for that.
@@ -41,6 +48,45 @@ pub(crate) struct Queue {
     /// The rate of tasks that pollers want for the whole queue, if they named one. `limiter` has this host's part of
     /// it.
     rate_limit: Option<f64>,
+    /// This host's part of rates, as the last poll said.
+    pub(crate) share: Option<f64>,
+}
+
+/// What an operator sees of a queue.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Description {
+    /// Who polled it lately, by identity.
+    pub pollers: Vec<SeenPoller>,
+    /// Its tasks, by priority.
+    pub loads: BTreeMap<i32, Load>,
+    /// The rate limit, if pollers named one.
+    pub rate_limit: Option<f64>,
+}
+
+/// How many tasks come, wait and go.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Load {
+    /// Tasks that wait.
+    pub backlog: usize,
+    /// How long the oldest of them has waited.
+    pub backlog_age: Duration,
+    /// Tasks offered in a second, lately.
+    pub add_rate: f32,
+    /// Tasks handed out in a second, lately.
+    pub dispatch_rate: f32,
+}
+
+impl Description {
+    /// Of all priorities together.
+    #[must_use]
+    pub fn load(&self) -> Load {
+        self.loads.values().fold(Load::default(), |sum, load| Load {
+            backlog: sum.backlog + load.backlog,
+            backlog_age: sum.backlog_age.max(load.backlog_age),
+            add_rate: sum.add_rate + load.add_rate,
+            dispatch_rate: sum.dispatch_rate + load.dispatch_rate,
+        })
+    }
 }
 
 /// What can be done in a queue now.
@@ -60,18 +106,21 @@ impl Queue {
     pub(crate) fn new(now: Timestamp) -> Self {
         Self {
             waiting: BTreeMap::new(),
-            backlog: BTreeMap::new(),
+            backlog: Backlog::default(),
             queries: BTreeSet::new(),
             limiter: None,
             pollers: Pollers::default(),
-            added: Rate::new(),
-            dispatched: Rate::new(),
+            added: BTreeMap::new(),
+            dispatched: BTreeMap::new(),
+            quiet_until: now,
+            last_served: None,
             last_polled: None,
             wake: None,
             last_used: now,
             normal: None,
             told: 0,
             rate_limit: None,
+            share: None,
         }
     }
 
@@ -88,6 +137,7 @@ impl Queue {
                 None => self.limiter = Some(Limiter::new(part, now)),
             }
         }
+        self.share = poller.share;
         self.normal = poller.normal.clone().or(self.normal.take());
         self.pollers.see(now, poller);
         self.waiting.insert(id, now);
@@ -110,12 +160,12 @@ impl Queue {
 
     /// How many polls wait without any work for them, not even work that the rate limiter holds back.
     pub(crate) fn spare(&self) -> usize {
-        self.waiting.len().saturating_sub(self.backlog.len() + self.queries.len())
+        self.waiting.len().saturating_sub(self.backlog.ready() + self.queries.len())
     }
 
     /// How many more pollers would get work here.
     pub(crate) fn lacking(&self) -> usize {
-        if self.waiting.is_empty() { self.backlog.len() + self.queries.len() } else { 0 }
+        if self.waiting.is_empty() { self.backlog.ready() + self.queries.len() } else { 0 }
     }
 
     /// Whether the number of lacking pollers has changed enough to tell other hosts.
@@ -142,18 +192,19 @@ impl Queue {
         !self.waiting.is_empty() || self.last_polled.is_some_and(|seen| now.since(seen) <= hope)
     }
 
-    pub(crate) fn put_task(&mut self, now: Timestamp, scheduled_time: Timestamp, serial: Serial, name: TaskName) {
+    pub(crate) fn put_task(&mut self, now: Timestamp, rank: &Rank, age: Age, name: TaskName) {
         self.last_used = now;
-        self.backlog.insert((scheduled_time, serial), name);
+        self.backlog.insert(rank, age, name);
     }
 
-    pub(crate) fn remove_task(&mut self, scheduled_time: Timestamp, serial: Serial) {
-        self.backlog.remove(&(scheduled_time, serial));
+    /// A task of this priority was offered.
+    pub(crate) fn count(&mut self, now: Timestamp, level: i32) {
+        self.added.entry(level).or_insert_with(Rate::new).count(now);
     }
 
     /// Take out every task that waits.
     pub(crate) fn take_backlog(&mut self) -> impl Iterator<Item = TaskName> + use<> {
-        std::mem::take(&mut self.backlog).into_values()
+        std::mem::take(&mut self.backlog).into_names()
     }
 
     pub(crate) fn put_query(&mut self, now: Timestamp, arrived: Timestamp, id: QueryId) {
@@ -175,62 +226,85 @@ impl Queue {
     }
 
     /// A task that was handed out reached no worker.
-    pub(crate) fn unused(&mut self) {
-        if let Some(limiter) = &mut self.limiter {
+    pub(crate) fn unused(&mut self, throttle: &mut Throttle) {
+        if let Some(limiter) = throttle.whole.as_mut().or(self.limiter.as_mut()) {
             limiter.give_back();
         }
     }
 
-    /// Match the oldest poll with the oldest work. The rate limiter holds back only tasks.
-    pub(crate) fn step(&mut self, now: Timestamp) -> Step {
-        let Some((&poller, &since)) = self.waiting.first_key_value() else { return Step::Nothing };
-        let task = self.backlog.first_key_value().map(|((scheduled, serial), _)| (*scheduled, *serial));
-        let query = self.queries.first().copied();
-        let mut step = Step::Nothing;
-        if let Some((scheduled, serial)) = task
-            && query.is_none_or(|(arrived, _)| scheduled <= arrived)
-        {
-            match self.limiter.as_mut().map_or(Permit::Now, |limiter| limiter.take(now)) {
-                Permit::Now => {
-                    let name = self.backlog.remove(&(scheduled, serial)).expect("it is the first");
-                    self.dispatched.count(now);
-                    self.hand_out(now, poller);
-                    return Step::Task(poller, since, name, serial);
+    /// Match the oldest poll with the next task, or with a query that is older. The rate of workers holds back only tasks.
+    pub(crate) fn step(&mut self, now: Timestamp, throttle: &mut Throttle) -> Step {
+        self.backlog.wake(now);
+        let mut held = Permit::Now;
+        if let Some((&poller, &since)) = self.waiting.first_key_value() {
+            let take = |limiter: Option<&mut Limiter>| limiter.map_or(Permit::Now, |limiter| limiter.take(now));
+            let query = self.queries.first().copied();
+            if self.backlog.peek().is_some_and(|(_, (time, _))| query.is_none_or(|(arrived, _)| time <= arrived)) {
+                held = take(throttle.whole.as_mut().or(self.limiter.as_mut()));
+                if held == Permit::Now {
+                    if let Some((level, serial, name)) = self.backlog.pop(|rank| throttle.permit(now, rank)) {
+                        self.dispatched.entry(level).or_insert_with(Rate::new).count(now);
+                        self.hand_out(now, poller);
+                        return Step::Task(poller, since, name, serial);
+                    }
+                    self.unused(throttle);
                 }
-                Permit::At(moment) => step = Step::At(moment),
-                Permit::Never => {}
+                self.quiet_until = now + QUIET;
+            }
+            if let Some((arrived, id)) = query {
+                held = take(throttle.whole.as_mut());
+                if held == Permit::Now {
+                    self.queries.remove(&(arrived, id));
+                    self.hand_out(now, poller);
+                    return Step::Query(poller, id);
+                }
             }
         }
-        if let Some((arrived, id)) = query {
-            self.queries.remove(&(arrived, id));
-            self.hand_out(now, poller);
-            return Step::Query(poller, id);
+        match held {
+            // Versions share the limiter of a throttle. The one that was served last asks last.
+            Permit::At(moment) if throttle.whole.is_some() => {
+                let waited = self.last_served.map_or(Duration::MAX, |served| moment.since(served));
+                Step::At(moment + Duration::from_millis(1).saturating_sub(waited / 100_000))
+            }
+            Permit::At(moment) => Step::At(moment),
+            Permit::Now | Permit::Never => self.backlog.next_wake().map_or(Step::Nothing, Step::At),
         }
-        step
+    }
+
+    /// Whether a worker may be advised to poll more. Each hears that ten times a second at most, and none while a rate
+    /// limit holds tasks back.
+    pub(crate) fn may_advise(&mut self, now: Timestamp) -> bool {
+        let may = self.quiet_until <= now;
+        if may {
+            self.quiet_until = now + QUIET / 10 / u32::try_from(self.pollers.len()).unwrap_or(1).max(1);
+        }
+        may
     }
 
     fn hand_out(&mut self, now: Timestamp, poller: PollerId) {
         self.waiting.remove(&poller);
+        self.last_served = Some(now);
         self.last_polled = Some(now);
         self.last_used = now;
     }
 
-    pub(crate) fn backlog_len(&self) -> usize {
-        self.backlog.len()
-    }
-
-    /// When the oldest task that waits was scheduled.
-    pub(crate) fn oldest(&self) -> Option<Timestamp> {
-        self.backlog.first_key_value().map(|((scheduled, _), _)| *scheduled)
-    }
-
-    pub(crate) fn rate_limit(&self) -> Option<f64> {
-        self.rate_limit
+    pub(crate) fn describe(&mut self, now: Timestamp) -> Description {
+        let mut loads = BTreeMap::new();
+        for (level, backlog, oldest) in self.backlog.levels() {
+            loads.insert(level, Load { backlog, backlog_age: now.since(oldest), ..Load::default() });
+        }
+        for (level, rate) in &mut self.added {
+            loads.entry(*level).or_default().add_rate = rate.per_second(now);
+        }
+        for (level, rate) in &mut self.dispatched {
+            loads.entry(*level).or_default().dispatch_rate = rate.per_second(now);
+        }
+        Description { pollers: self.pollers.list(now), loads, rate_limit: self.rate_limit }
     }
 
     /// Whether nothing waits here.
     pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.backlog.is_empty() && self.queries.is_empty()
+        self.waiting.is_empty() && self.backlog.len() == 0 && self.queries.is_empty()
     }
 }
 
@@ -239,3 +313,6 @@ const STICKY_HOPE: Duration = Duration::from_secs(10);
 
 /// A waiting query ends without an answer when no worker has polled for so long.
 const QUERY_HOPE: Duration = Duration::from_secs(20);
+
+/// For so long after a rate limit has held a task back, more polls would not help.
+const QUIET: Duration = Duration::from_secs(1);

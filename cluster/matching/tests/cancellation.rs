@@ -49,7 +49,14 @@ fn run(id: &str) -> RunKey {
 }
 
 fn task(id: &str, queue: DispatchQueue) -> Dispatch {
-    Dispatch { run: run(id), scheduled: EventId(2), attempt: 1, queue, scheduled_time: Timestamp::ZERO }
+    Dispatch {
+        run: run(id),
+        scheduled: EventId(2),
+        attempt: 1,
+        queue,
+        scheduled_time: Timestamp::ZERO,
+        directions: Default::default(),
+    }
 }
 
 fn normal(id: &str) -> Dispatch {
@@ -71,6 +78,7 @@ fn direct() -> DirectQuery {
         transient: Vec::new(),
     };
     DirectQuery {
+        affinity: Default::default(),
         view,
         workflow_type: "type".into(),
         task_queue: "q".into(),

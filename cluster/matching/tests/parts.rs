@@ -301,7 +301,14 @@ impl World {
                     Change::Offer(task, partition) if home(&host.view, partition) == id => {
                         let TaskName { run, scheduled } = name(task);
                         let queue = DispatchQueue::Workflow("q".into());
-                        let dispatch = Dispatch { run, scheduled, attempt: 1, queue, scheduled_time: now };
+                        let dispatch = Dispatch {
+                            run,
+                            scheduled,
+                            attempt: 1,
+                            queue,
+                            scheduled_time: now,
+                            directions: Default::default(),
+                        };
                         host.queues.offer(now, dispatch, partition);
                     }
                     // It is not taken, and goes where the shard believes then.
@@ -476,7 +483,7 @@ fn no_worker_waits_while_there_is_work_on_another_host() {
         assert_eq!(world.twice, 0, "seed {seed}: a task was handed out twice");
         let now = world.now;
         let waiting = world.tasks.iter().filter(|task| **task == Task::Wanted).count();
-        let mut backlog = |host: &mut Host| host.queues.describe(now, &key()).backlog;
+        let mut backlog = |host: &mut Host| host.queues.describe(now, &key()).load().backlog;
         let backlog: usize = world.hosts.values_mut().map(&mut backlog).sum();
         assert_eq!(backlog, waiting, "seed {seed}: what was withdrawn waits, or what waits is forgotten");
         world.finish();

@@ -78,13 +78,17 @@ impl HostService for Inside {
             match wire::read_want(want) {
                 // No worker could poll it.
                 Ok(Want { queue, .. }) if MAX_NAME_BYTES < queue.len() => {}
-                Ok(Want { namespace, kind, queue, pollers }) => {
+                Ok(Want { namespace, kind, queue, version, pollers }) => {
                     let kind = match kind {
                         Kind::Activity => QueueKind::Activity,
                         Kind::Nexus => QueueKind::Nexus,
                         _ => QueueKind::Workflow,
                     };
-                    self.matching.want(QueueKey::new(namespace, kind, queue), HostId(id.as_u128()), pollers as usize);
+                    self.matching.want(
+                        QueueKey::new(namespace, kind, queue).for_version(version),
+                        HostId(id.as_u128()),
+                        pollers as usize,
+                    );
                 }
                 Err(Malformed(field)) => {
                     tracing::warn!(field, "another host wants pollers at a queue that says nothing")

@@ -142,6 +142,7 @@ fn want(queue: &QueueKey, lacking: usize) -> Want {
             QueueKind::Workflow | QueueKind::Sticky => Kind::Workflow,
         },
         queue: queue.name.as_ref().into(),
+        version: queue.version.clone(),
         pollers: u32::try_from(lacking).unwrap_or(u32::MAX),
     })
 }

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId},
+    routing::Directions,
     time::Timestamp,
 };
 
@@ -117,6 +118,8 @@ pub struct Dispatch {
     pub queue: DispatchQueue,
     /// When the attempt became ready.
     pub scheduled_time: Timestamp,
+    /// Who may have it, and how urgent it is.
+    pub directions: Directions,
 }
 
 /// The task queue a task waits in.

@@ -25,6 +25,7 @@ use proto::{
 use crate::{
     divergence,
     ids::{EventId, RunId, RunKey, TaskId, WorkflowKey},
+    routing::Affinity,
     time::Timestamp,
     version::{FailoverVersion, VersionHistories},
 };
@@ -402,6 +403,8 @@ pub struct DirectQuery {
     pub previous_started: EventId,
     /// Queue of the worker that has the run cached, and how long a query may wait there.
     pub sticky: Option<(String, core::time::Duration)>,
+    /// The version of workers that the run wants.
+    pub affinity: Affinity,
 }
 
 /// Where a run stands: all that is needed to read its history and to wait for more.

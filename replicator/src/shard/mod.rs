@@ -27,6 +27,7 @@ mod ownership;
 mod quarantine;
 mod reapplications;
 mod recovery;
+mod redirections;
 mod request;
 mod resending;
 mod seeding;

@@ -38,6 +38,7 @@ use crate::{
     namespace::Namespace,
     nexus::Endpoints,
     queue::Queues,
+    routing::Routings,
     stream::{BacklogLimit, ReplicationQueue, Seeds, Source, Target},
     time::Timestamp,
     version::{Announced, Topology},
@@ -72,6 +73,8 @@ pub struct Shard {
     pub(super) limits: Arc<Limits>,
     /// The Nexus endpoints that runs may call.
     pub(super) endpoints: Arc<Endpoints>,
+    /// The worker deployments of the namespaces.
+    pub(super) routings: Arc<Routings>,
     /// The workflows in memory.
     pub(super) slots: Slots,
     /// Waiting tasks.
@@ -179,6 +182,7 @@ impl Shard {
             namespaces: BTreeMap::new(),
             limits: Arc::default(),
             endpoints: Arc::default(),
+            routings: Arc::default(),
             slots: Slots::new(),
             queues: Queues::default(),
             queues_read: false,

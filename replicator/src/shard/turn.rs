@@ -7,6 +7,7 @@ use super::{
     Shard,
     copies::Spread,
     flight::InFlight,
+    redirections::Told,
     slot::{Fetch, Phase, Slot},
     work::{Arrival, How, Work},
 };
@@ -21,6 +22,7 @@ use crate::{
         placement,
         reapplication::{self, Reapplied},
     },
+    routing::Routing,
     stream::{
         receive::{self, Conflict, Received},
         tail,
@@ -177,6 +179,7 @@ impl Shard {
         slot.wanted = None;
         let quarantined = self.quarantine.recent(key);
         let mut turn = Turn::default();
+        let mut told = Told::of(&runs);
         let mut draft = Draft {
             key,
             namespace,
@@ -185,6 +188,7 @@ impl Shard {
             announced: &self.announced,
             limits: self.limits.of(&namespace.name),
             endpoints: &self.endpoints,
+            routing: Routing::of(&self.routings, key.namespace),
             read: &read,
             absent: &absent,
             recovers: self.recoveries.hold(key.namespace),
@@ -269,15 +273,18 @@ impl Shard {
             slot.unload();
             return self.give_up(now, *arrival, reason);
         }
+        told.doubt(draft.runs);
         let closed = draft.close();
         // An earlier offer may be pointless after what came later in the turn.
         let is_wanted =
             |offer: &Dispatch| runs.get(&offer.run.run).is_some_and(|run| dispatch::is_wanted(&run.state, offer));
         turn.dispatches.retain(is_wanted);
         let dispatches = turn.dispatches_of(&closed.tasks, &runs, namespace.is_active_in(self.topology.current()));
+        turn.dispatches.extend(dispatches);
         turn.called.drain(..).for_each(|id| self.calls.end(&id));
         turn.delivered.drain(..).for_each(|id| self.couriers.end(&id));
         if namespace.is_active_in(self.topology.current()) {
+            told.correct(&runs, &mut turn.dispatches);
             turn.calls = runs.values().flat_map(|run| self.calls.begin(&run.state, namespace)).collect();
             turn.calls.extend(runs.values().flat_map(|run| self.couriers.begin(now, &run.state, namespace)));
         }
@@ -290,7 +297,6 @@ impl Shard {
             slot.read = read;
         }
         let transaction = self.transaction(now, key, closed, &mut turn);
-        turn.dispatches.extend(dispatches);
         let behind = core::mem::take(&mut turn.behind);
         self.finish_turn(now, key, lowest, transaction, turn, stop);
         for arrival in behind {

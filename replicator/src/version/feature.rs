@@ -28,11 +28,13 @@ pub enum Feature {
     StandaloneActivities = 7,
     /// Nexus operations and callbacks.
     Nexus = 8,
+    /// Runs that only some versions of workers may have.
+    WorkerVersions = 9,
 }
 
 impl Feature {
     /// What this release knows.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -41,6 +43,7 @@ impl Feature {
         Self::Schedules,
         Self::StandaloneActivities,
         Self::Nexus,
+        Self::WorkerVersions,
     ];
 
     /// Those with these numbers. A later release may send others.
@@ -67,6 +70,7 @@ impl fmt::Display for Feature {
             Self::Schedules => "schedules",
             Self::StandaloneActivities => "standalone activities",
             Self::Nexus => "Nexus operations and callbacks",
+            Self::WorkerVersions => "versions of workers",
         })
     }
 }

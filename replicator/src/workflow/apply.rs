@@ -152,9 +152,15 @@ impl MutableState {
                 self.execution.backoff_pending = false;
                 self.workflow_task.apply_scheduled(at, a)
             }
-            A::WorkflowTaskStartedEventAttributes(a) => self.workflow_task.apply_started(at, a),
+            A::WorkflowTaskStartedEventAttributes(a) => {
+                if let Some(versioning) = &mut self.execution.versioning {
+                    versioning.is_notified = a.target_worker_deployment_version_changed;
+                }
+                self.workflow_task.apply_started(at, a)
+            }
             A::WorkflowTaskCompletedEventAttributes(a) => {
                 self.note_build(at, a);
+                self.execution.note_version(at.event, a);
                 self.workflow_task.apply_completed(at, a)
             }
             A::WorkflowTaskFailedEventAttributes(a) => {
@@ -227,6 +233,7 @@ impl MutableState {
 
             A::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
                 self.execution.options.apply(at.event, a);
+                self.execution.note_override(at.event, a);
                 self.callbacks.register(at, &a.attached_request_id, &a.attached_completion_callbacks);
                 Ok(())
             }

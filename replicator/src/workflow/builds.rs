@@ -37,7 +37,9 @@ pub struct Build {
 impl MutableState {
     /// A worker has completed a workflow task.
     pub(super) fn note_build(&mut self, at: At, completed: &WorkflowTaskCompletedEventAttributes) {
-        let id = completed.worker_version.as_ref().map_or("", |version| &version.build_id);
+        let versioned = completed.deployment_version.as_ref().filter(|_| completed.versioning_behavior != 0);
+        let stamped = completed.worker_version.as_ref().map_or("", |version| &version.build_id);
+        let id = versioned.map_or(stamped, |version| &version.build_id);
         let checksum = &completed.binary_checksum;
         let knows = |build: &Build| build.id == id && build.checksum == *checksum;
         let knew = |point: &ResetPointInfo| point.build_id == id && point.binary_checksum == *checksum;
@@ -85,7 +87,8 @@ impl MutableState {
         // A run that follows another one may have been worked on by builds that were known before.
         let any = (self.workflow_task.last_completed != EventId::NONE).then(|| "unversioned".to_string());
         let checksums = builds.iter().map(|build| &build.checksum).filter(|checksum| !checksum.is_empty());
-        [("BuildIds", any.into_iter().chain(ids).collect()), ("BinaryChecksums", checksums.cloned().collect())]
+        let ids = any.into_iter().chain(ids).filter(|_| self.execution.versioning.is_none());
+        [("BuildIds", ids.collect()), ("BinaryChecksums", checksums.cloned().collect())]
     }
 
     fn earlier_points(&self) -> &[ResetPointInfo] {

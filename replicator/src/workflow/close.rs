@@ -232,7 +232,9 @@ impl Closed {
         run.stored.note(&change);
         self.runs.push(RunWrite { run: state.run.clone(), expected, change });
         let pauses_changed = core::mem::take(&mut state.activities.pauses_changed);
-        if changes.created || changes.visibility || pauses_changed {
+        let versioning = state.execution.versioning.as_ref().zip(changes.batches.first());
+        let version_changed = versioning.is_some_and(|(versioning, batch)| batch.first().0 <= versioning.changed);
+        if changes.created || changes.visibility || pauses_changed || version_changed {
             self.visibility.push(state.visibility());
         }
         self.notifications.push(Notification {

@@ -93,6 +93,11 @@ fn info(state: &MutableState, namespace: &Namespace) -> WorkflowExecutionInfo {
         root_execution: Some(state.root_execution()),
         first_run_id: start.first_run.to_string(),
         priority: state.priority().cloned(),
+        versioning_info: state.versioning_info(),
+        worker_deployment_name: execution
+            .worker_version()
+            .map(|version| version.deployment().into())
+            .unwrap_or_default(),
         execution: Some(this),
         ..WorkflowExecutionInfo::default()
     }

@@ -3,6 +3,7 @@
 use super::{MutableState, activity::Activity, workflow_task::WorkflowTask};
 use crate::{
     io::{Dispatch, DispatchQueue},
+    routing::{Directions, inherit_priority},
     task::{HistoryTask, TaskKind, TransferTask},
 };
 
@@ -19,27 +20,48 @@ pub fn dispatch(state: &MutableState, task: &HistoryTask) -> Option<Dispatch> {
         }
         TransferTask::Reapply | TransferTask::Delete | TransferTask::Call => return None,
     };
-    let (queue, scheduled_time) = match transfer {
-        TransferTask::Workflow { .. } => {
-            let waits = |pending: &&WorkflowTask| {
-                let is_named = pending.scheduled == scheduled && pending.attempt == attempt;
-                is_named && pending.version == version && pending.started.is_none()
-            };
-            let pending = state.workflow_task.pending.as_ref().filter(waits)?;
-            (workflow_queue(state, pending), pending.scheduled_time)
-        }
-        TransferTask::Reapply | TransferTask::Delete | TransferTask::Call => return None,
-        TransferTask::Activity { .. } => {
-            let waits = |activity: &&Activity| {
-                let is_named = activity.attempt == attempt && activity.version == version;
-                is_named && activity.waits_for_worker()
-            };
-            let activity = state.activities.table.get(&scheduled).filter(waits)?;
-            let queue = activity.attributes.task_queue.as_ref().map_or("", |queue| &queue.name);
-            (DispatchQueue::Activity(queue.into()), activity.scheduled_time)
-        }
-    };
-    Some(Dispatch { run: state.run.clone(), scheduled, attempt, queue, scheduled_time })
+    if matches!(transfer, TransferTask::Workflow { .. }) {
+        let is_named =
+            |task: &&WorkflowTask| (task.scheduled, task.attempt, task.version) == (scheduled, attempt, version);
+        of_workflow_task(state, state.workflow_task.pending.as_ref().filter(is_named)?)
+    } else {
+        let is_named = |activity: &&Activity| activity.attempt == attempt && activity.version == version;
+        of_activity(state, state.activities.table.get(&scheduled).filter(is_named)?)
+    }
+}
+
+/// The offers for all tasks of a run that wait for a worker.
+pub fn waiting(state: &MutableState) -> impl Iterator<Item = Dispatch> {
+    let task = state.workflow_task.pending.as_ref().and_then(|task| of_workflow_task(state, task));
+    let due = state.activities.table.iter().filter(|(_, activity)| activity.task.is_some_and(|task| !task.is_retry));
+    let all = task.into_iter().chain(due.filter_map(|(_, activity)| of_activity(state, activity)));
+    all.filter(|offer| is_wanted(state, offer))
+}
+
+fn of_workflow_task(state: &MutableState, task: &WorkflowTask) -> Option<Dispatch> {
+    task.started.is_none().then(|| Dispatch {
+        run: state.run.clone(),
+        scheduled: task.scheduled,
+        attempt: task.attempt,
+        queue: workflow_queue(state, task),
+        scheduled_time: task.scheduled_time,
+        directions: state.directions(),
+    })
+}
+
+fn of_activity(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
+    let attributes = &activity.attributes;
+    activity.waits_for_worker().then(|| Dispatch {
+        run: state.run.clone(),
+        scheduled: activity.scheduled,
+        attempt: activity.attempt,
+        queue: DispatchQueue::Activity(attributes.task_queue.as_ref().map_or("", |queue| &queue.name).into()),
+        scheduled_time: activity.scheduled_time,
+        directions: Directions {
+            priority: inherit_priority(attributes.priority.as_ref(), state.execution.priority()),
+            affinity: state.affinity(),
+        },
+    })
 }
 
 /// Whether a run still needs what was to be offered.

@@ -23,6 +23,7 @@ use crate::{
     io::{Failure, Reply, Report, RequestId},
     namespace::Namespace,
     nexus::Endpoints,
+    routing::Routing,
     time::Timestamp,
     version::{Announced, Base, ClusterName, FailoverVersion, Feature, Gap, Topology},
 };
@@ -44,6 +45,8 @@ pub struct Draft<'a> {
     pub limits: &'a RunLimits,
     /// The Nexus endpoints that runs may call.
     pub endpoints: &'a Endpoints,
+    /// The worker deployments of the namespace.
+    pub routing: &'a Routing,
     /// The moment at which everything in this transaction happens.
     pub now: Timestamp,
     /// Source of ids.
@@ -163,6 +166,8 @@ pub struct Changes {
     /// first change after a promotion, when the state was rebuilt, and when the run became or ceased to be a zombie.
     /// Missing tasks are added, others stay.
     pub regenerate: bool,
+    /// Whether matching gave a task to the wrong workers, and has to hear of the run's tasks again.
+    pub is_misdirected: bool,
     /// Whether it won over an older run that another cluster has open and has to end.
     pub is_winner: bool,
 }
@@ -228,6 +233,8 @@ pub struct Transition<'d> {
     pub limits: &'d RunLimits,
     /// The Nexus endpoints that it may call.
     pub endpoints: &'d Endpoints,
+    /// The worker deployments of its namespace.
+    pub routing: &'d Routing,
     /// Source of ids.
     pub entropy: &'d mut Entropy,
     /// The shard's sequence.
@@ -311,6 +318,7 @@ impl Draft<'_> {
             announced: self.announced,
             limits: self.limits,
             endpoints: self.endpoints,
+            routing: self.routing,
             entropy: self.entropy,
             task_ids: self.task_ids,
         })

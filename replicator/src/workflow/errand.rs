@@ -43,6 +43,7 @@ use crate::{
     ids::{EventId, NamespaceId, RunId, WorkflowKey},
     io::{Answer, Call, Request, Why},
     namespace::Namespace,
+    routing::inherit_priority,
     schedule,
     version::FailoverVersion,
 };
@@ -75,7 +76,13 @@ pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &T
                 request.request_id.clone_from(&child.attributes.control);
                 schedules::complete(state, name, &mut request);
             }
-            let start = StartChild { request: Some(request), root: Some(state.root_execution()) };
+            request.priority = inherit_priority(child.attributes.priority.as_ref(), state.execution.priority());
+            let start = StartChild {
+                request: Some(request),
+                root: Some(state.root_execution()),
+                versioning: state.execution.versioning.as_deref().filter(|_| namespace_id == namespace.id).cloned(),
+                parent_task_queue: state.execution.start.task_queue().into(),
+            };
             (execution(&child.attributes.workflow_id, ""), errand::What::StartChild(start))
         }
         What::Signal(signal)
@@ -193,7 +200,7 @@ fn start(namespace: &str, child: &Child, request_id: String) -> StartWorkflowExe
         memo: child.memo.clone(),
         search_attributes: child.search_attributes.clone(),
         header: child.header.clone(),
-        priority: child.priority.clone(),
+        versioning_override: child.versioning_override.clone(),
         user_metadata: user_metadata.clone(),
         ..StartWorkflowExecutionRequest::default()
     }

@@ -1,20 +1,24 @@
 //! How a run was started, whether it is open, how it closed.
 
 use alloc::{
+    boxed::Box,
     string::{String, ToString as _},
     sync::Arc,
     vec::Vec,
 };
 use core::time::Duration;
 
-use proto::temporal::api::{
-    common::v1::{Payload, Priority, RetryPolicy},
-    enums::v1::WorkflowExecutionStatus,
-    history::v1::{
-        UpsertWorkflowSearchAttributesEventAttributes, WorkflowExecutionStartedEventAttributes,
-        WorkflowPropertiesModifiedEventAttributes,
+use proto::{
+    meridian::routing::v1::Versioning,
+    temporal::api::{
+        common::v1::{Payload, Priority, RetryPolicy},
+        enums::v1::WorkflowExecutionStatus,
+        history::v1::{
+            UpsertWorkflowSearchAttributesEventAttributes, WorkflowExecutionStartedEventAttributes,
+            WorkflowPropertiesModifiedEventAttributes,
+        },
+        sdk::v1::UserMetadata,
     },
-    sdk::v1::UserMetadata,
 };
 
 use super::{
@@ -22,6 +26,7 @@ use super::{
     builds::Build,
     mutable_state::Payloads,
     options::Options,
+    versioning,
 };
 use crate::{
     entropy::Entropy,
@@ -50,6 +55,8 @@ pub struct Execution {
     pub options: Options,
     /// Builds of workers that completed workflow tasks, the first time for each.
     pub builds: Vec<Build>,
+    /// Which version of workers has it; `None`: it never had to do with versions.
+    pub versioning: Option<Box<Versioning>>,
 }
 
 /// What does not change after the start.
@@ -116,6 +123,7 @@ impl Execution {
             search_attributes: start.search_attributes(),
             options: Options::default(),
             builds: Vec::new(),
+            versioning: versioning::begin(&start.attributes),
             start: Arc::new(start),
         }
     }

@@ -296,6 +296,7 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
         memo: workflow.memo.clone(),
         search_attributes: Some(search_attributes),
         priority: workflow.priority.clone(),
+        versioning_override: workflow.versioning_override.clone(),
         ..StartChildWorkflowExecutionInitiatedEventAttributes::default()
     };
     let meta = EventMeta { user_metadata: workflow.user_metadata.clone(), ..EventMeta::default() };

@@ -31,6 +31,7 @@ use super::{
     workflow_task::{WorkflowTask, WorkflowTaskStart, WorkflowTasks},
 };
 use crate::{
+    defects::{Defect, planted},
     divergence::GaveWay,
     ids::{EventId, RunId, TaskId},
     io::{ItemKey, ItemKind, StoredRun},
@@ -111,6 +112,7 @@ impl MutableState {
             attached: execution.options.attached.iter().map(|(id, event)| (id.clone(), event.0)).collect(),
             pause: execution.options.pause.as_deref().map(Pause::to_wire),
             builds: execution.builds.iter().map(Build::to_wire).collect(),
+            versioning: execution.versioning.as_deref().cloned(),
         };
         record.encode_to_vec().into()
     }
@@ -173,6 +175,7 @@ impl MutableState {
                     pause: record.pause.map(|pause| Pause::from_wire(pause).into()),
                 },
                 builds: record.builds.into_iter().map(Build::from_wire).collect(),
+                versioning: record.versioning.filter(|_| !planted(Defect::PinIsForgotten)).map(Into::into),
                 start: Arc::new(start),
             },
             workflow_task: workflow_tasks_from_wire(record.workflow_task.unwrap_or_default()),
@@ -293,6 +296,7 @@ fn workflow_tasks_to_wire(tasks: &WorkflowTasks) -> wire::WorkflowTasks {
         identity: start.identity.clone(),
         history_size: start.history_size,
         suggest_continue_as_new: start.suggest_continue_as_new,
+        is_outdated: start.is_outdated,
     };
     wire::WorkflowTasks {
         pending: tasks.pending.as_ref().map(|task| wire::WorkflowTask {
@@ -321,6 +325,7 @@ fn workflow_tasks_from_wire(tasks: wire::WorkflowTasks) -> WorkflowTasks {
         identity: start.identity,
         history_size: start.history_size,
         suggest_continue_as_new: start.suggest_continue_as_new,
+        is_outdated: start.is_outdated,
     };
     WorkflowTasks {
         pending: tasks.pending.map(|task| WorkflowTask {

@@ -74,6 +74,10 @@ pub(super) fn repeat(
         last_completion_result,
         continued_failure,
         attempt: 1,
+        // Each time begins on the version that new runs get.
+        inherited_pinned_version: None,
+        inherited_auto_upgrade_info: None,
+        declined_target_version_upgrade: None,
         ..next
     }))
 }
@@ -92,6 +96,7 @@ fn follow(
         original_execution_run_id: carried.original_execution_run_id,
         first_execution_run_id: carried.first_execution_run_id,
         priority: carried.priority,
+        versioning_override: transition.run.state.versioning_override().cloned(),
         completion_callbacks: carried.completion_callbacks,
         prev_auto_reset_points: carried.prev_auto_reset_points,
         identity: String::new(),

@@ -43,6 +43,7 @@ impl MutableState {
         for (name, marks) in self.build_marks().into_iter().filter(|(_, marks)| !marks.is_empty()) {
             fields.entry(name.into()).or_insert_with(|| keywords(marks.iter().map(String::as_str)));
         }
+        self.execution.mark_version(&mut fields);
         SearchAttributes { indexed_fields: fields }
     }
 

@@ -72,6 +72,8 @@ pub struct WorkflowTaskStart {
     pub history_size: i64,
     /// Whether the worker got the suggestion to continue as new.
     pub suggest_continue_as_new: bool,
+    /// Whether the worker was told that new runs go to another version.
+    pub is_outdated: bool,
 }
 
 impl WorkflowTasks {
@@ -119,6 +121,7 @@ impl WorkflowTasks {
             identity: attributes.identity.clone(),
             history_size: attributes.history_size_bytes,
             suggest_continue_as_new: attributes.suggest_continue_as_new,
+            is_outdated: attributes.target_worker_deployment_version_changed,
         });
         Ok(())
     }

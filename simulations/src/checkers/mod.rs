@@ -16,6 +16,7 @@ mod one_open_run;
 mod operated;
 mod ordered;
 mod over;
+mod pinned;
 mod planned;
 mod rebuilt;
 mod repeated;
@@ -316,6 +317,7 @@ impl Checkers {
             Box::new(batched::Batched::default()),
             Box::new(alone::Alone),
             Box::new(operated::Operated::new(plan)),
+            Box::new(pinned::Pinned::new(plan)),
             Box::new(kin::Kin::new(plan.may_conflict())),
         ])
     }

@@ -76,6 +76,7 @@ impl Script {
             backlog: None,
             retention: None,
             is_paired: false,
+            has_versions: false,
             duration: Duration::from_secs(1),
             steps: vec![Step { at: Duration::ZERO, what: What::Register(0) }],
         };

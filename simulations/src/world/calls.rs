@@ -96,7 +96,13 @@ impl World {
         if let Some(node) = self.nodes.get_mut(&node_id) {
             node.callers.insert(number, id);
         }
-        self.tell(node_id, |core, now| core.handle_request(now, number, request));
+        let routings = self.routings(to);
+        self.tell(node_id, |core, now| {
+            if let Some(routings) = routings {
+                core.know_routings(routings);
+            }
+            core.handle_request(now, number, request);
+        });
     }
 
     /// The cluster that gets what a workflow wants of another one. If that is in another namespace, it is where the caller

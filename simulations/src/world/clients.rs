@@ -152,6 +152,7 @@ impl World {
                         self.coverage.hit("path: updated");
                         facts.push(Fact::Updated { workflow: key, request_id, run: updated.run });
                     }
+                    (Ask::Pin(Some(_)), _) => self.coverage.hit("path: run pinned by an operator"),
                     (Ask::Pause, _) => self.coverage.hit("path: activities paused"),
                     (Ask::Rest, _) => self.coverage.hit("path: run paused"),
                     (Ask::GoOn, _) => self.coverage.hit("path: run unpaused"),
@@ -325,6 +326,7 @@ fn request(ask: &Ask, key: &WorkflowKey, number: usize, point: Option<(RunId, Ev
                 ..Default::default()
             }))
         }
+        Ask::Pin(build) => super::rollouts::pin(*build),
         Ask::TerminateOperation => Call::TerminateOperation(Box::default()),
         Ask::Schedule => Call::CreateSchedule(Box::new(schedules::request(&workflow_id, identity, request_id))),
         Ask::Terminate | Ask::Unschedule => Call::Terminate(Box::new(api::TerminateWorkflowExecutionRequest {

@@ -16,6 +16,7 @@ mod paths;
 mod removals;
 mod rest;
 mod restore;
+mod rollouts;
 mod schedules;
 mod shards;
 mod silence;

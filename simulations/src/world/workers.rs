@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use proto::temporal::api::{
     common::v1::Payloads,
+    deployment::v1::WorkerDeploymentOptions,
     enums::v1::WorkflowTaskFailedCause,
     history::v1::history_event::Attributes,
     taskqueue::v1::{StickyExecutionAttributes, TaskQueue},
@@ -17,7 +18,7 @@ use replicator::{
     time::proto_duration,
 };
 
-use super::{Event, World, calls::Purpose, clients::signal, updates::answer_updates};
+use super::{Event, World, calls::Purpose, clients::signal, rollouts, updates::answer_updates};
 use crate::{
     bank,
     checkers::{Attempt, Fact, Seen},
@@ -36,7 +37,11 @@ pub(super) struct Take {
     scheduled: EventId,
     ticket: u64,
     request_id: String,
+    worker: Worker,
 }
+
+/// What a worker says of its version.
+type Worker = Option<WorkerDeploymentOptions>;
 
 /// Work that is done, but for saying so.
 pub(super) struct Job {
@@ -76,6 +81,7 @@ impl World {
         let request_id = format!("poll-{}", self.fresh());
         let identity = format!("worker of {}", name(cluster));
         let queue = |name: &String| Some(TaskQueue { name: name.clone(), ..TaskQueue::default() });
+        let worker = self.worker_for(cluster, &dispatch);
         let call = match &dispatch.queue {
             DispatchQueue::Activity(_) => Call::StartActivity {
                 scheduled,
@@ -94,6 +100,7 @@ impl World {
                     request_id: request_id.clone(),
                     poll: Box::new(api::PollWorkflowTaskQueueRequest {
                         task_queue: queue(name),
+                        deployment_options: worker.clone(),
                         identity,
                         ..Default::default()
                     }),
@@ -101,12 +108,12 @@ impl World {
             }
         };
         let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call };
-        let take = Take { cluster, incarnation, run: run.clone(), scheduled, ticket, request_id };
+        let take = Take { cluster, incarnation, run: run.clone(), scheduled, ticket, request_id, worker };
         self.call(cluster, cluster, request, Purpose::Take(take));
     }
 
     pub(super) fn on_taken(&mut self, take: Take, reply: Option<Reply>) {
-        let Take { cluster, incarnation, run, scheduled, ticket, request_id } = take;
+        let Take { cluster, incarnation, run, scheduled, ticket, request_id, worker } = take;
         let here = &mut self.clusters[cluster];
         if here.incarnation != incarnation {
             return;
@@ -122,13 +129,13 @@ impl World {
                 if let Some(attempt) = branch.and_then(|branch| attempt(&run, scheduled, branch, &response)) {
                     self.show(&Seen::Granted { cluster, attempt: &attempt, request_id: &request_id });
                 }
-                self.hand_over(cluster, run, response);
+                self.hand_over(cluster, run, response, worker);
             }
         }
     }
 
     /// What was taken goes to its worker, who may never get it.
-    fn hand_over(&mut self, cluster: usize, run: RunKey, response: Response) {
+    fn hand_over(&mut self, cluster: usize, run: RunKey, response: Response, worker: Worker) {
         let region = self.random.workers.index(self.clusters.len());
         let way = self.network.send(self.now, cluster, region);
         let vanishes = self.random.workers.chance(self.plan.workers.vanish);
@@ -146,7 +153,7 @@ impl World {
         };
         let (work, time) = match response {
             Response::WorkflowTask(task) => {
-                (self.think(cluster, &run, &task), self.random.workers.duration(self.plan.workers.think))
+                (self.think(cluster, &run, &task, worker), self.random.workers.duration(self.plan.workers.think))
             }
             Response::ActivityTask(task) => {
                 (self.act(&run, &task), self.random.workers.duration(self.plan.workers.act))
@@ -159,7 +166,13 @@ impl World {
     }
 
     /// Replay the program over the history that the task brings.
-    fn think(&mut self, cluster: usize, run: &RunKey, task: &StartedWorkflowTask) -> (Call, Option<Fact>) {
+    fn think(
+        &mut self,
+        cluster: usize,
+        run: &RunKey,
+        task: &StartedWorkflowTask,
+        worker: Worker,
+    ) -> (Call, Option<Fact>) {
         let branch = &task.view.histories.current().branch;
         let stored = self.clusters[cluster].store.events(branch, EventId::FIRST, task.view.next_event_id);
         let history: Vec<_> = stored.flat_map(|batch| batch.iter()).chain(&task.transient).collect();
@@ -191,6 +204,8 @@ impl World {
             messages,
             identity,
             sticky_attributes,
+            versioning_behavior: worker.as_ref().map_or(0, |_| rollouts::behavior(run).into()),
+            deployment_options: worker,
             ..Default::default()
         };
         let fact = Fact::WorkflowTaskCompleted { run: run.clone(), scheduled: task.claim.scheduled };

@@ -3,7 +3,9 @@
 mod batch;
 mod cancel;
 mod delete;
+mod deployment;
 mod describe;
+mod describe_deployment;
 mod history;
 mod multi_operation;
 mod namespace;
@@ -24,11 +26,13 @@ mod standalone_operation;
 mod start;
 mod system;
 mod task_queue;
+mod task_queue_config;
 mod task_queue_parts;
 mod terminate;
 mod update;
 mod update_options;
 mod visibility;
+mod worker;
 
 use std::sync::Arc;
 
@@ -154,9 +158,34 @@ async fn on_namespace(frontend: &Frontend, call: Call<'_>) -> Result<Bytes, Erro
         "ListNexusOperationExecutions" => call!(standalone_operation::list),
         "CountNexusOperationExecutions" => call!(standalone_operation::count),
         "ResetStickyTaskQueue" => call!(task_queue::reset_sticky),
-        "ShutdownWorker" => call!(task_queue::shutdown_worker),
+        "ShutdownWorker" => call!(worker::shutdown),
         "DescribeTaskQueue" => call!(task_queue::describe),
         "ListTaskQueuePartitions" => call!(task_queue_parts::list),
+        "UpdateTaskQueueConfig" => call!(task_queue_config::update),
+        "RecordWorkerHeartbeat" => call!(worker::heartbeat),
+        "DescribeWorker" => call!(worker::describe),
+        "ListWorkers" => call!(worker::list),
+        "CountWorkers" => call!(worker::count),
+        "DescribeWorkerDeployment" => call!(describe_deployment::describe),
+        "DescribeWorkerDeploymentVersion" => call!(describe_deployment::describe_version),
+        "ListWorkerDeployments" => call!(describe_deployment::list),
+        "CreateWorkerDeployment" => call!(deployment::create),
+        "CreateWorkerDeploymentVersion" => call!(deployment::create_version),
+        "DeleteWorkerDeployment" => call!(deployment::delete),
+        "DeleteWorkerDeploymentVersion" => call!(deployment::delete_version),
+        "SetWorkerDeploymentCurrentVersion" => call!(deployment::set_current),
+        "SetWorkerDeploymentRampingVersion" => call!(deployment::set_ramping),
+        "SetWorkerDeploymentManager" => call!(deployment::set_manager),
+        "UpdateWorkerDeploymentVersionMetadata" => call!(deployment::update_metadata),
+        "UpdateWorkerDeploymentVersionComputeConfig" | "ValidateWorkerDeploymentVersionComputeConfig" => {
+            Err(Error::invalid(deployment::NO_COMPUTE))
+        }
+        "GetWorkerBuildIdCompatibility"
+        | "UpdateWorkerBuildIdCompatibility"
+        | "GetWorkerVersioningRules"
+        | "UpdateWorkerVersioningRules"
+        | "GetWorkerTaskReachability" => Err(Error::NotAllowed(deployment::NO_BUILD_IDS)),
+        "ListArchivedWorkflowExecutions" => Err(Error::invalid("Cluster is not configured for visibility archival.")),
         "CreateSchedule" => call!(schedule::create),
         "DescribeSchedule" => call!(schedule::describe),
         "UpdateSchedule" => call!(schedule::update),

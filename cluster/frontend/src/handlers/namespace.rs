@@ -54,6 +54,9 @@ fn announce(frontend: &Frontend, info: Option<&mut NamespaceInfo>) {
     let Some(info) = info else { return };
     let sizes = Sizes::of(&frontend.limits, &info.name);
     let bytes = |size| i64::try_from(size).unwrap_or(i64::MAX);
+    if let Some(capabilities) = &mut info.capabilities {
+        capabilities.worker_poll_complete_on_shutdown = super::worker::ends_polls(frontend, &info.name);
+    }
     info.limits = Some(namespace_info::Limits {
         blob_size_limit_error: bytes(sizes.blob),
         memo_size_limit_error: bytes(sizes.memo),

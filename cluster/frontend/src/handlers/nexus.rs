@@ -19,6 +19,7 @@ use proto::{
 use replicator::{
     ids::{RunId, WorkflowKey},
     io::{self, Failure},
+    routing::Affinity,
 };
 
 use super::{
@@ -54,7 +55,14 @@ pub(super) async fn dispatch(
     request.scheduled_time = Some(now.into());
     let patience = call.caller.deadline.map_or(Duration::ZERO, |deadline| deadline.since(now));
     let name = wanted.task_queue.unwrap_or_default().name;
-    let queue = QueueKey::new(call.id(), QueueKind::Nexus, name.as_str());
+    // Each request has its own place in a ramp.
+    let version = frontend.namespaces.routing(call.id()).version_for(
+        QueueKind::Nexus.into(),
+        &name,
+        &frontend.fresh_id(),
+        &Affinity::Target,
+    );
+    let queue = QueueKey::new(call.id(), QueueKind::Nexus, name.as_str()).for_version(version);
     // A little is left for the way back.
     let answer = match frontend.matching.dispatch(queue, request, now + patience * 19 / 20).await {
         Ok(answer) => answer,
@@ -83,7 +91,7 @@ pub(super) async fn poll(
     let poller = Poller { identity, deployment, version, max_tasks_per_second: None, normal: None, share: None };
     let queue = QueueKey::new(call.id(), QueueKind::Nexus, task_queue.as_str());
     let astray = || Err(Error::Internal("other work came through a Nexus queue".into()));
-    let task = match poll::wait(frontend, call, queue, poller, until).await? {
+    let task = match poll::wait(frontend, call, queue, poller, &request.worker_instance_key, until).await? {
         Work::Nowhere => return Ok(Raw::default()),
         Work::There(answer) => return Ok(Raw(answer)),
         Work::Here(Match::Query(task)) => task,

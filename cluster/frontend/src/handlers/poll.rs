@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hosts::{Hosts, Owner, Trouble, wire};
-use matching::{HandedTask, Match, MatchedTask, PollRefused, Poller, QueueKey};
+use matching::{HandedTask, Match, MatchedTask, PollRefused, Poller, QueueKey, QueueKind};
 use prost::Message;
 use proto::{
     meridian::internal::v1::{
@@ -12,12 +12,12 @@ use proto::{
     },
     temporal::api::taskqueue::v1::PollerScalingDecision,
 };
-use replicator::{io::Failure, time::Timestamp, version::ClusterName};
+use replicator::{io::Failure, routing::Version, time::Timestamp, version::ClusterName};
 use tokio::{select, time::sleep};
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use super::Call;
+use super::{Call, deployment, worker};
 use crate::{errors::Error, frontend::Frontend, routing::PASSED_BY};
 
 type HostClient = HostServiceClient<Channel>;
@@ -54,11 +54,25 @@ pub(super) async fn wait(
     call: Call<'_>,
     queue: QueueKey,
     poller: Poller,
+    instance: &str,
     until: Timestamp,
 ) -> Result<Work, Error> {
+    let queue = queue.for_version(Version::of_worker(poller.deployment.as_ref()));
+    if let Some(version) =
+        queue.version.as_ref().filter(|_| queue.kind != QueueKind::Sticky && !queue.name.starts_with(OF_SDKS))
+    {
+        Box::pin(deployment::enrol(frontend, call, version, queue.kind.into(), &queue.name)).await?;
+    }
+    let ended = async {
+        select! {
+            biased;
+            () = called_back(frontend, call) => {}
+            () = shuts_down(frontend, call, instance) => {}
+        }
+    };
     select! {
         biased;
-        found = frontend.matching.poll(queue, poller, until, called_back(frontend, call)) => match found {
+        found = frontend.matching.poll(queue, poller, until, ended) => match found {
             Ok(Some(found)) => Ok(Work::Here(found)),
             Ok(None) => Ok(Work::Nowhere),
             Err(PollRefused::Moved) => Err(Failure::Moved.into()),
@@ -70,6 +84,14 @@ pub(super) async fn wait(
         },
         answer = wait_elsewhere(frontend, call) => Ok(Work::There(answer)),
     }
+}
+
+/// Wait until the worker with this instance key says that it shuts down, if that ends polls.
+async fn shuts_down(frontend: &Frontend, call: Call<'_>, instance: &str) {
+    if instance.is_empty() || !worker::ends_polls(frontend, &call.namespace.name) {
+        return std::future::pending().await;
+    }
+    frontend.workers.leaves(&(call.id(), instance.into())).await;
 }
 
 /// If another host forwarded the poll: wait until that host is about to stop, or is gone. It must not end the poll by
@@ -145,7 +167,7 @@ fn has_task(answer: &Bytes) -> bool {
 pub(super) fn scaling(handed: &HandedTask, now: Timestamp) -> Option<PollerScalingDecision> {
     let delta = if handed.is_sync && IDLE <= handed.waited {
         -1
-    } else if 0 < handed.backlog && LATE < now.since(handed.scheduled_time) {
+    } else if handed.may_advise && 0 < handed.backlog && LATE < now.since(handed.scheduled_time) {
         1
     } else {
         return None;
@@ -234,6 +256,9 @@ pub(super) fn give_up(task: MatchedTask, failure: Failure) {
         }
     }
 }
+
+/// SDKs poll such a queue for each process. It belongs to no version.
+const OF_SDKS: &str = "temporal-sys/";
 
 /// The longest wait of a poll.
 const LONGEST_POLL: Duration = Duration::from_secs(60);

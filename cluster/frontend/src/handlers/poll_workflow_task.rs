@@ -57,7 +57,7 @@ pub(super) async fn poll(
     };
     loop {
         let key = QueueKey::new(call.id(), kind, queue.name.as_str());
-        match poll::wait(frontend, call, key, poller.clone(), until).await? {
+        match poll::wait(frontend, call, key, poller.clone(), &request.worker_instance_key, until).await? {
             Work::Nowhere => return Ok(Raw::default()),
             Work::There(answer) => return Ok(Raw(answer)),
             Work::Here(Match::Query(query)) => return ask(frontend, query).await,

@@ -63,8 +63,10 @@ async fn directly(
     direct: DirectQuery,
     deadline: Timestamp,
 ) -> Result<QueryWorkflowResponse, Error> {
+    let (routing, workflow) = (frontend.namespaces.routing(call.id()), direct.view.run.workflow.workflow.as_str());
+    let version = routing.version_for(QueueKind::Workflow.into(), &direct.task_queue, workflow, &direct.affinity);
     if let Some((sticky, patience)) = direct.sticky.clone() {
-        let queue = QueueKey::new(call.id(), QueueKind::Sticky, sticky);
+        let queue = QueueKey::new(call.id(), QueueKind::Sticky, sticky).for_version(version.clone());
         let until = deadline.min(frontend.now() + patience);
         match put(frontend, queue, &query, &direct, until).await? {
             Ok(answer) => return told(answer),
@@ -74,7 +76,7 @@ async fn directly(
             }
         }
     }
-    let queue = QueueKey::new(call.id(), QueueKind::Workflow, direct.task_queue.as_str());
+    let queue = QueueKey::new(call.id(), QueueKind::Workflow, direct.task_queue.as_str()).for_version(version);
     match put(frontend, queue, &query, &direct, deadline).await? {
         Ok(answer) => told(answer),
         Err(QueryError::Timeout | QueryError::Moved) => Err(Error::DeadlineExceeded),
@@ -127,6 +129,7 @@ async fn put_there(
         namespace_id: queue.namespace.to_string(),
         kind: if queue.kind == QueueKind::Sticky { Kind::Sticky } else { Kind::Workflow }.into(),
         queue: queue.name.as_ref().into(),
+        version: queue.version.as_ref().map(ToString::to_string).unwrap_or_default(),
         normal_queue: direct.task_queue.clone(),
         response,
         patience: Some(proto_duration(patience)),

@@ -1,64 +1,123 @@
 //! Task queues: their pollers, what waits in them, and which queue a run prefers.
 
+#![allow(deprecated, reason = "tools still ask in the older ways")]
+
 use std::collections::BTreeMap;
 
-use hosts::Service;
-use matching::{Description, QueueKey, QueueKind, SeenPoller};
+use matching::{Description, Load, QueueKey, QueueKind, SeenPoller, USUAL_PRIORITY};
+use prost::Message;
 use proto::temporal::api::{
-    enums::v1::{DescribeTaskQueueMode, TaskQueueKind, TaskQueueType},
+    enums::v1::{DescribeTaskQueueMode, RateLimitSource, TaskQueueKind, TaskQueueType},
     taskqueue::v1::{
-        PollerInfo, TaskIdBlock, TaskQueueStats, TaskQueueStatus, TaskQueueTypeInfo, TaskQueueVersionInfo,
+        PollerInfo, TaskIdBlock, TaskQueue, TaskQueueStats, TaskQueueStatus, TaskQueueTypeInfo, TaskQueueVersionInfo,
+        TaskQueueVersionSelection,
     },
     workflowservice::v1::{
         DescribeTaskQueueRequest, DescribeTaskQueueResponse, ResetStickyTaskQueueRequest, ResetStickyTaskQueueResponse,
-        ShutdownWorkerRequest, ShutdownWorkerResponse,
+        describe_task_queue_response::EffectiveRateLimit,
     },
 };
 use replicator::{
     io::{self, Failure},
+    routing::Version,
     time::proto_duration,
 };
 
 use super::{Call, task_queue_parts};
-use crate::{errors::Error, frontend::Frontend, validation};
+use crate::{deployments::views, errors::Error, frontend::Frontend, validation};
 
 pub(super) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: DescribeTaskQueueRequest,
 ) -> Result<DescribeTaskQueueResponse, Error> {
-    let queue = request.task_queue.as_ref();
-    validation::task_queue(queue, call.sizes)?;
-    let here = describe_here(frontend, call, &request)?;
-    let queue = queue.filter(|queue| queue.kind() != TaskQueueKind::Sticky);
-    let parts = match queue {
-        Some(queue) => task_queue_parts::of_others(frontend, call, &queue.name).await,
-        None => Vec::new(),
+    validation::task_queue(request.task_queue.as_ref(), call.sizes)?;
+    let queue = request.task_queue.clone().unwrap_or_default();
+    let here = match request.api_mode() {
+        DescribeTaskQueueMode::Enhanced => by_version(frontend, call, &queue, &request)?,
+        DescribeTaskQueueMode::Unspecified => as_one(frontend, call, &queue, &request),
+    };
+    let parts = match queue.kind() {
+        TaskQueueKind::Sticky => Vec::new(),
+        _ => task_queue_parts::of_others(frontend, call, &queue.name, request.encode_to_vec().into()).await,
     };
     Ok(parts.into_iter().fold(here, task_queue_parts::merged))
 }
 
-/// The part of a queue that this host has.
-#[allow(deprecated, reason = "tools still ask in both ways")]
-fn describe_here(
+/// The pollers and the tasks of one version of workers.
+pub(super) async fn of_version(
     frontend: &Frontend,
     call: Call<'_>,
+    kind: TaskQueueType,
+    name: &str,
+    version: &Version,
+) -> Result<DescribeTaskQueueResponse, Error> {
+    let request = DescribeTaskQueueRequest {
+        namespace: call.namespace.name.clone(),
+        task_queue: Some(TaskQueue { name: name.into(), ..TaskQueue::default() }),
+        task_queue_type: kind.into(),
+        versions: Some(TaskQueueVersionSelection { build_ids: vec![version.to_string()], ..Default::default() }),
+        report_stats: true,
+        ..Default::default()
+    };
+    describe(frontend, call, request).await
+}
+
+/// The versions of a queue that a request selects, by the names that it gives them. Without a selection that is all.
+fn selected(
+    frontend: &Frontend,
+    key: &QueueKey,
+    request: &DescribeTaskQueueRequest,
+) -> BTreeMap<Option<Version>, String> {
+    let all = TaskQueueVersionSelection { all_active: true, unversioned: true, build_ids: Vec::new() };
+    let selection = request.versions.as_ref().unwrap_or(&all);
+    let active = frontend.matching.versions(key).into_iter().filter(|_| selection.all_active);
+    let active = active.map(|key| key.version.as_ref().map(ToString::to_string).unwrap_or_default());
+    let plain = (selection.unversioned || selection.build_ids.is_empty()).then(String::new);
+    let version = |name: &str| Version::parse(name).or_else(|| (!name.is_empty()).then(|| Version::new("", name)));
+    active.chain(plain).chain(selection.build_ids.clone()).map(|name| (version(&name), name)).collect()
+}
+
+/// The part of a queue that this host has.
+fn as_one(
+    frontend: &Frontend,
+    call: Call<'_>,
+    queue: &TaskQueue,
+    request: &DescribeTaskQueueRequest,
+) -> DescribeTaskQueueResponse {
+    let kind = match request.task_queue_type().into() {
+        QueueKind::Workflow if queue.kind() == TaskQueueKind::Sticky => QueueKind::Sticky,
+        kind => kind,
+    };
+    let (key, routing) = (QueueKey::new(call.id(), kind, queue.name.as_str()), frontend.namespaces.routing(call.id()));
+    let config = routing.config(kind.into(), &queue.name);
+    let set = config.and_then(|config| config.queue_rate_limit.as_ref()?.rate_limit);
+    let whole = DescribeTaskQueueResponse {
+        versioning_info: (kind != QueueKind::Sticky).then(|| views::of_queue(routing.split(kind.into(), &queue.name))),
+        config: config.filter(|_| request.report_config).cloned(),
+        effective_rate_limit: set.map(|set| effective(set.requests_per_second.into(), RateLimitSource::Api)),
+        ..Default::default()
+    };
+    let parts = selected(frontend, &key, request)
+        .into_keys()
+        .map(|version| frontend.matching.describe(&key.for_version(version)));
+    parts
+        .map(|part| described(part, request.include_task_queue_status, request.report_stats))
+        .fold(whole, task_queue_parts::merged)
+}
+
+fn effective(rate: f64, source: RateLimitSource) -> EffectiveRateLimit {
+    EffectiveRateLimit { requests_per_second: rate as f32, rate_limit_source: source.into() }
+}
+
+/// The same in the form that the API calls enhanced.
+fn by_version(
+    frontend: &Frontend,
+    call: Call<'_>,
+    queue: &TaskQueue,
     request: &DescribeTaskQueueRequest,
 ) -> Result<DescribeTaskQueueResponse, Error> {
-    let queue = request.task_queue.as_ref();
-    let is_sticky = queue.is_some_and(|queue| queue.kind() == TaskQueueKind::Sticky);
-    let name = queue.map(|queue| queue.name.as_str()).unwrap_or_default();
-    let look = |kind| frontend.matching.describe(&QueueKey::new(call.id(), kind, name));
-    if request.api_mode() != DescribeTaskQueueMode::Enhanced {
-        let description = match request.task_queue_type() {
-            TaskQueueType::Activity => look(QueueKind::Activity),
-            TaskQueueType::Nexus => look(QueueKind::Nexus),
-            TaskQueueType::Workflow | TaskQueueType::Unspecified if is_sticky => look(QueueKind::Sticky),
-            TaskQueueType::Workflow | TaskQueueType::Unspecified => look(QueueKind::Workflow),
-        };
-        return Ok(described(description, request.include_task_queue_status, request.report_stats));
-    }
-    if is_sticky {
+    if queue.kind() == TaskQueueKind::Sticky {
         return Err(Error::invalid(
             "Enhanced DescribeTaskQueue is not valid for a sticky queue, use api_mode=UNSPECIFIED or a normal queue.",
         ));
@@ -66,39 +125,42 @@ fn describe_here(
     if request.report_task_reachability {
         return unbuilt("report_task_reachability");
     }
-    if request.versions.as_ref().is_some_and(|versions| !versions.build_ids.is_empty()) {
-        return unbuilt("versions.build_ids");
-    }
-    let mut types_info = BTreeMap::new();
-    let kinds = [
-        (QueueKind::Workflow, TaskQueueType::Workflow),
-        (QueueKind::Activity, TaskQueueType::Activity),
-        (QueueKind::Nexus, TaskQueueType::Nexus),
-    ];
-    for (kind, of) in kinds {
-        let of = i32::from(of);
-        if request.task_queue_types.is_empty() && kind != QueueKind::Nexus || request.task_queue_types.contains(&of) {
-            types_info.insert(of, of_type(look(kind), request.report_pollers, request.report_stats));
+    let mut versions_info = BTreeMap::<_, TaskQueueVersionInfo>::new();
+    for kind in [TaskQueueType::Workflow, TaskQueueType::Activity, TaskQueueType::Nexus] {
+        let (asked, key) = (&request.task_queue_types, QueueKey::new(call.id(), kind.into(), queue.name.as_str()));
+        if asked.is_empty() && kind != TaskQueueType::Nexus || asked.contains(&kind.into()) {
+            for (version, name) in selected(frontend, &key, request) {
+                let info = of_type(
+                    frontend.matching.describe(&key.for_version(version)),
+                    request.report_pollers,
+                    request.report_stats,
+                );
+                versions_info.entry(name).or_default().types_info.insert(kind.into(), info);
+            }
         }
     }
-    let unversioned = TaskQueueVersionInfo { types_info, ..Default::default() };
-    Ok(DescribeTaskQueueResponse { versions_info: [(String::new(), unversioned)].into(), ..Default::default() })
+    Ok(DescribeTaskQueueResponse { versions_info, ..Default::default() })
 }
 
 fn unbuilt<T>(what: &str) -> Result<T, Error> {
     Err(Failure::Unimplemented(format!("DescribeTaskQueueRequest.{what} is not implemented")).into())
 }
 
-#[allow(deprecated, reason = "tools still read it")]
 fn described(description: Description, with_status: bool, with_stats: bool) -> DescribeTaskQueueResponse {
     let status = with_status.then(|| TaskQueueStatus {
-        backlog_count_hint: count(description.backlog),
+        backlog_count_hint: count(description.load().backlog),
         rate_per_second: description.rate_limit.unwrap_or(UNLIMITED),
         task_id_block: Some(TaskIdBlock::default()),
         ..Default::default()
     });
+    let loads = [(USUAL_PRIORITY, Load::default())].into_iter().chain(description.loads.clone()).filter(|_| with_stats);
     DescribeTaskQueueResponse {
-        stats: with_stats.then(|| stats(&description)),
+        stats_by_priority_key: loads.map(|(priority, load)| (priority, stats(load))).collect(),
+        effective_rate_limit: Some(match description.rate_limit {
+            Some(rate) => effective(rate, RateLimitSource::Worker),
+            None => effective(UNLIMITED, RateLimitSource::System),
+        }),
+        stats: with_stats.then(|| stats(description.load())),
         pollers: pollers(description),
         task_queue_status: status,
         ..Default::default()
@@ -107,22 +169,21 @@ fn described(description: Description, with_status: bool, with_stats: bool) -> D
 
 fn of_type(description: Description, with_pollers: bool, with_stats: bool) -> TaskQueueTypeInfo {
     TaskQueueTypeInfo {
-        stats: with_stats.then(|| stats(&description)),
+        stats: with_stats.then(|| stats(description.load())),
         pollers: if with_pollers { pollers(description) } else { Vec::new() },
     }
 }
 
-fn stats(description: &Description) -> TaskQueueStats {
+fn stats(load: Load) -> TaskQueueStats {
     TaskQueueStats {
-        approximate_backlog_count: count(description.backlog),
-        approximate_backlog_age: Some(proto_duration(description.backlog_age)),
-        tasks_add_rate: description.add_rate,
-        tasks_dispatch_rate: description.dispatch_rate,
+        approximate_backlog_count: count(load.backlog),
+        approximate_backlog_age: Some(proto_duration(load.backlog_age)),
+        tasks_add_rate: load.add_rate,
+        tasks_dispatch_rate: load.dispatch_rate,
         ..Default::default()
     }
 }
 
-#[allow(deprecated, reason = "tools still read it")]
 fn pollers(description: Description) -> Vec<PollerInfo> {
     let info = |seen: SeenPoller| PollerInfo {
         last_access_time: Some(seen.last_access.into()),
@@ -148,32 +209,6 @@ pub(super) async fn reset_sticky(
     Ok(ResetStickyTaskQueueResponse::default())
 }
 
-/// A worker shuts down. It has polled here and in the active cluster, so both are told, without waiting for the answer.
-/// Its queue may be on any host of this cluster.
-pub(super) async fn shutdown_worker(
-    frontend: &Frontend,
-    call: Call<'_>,
-    request: ShutdownWorkerRequest,
-) -> Result<ShutdownWorkerResponse, Error> {
-    if !request.sticky_task_queue.is_empty() {
-        frontend.matching.shutdown_worker(call.id(), &request.sticky_task_queue);
-    }
-    if call.caller.is_inside {
-        return Ok(ShutdownWorkerResponse::default());
-    }
-    for host in frontend.hosts.iter().flat_map(|hosts| hosts.others(Service::Matching)) {
-        if let Err(error) = frontend.pass(&host, call.caller).await {
-            tracing::debug!(host = host.member().address, ?error, "a host was not told that a worker goes");
-        }
-    }
-    if let Some(cluster) = frontend.elsewhere(call.caller, call.namespace)
-        && let Err(status) = frontend.forward(call.caller, &cluster, call.id()).await
-    {
-        tracing::debug!(%cluster, %status, "the active cluster was not told that a worker goes");
-    }
-    Ok(ShutdownWorkerResponse::default())
-}
-
 /// The rate that is reported for a queue without a limit.
 const UNLIMITED: f64 = 100_000.0;
 
@@ -193,10 +228,8 @@ mod tests {
                 last_access: Timestamp::from_millis(5),
                 poller: Poller { identity: "me".into(), ..Default::default() },
             }],
-            backlog: 3,
-            backlog_age: Duration::from_secs(7),
-            add_rate: 1.5,
-            dispatch_rate: 0.5,
+            loads: [(3, Load { backlog: 3, backlog_age: Duration::from_secs(7), add_rate: 1.5, dispatch_rate: 0.5 })]
+                .into(),
             rate_limit: Some(10.0),
         };
         let short = described(description.clone(), false, false);
@@ -209,7 +242,6 @@ mod tests {
         let long = described(description, true, true);
         let stats = long.stats.unwrap();
         assert_eq!((stats.approximate_backlog_count, stats.tasks_add_rate), (3, 1.5));
-        #[allow(deprecated, reason = "tools still read it")]
         let status = long.task_queue_status.unwrap();
         assert_eq!((status.backlog_count_hint, status.rate_per_second), (3, 10.0));
     }

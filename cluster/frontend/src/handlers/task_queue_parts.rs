@@ -47,14 +47,19 @@ pub(super) async fn list(
 }
 
 /// The other hosts' descriptions of their parts of a queue. Empty when this host was asked only for its own part.
-pub(super) async fn of_others(frontend: &Frontend, call: Call<'_>, queue: &str) -> Vec<DescribeTaskQueueResponse> {
+pub(super) async fn of_others(
+    frontend: &Frontend,
+    call: Call<'_>,
+    queue: &str,
+    request: Bytes,
+) -> Vec<DescribeTaskQueueResponse> {
     if !call.caller.header(PART).is_empty() {
         return Vec::new();
     }
     let others = frontend.hosts.iter().flat_map(|hosts| hosts.other_parts(call.id(), queue));
     let mut headers = keep(&call.caller.headers, &KEPT);
     headers.insert(PART, MetadataValue::from_static("true"));
-    let (method, request) = (call.caller.rpc.name, &call.caller.request);
+    let (method, request) = ("DescribeTaskQueue", &request);
     let asked = others.map(|host| {
         let headers = headers.clone();
         async move {
@@ -83,7 +88,16 @@ pub(super) fn merged(one: DescribeTaskQueueResponse, other: DescribeTaskQueueRes
             known.types_info.insert(kind, of_both);
         }
     }
+    let mut stats_by_priority_key = one.stats_by_priority_key;
+    for (priority, part) in other.stats_by_priority_key {
+        let sum = stats_by_priority_key.entry(priority).or_default();
+        *sum = stats(*sum, part);
+    }
+    // What an operator says comes before what workers say, and that before the default.
+    let limits = one.effective_rate_limit.into_iter().chain(other.effective_rate_limit);
     DescribeTaskQueueResponse {
+        stats_by_priority_key,
+        effective_rate_limit: limits.min_by_key(|limit| limit.rate_limit_source),
         pollers: pollers(one.pollers, other.pollers),
         stats: both(one.stats, other.stats, stats),
         task_queue_status: both(one.task_queue_status, other.task_queue_status, status),

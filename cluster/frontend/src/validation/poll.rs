@@ -4,6 +4,7 @@ use proto::temporal::api::{
     common::v1::WorkerVersionCapabilities, deployment::v1::WorkerDeploymentOptions, enums::v1::WorkerVersioningMode,
     taskqueue::v1::TaskQueue,
 };
+use replicator::routing::Version;
 
 use super::{
     Check,
@@ -25,6 +26,8 @@ pub(crate) fn poll(
     identity(who, sizes)?;
     deployment(deployment_options)?;
     match version {
+        // Some SDKs say it in both ways.
+        _ if Version::of_worker(deployment_options).is_some() => Ok(()),
         Some(version) if version.use_versioning && version.build_id.is_empty() => {
             refuse("WorkerVersionStamp must be present if UseVersioning is true.")
         }
@@ -33,7 +36,7 @@ pub(crate) fn poll(
     }
 }
 
-/// The deployment of a worker. Versioning is not built, so it is only shown.
+/// The deployment of a worker.
 pub(crate) fn deployment(options: Option<&WorkerDeploymentOptions>) -> Check {
     let Some(options) = options else { return Ok(()) };
     if options.worker_versioning_mode() != WorkerVersioningMode::Versioned {
@@ -42,12 +45,35 @@ pub(crate) fn deployment(options: Option<&WorkerDeploymentOptions>) -> Check {
     if options.deployment_name.is_empty() || options.build_id.is_empty() {
         return refuse("Deployment name and build id must be set together.");
     }
-    unbuilt("deployment_options.worker_versioning_mode")
+    deployment_name(&options.deployment_name)?;
+    build_id(&options.build_id)
 }
 
-/// A worker that relies on versioning would get tasks of other versions. So it is refused.
+/// The name of a worker deployment.
+pub(crate) fn deployment_name(name: &str) -> Check {
+    if name.contains(['.', ':']) {
+        return refuse("deployment_name cannot contain '.' or ':'");
+    }
+    part_of_version("deployment_name", name)
+}
+
+/// The id of a build of workers.
+pub(crate) fn build_id(id: &str) -> Check {
+    part_of_version("build_id", id)
+}
+
+fn part_of_version(field: &str, text: &str) -> Check {
+    match text.len() {
+        0 => Err(Error::invalid(format!("{field} cannot be empty"))),
+        1001.. => Err(Error::invalid(format!("{field} has more than 1000 bytes"))),
+        _ if text.starts_with("__") => Err(Error::invalid(format!("{field} cannot start with '__'"))),
+        _ => Ok(()),
+    }
+}
+
+/// A worker that relies on build-id rules or sets would get tasks of other versions. So it is refused.
 fn unbuilt(field: &str) -> Check {
-    let message = format!("{field} is not implemented: workers are not versioned");
+    let message = format!("{field} is not implemented: use worker deployments");
     Err(Error::Refused(replicator::io::Failure::Unimplemented(message)))
 }
 
@@ -85,6 +111,7 @@ mod tests {
         check(options("", "1.0", WorkerVersioningMode::Unspecified), None, None);
         check(options("orders", "", WorkerVersioningMode::Versioned), None, Some(Code::InvalidArgument));
         check(options("", "1.0", WorkerVersioningMode::Versioned), None, Some(Code::InvalidArgument));
-        check(options("orders", "1.0", WorkerVersioningMode::Versioned), None, Some(Code::Unimplemented));
+        check(options("orders", "1.0", WorkerVersioningMode::Versioned), None, None);
+        check(options("or.ders", "1.0", WorkerVersioningMode::Versioned), None, Some(Code::InvalidArgument));
     }
 }

@@ -6,7 +6,7 @@ use alloc::{format, string::String};
 
 use proto::temporal::api::{
     command::v1::ContinueAsNewWorkflowExecutionCommandAttributes,
-    enums::v1::{ContinueAsNewInitiator, ContinueAsNewVersioningBehavior, WorkflowTaskFailedCause as Cause},
+    enums::v1::{ContinueAsNewInitiator, WorkflowTaskFailedCause as Cause},
     history::v1::{WorkflowExecutionContinuedAsNewEventAttributes, WorkflowExecutionStartedEventAttributes},
 };
 
@@ -39,7 +39,9 @@ impl Completion<'_, '_> {
         let given = command.search_attributes.as_ref();
         let search_attributes = check_search_attributes(BAD, self.transition.namespace, given)?.map(with_values);
         let run = self.transition.entropy.run_id();
-        let started = WorkflowExecutionStartedEventAttributes { search_attributes, ..self.next_start(command, run) };
+        let mut started =
+            WorkflowExecutionStartedEventAttributes { search_attributes, ..self.next_start(command, run) };
+        self.transition.pass_version_on(&mut started, command.initial_versioning_behavior());
         let attributes = WorkflowExecutionContinuedAsNewEventAttributes {
             new_execution_run_id: started.original_execution_run_id.clone(),
             workflow_type: started.workflow_type.clone(),
@@ -50,6 +52,7 @@ impl Completion<'_, '_> {
             workflow_task_completed_event_id: self.event.0,
             backoff_start_interval: command.backoff_start_interval,
             initiator: command.initiator,
+            initial_versioning_behavior: command.initial_versioning_behavior,
             last_completion_result: command.last_completion_result.clone(),
             header: command.header.clone(),
             memo: command.memo.clone(),
@@ -148,9 +151,6 @@ fn check(
     }
     if let Some(policy) = &command.retry_policy {
         retry::check(policy).map_err(refuse)?;
-    }
-    if command.initial_versioning_behavior() != ContinueAsNewVersioningBehavior::Unspecified {
-        return Err(refuse("initial_versioning_behavior is not supported".into()));
     }
     check_size(BAD, "ContinueAsNewWorkflowExecutionCommandAttributes.Input", command.input.as_ref(), limits.blob)?;
     check_size(BAD, "ContinueAsNewWorkflowExecutionCommandAttributes.Memo", command.memo.as_ref(), limits.memo)

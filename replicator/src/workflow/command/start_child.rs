@@ -24,6 +24,7 @@ use crate::{
         EventMeta,
         cron::Cron,
         errand::type_name,
+        overrides,
         request::{Timeouts, normal_queue},
         retry,
         ties::What,
@@ -101,6 +102,7 @@ impl Completion<'_, '_> {
             #[allow(deprecated, reason = "workers still send it")]
             inherit_build_id: command.inherit_build_id,
             priority: command.priority.clone(),
+            versioning_override: command.versioning_override.clone(),
             ..StartChildWorkflowExecutionInitiatedEventAttributes::default()
         }
     }
@@ -159,8 +161,15 @@ impl Completion<'_, '_> {
             Cron::parse(&command.cron_schedule)
                 .map_err(|problem| refuse(format!("invalid CronSchedule on {NAME}: {problem}. {about}")))?;
         }
-        if command.versioning_override.is_some() {
-            return Err(refuse("versioning_override is not supported".into()));
+        if let Some(given) = &command.versioning_override {
+            let given = overrides::normal(given, None).map_err(refuse)?;
+            self.require(Feature::WorkerVersions, BAD)?;
+            if target.id == self.transition.namespace.id {
+                let named =
+                    command.task_queue.as_ref().map(|queue| queue.name.as_str()).filter(|name| !name.is_empty());
+                let queue = named.unwrap_or(self.transition.run.state.execution.start.task_queue());
+                overrides::check_polled(&given, self.transition.routing, queue).map_err(refuse)?;
+            }
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use proto::temporal::api::{
     deployment::v1::WorkerDeploymentVersion,
-    enums::v1::{TimeoutType, VersioningBehavior, WorkerVersioningMode, WorkflowTaskFailedCause},
+    enums::v1::{TimeoutType, VersioningBehavior, WorkflowTaskFailedCause},
     history::v1::WorkflowTaskCompletedEventAttributes,
     workflowservice::v1::RespondWorkflowTaskCompletedRequest,
 };
@@ -19,7 +19,9 @@ use crate::{
     history::event::Attributes,
     ids::{EventId, RunId},
     io::{Failure, Reply, Request, RequestId, Response, StartedWorkflowTask, TaskClaim},
+    routing::Version,
     time::duration,
+    version::Feature,
     workflow::{
         command::{self, Completion, Refusal},
         draft::{Draft, Transition},
@@ -39,6 +41,9 @@ pub(super) fn handle(
     let run = find::run(draft, request)?;
     let task = find::started_task(&draft.runs[&run].state, claim)?.clone();
     check_fields(completion)?;
+    if is_versioned(completion) && draft.runs[&run].state.execution.versioning.is_none() {
+        draft.require_known(Feature::WorkerVersions)?;
+    }
     command::check_sequence(&completion.commands)?;
     if is_heartbeat(completion) && draft.now.since(task.original_scheduled_time) > LONGEST_HEARTBEAT {
         task_failure::time_out(&mut draft.transition(run).expect("the run is loaded"), TimeoutType::StartToClose);
@@ -124,6 +129,13 @@ fn follow(
     if transition.run.state.workflow_task.pending.is_none() || !completion.return_new_workflow_task {
         return None;
     }
+    // A worker that asks for more time is in the middle of something. Otherwise the run may move on to another version.
+    let worker = Version::of_worker(completion.deployment_options.as_ref());
+    let stays =
+        completion.force_create_new_workflow_task || transition.version_for(&transition.run.state.affinity()) == worker;
+    if !stays || transition.shuns(worker.as_ref()) {
+        return None;
+    }
     start_workflow_task::start(transition, INLINE, &completion.identity);
     // The worker has the run in memory, whether or not it asked for its sticky queue.
     Some(start_workflow_task::started(transition.run, true))
@@ -185,6 +197,7 @@ fn completed(
         worker_version: completion.worker_version_stamp.clone(),
         sdk_metadata: completion.sdk_metadata.clone(),
         metering_metadata: completion.metering_metadata,
+        versioning_behavior: completion.versioning_behavior().into(),
         worker_deployment_name: deployment.map(|options| options.deployment_name.clone()).unwrap_or_default(),
         deployment_version: deployment.map(|options| WorkerDeploymentVersion {
             deployment_name: options.deployment_name.clone(),
@@ -204,17 +217,16 @@ fn sticky(completion: &RespondWorkflowTaskCompletedRequest) -> Option<Sticky> {
     })
 }
 
-/// Refuse fields that are not built.
+fn is_versioned(completion: &RespondWorkflowTaskCompletedRequest) -> bool {
+    completion.versioning_behavior() != VersioningBehavior::Unspecified
+}
+
+/// Refuse fields that make no sense or are not built.
 fn check_fields(completion: &RespondWorkflowTaskCompletedRequest) -> Result<(), Failure> {
-    let versioning = |options: &proto::temporal::api::deployment::v1::WorkerDeploymentOptions| {
-        options.worker_versioning_mode() == WorkerVersioningMode::Versioned
-    };
-    let filled = [
-        ("versioning_behavior", completion.versioning_behavior() != VersioningBehavior::Unspecified),
-        ("deployment_options.worker_versioning_mode", completion.deployment_options.as_ref().is_some_and(versioning)),
-        ("page_number", completion.page_number != 0),
-        ("intermediate_page", completion.intermediate_page),
-    ];
+    if is_versioned(completion) && Version::of_worker(completion.deployment_options.as_ref()).is_none() {
+        return Err(Failure::InvalidArgument("versioning_behavior needs deployment_options in versioned mode".into()));
+    }
+    let filled = [("page_number", completion.page_number != 0), ("intermediate_page", completion.intermediate_page)];
     if completion.messages.iter().any(|message| message.body.is_none()) {
         return Err(Failure::InvalidArgument("nil message body".into()));
     }

@@ -50,7 +50,7 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) 
 fn start_child(draft: &mut Draft<'_>, from: &Sender, wanted: &StartChild) -> Result<Response, Failure> {
     let request = wanted.request.as_ref().ok_or_else(|| missing("start_child.request"))?;
     // What a schedule starts is no child.
-    let parent = (!is_schedule(from)).then_some(start::Parent { run: from, root: wanted.root.as_ref() });
+    let parent = (!is_schedule(from)).then_some(start::Parent { run: from, wanted });
     start::start(draft, request, parent)
 }
 

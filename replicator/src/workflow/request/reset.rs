@@ -4,7 +4,7 @@ use alloc::{format, string::ToString, vec::Vec};
 
 use proto::temporal::api::{
     enums::v1::{ResetReapplyExcludeType, ResetReapplyType},
-    workflow::v1::{PostResetOperation, post_reset_operation::Variant},
+    workflow::v1::{PostResetOperation, VersioningOverride, post_reset_operation::Variant},
     workflowservice::v1::{
         ResetWorkflowExecutionRequest, ResetWorkflowExecutionResponse, SignalWorkflowExecutionRequest,
     },
@@ -26,8 +26,11 @@ pub(super) fn handle(
     request: &Request,
     wanted: &ResetWorkflowExecutionRequest,
 ) -> Result<Handled, Failure> {
-    check_operations(&wanted.post_reset_operations)?;
+    let overrides = check_operations(&wanted.post_reset_operations)?;
     let base = find::run(draft, request)?;
+    for given in &overrides {
+        draft.check_override(Some(given), draft.runs[&base].state.execution.start.task_queue())?;
+    }
     // If the last run was deleted, there is no current run, and the new one becomes it.
     let is_asked_again = |run: &RunId| draft.runs[run].state.reset_request_id == wanted.request_id;
     if !wanted.request_id.is_empty()
@@ -140,8 +143,9 @@ fn excluded(wanted: &ResetWorkflowExecutionRequest) -> Result<Excluded, Failure>
     Ok(excluded)
 }
 
-/// Refuse operations that could not be carried out after the reset.
-fn check_operations(operations: &[PostResetOperation]) -> Result<(), Failure> {
+/// Refuse operations that could not be carried out after the reset. Answers the overrides that they set.
+fn check_operations(operations: &[PostResetOperation]) -> Result<Vec<VersioningOverride>, Failure> {
+    let mut overrides = Vec::new();
     for operation in operations {
         match &operation.variant {
             Some(Variant::SignalWorkflow(signal)) if signal.signal_name.is_empty() => {
@@ -150,12 +154,13 @@ fn check_operations(operations: &[PostResetOperation]) -> Result<(), Failure> {
             Some(Variant::SignalWorkflow(_)) => {}
             Some(Variant::UpdateWorkflowOptions(change)) => {
                 let given = change.workflow_execution_options.as_ref();
-                update_options::changed(None, given, change.update_mask.as_ref())?;
+                let options = update_options::changed(Default::default(), None, given, change.update_mask.as_ref())?;
+                overrides.extend(options.versioning_override);
             }
             None => return Err(Failure::InvalidArgument("unsupported post reset operation: <nil>".into())),
         }
     }
-    Ok(())
+    Ok(overrides)
 }
 
 /// What the caller wants of the new run before a worker gets it.

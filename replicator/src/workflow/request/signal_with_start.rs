@@ -36,6 +36,7 @@ pub(super) fn handle(
                 .into(),
         ));
     }
+    draft.check_override(start.versioning_override.as_ref(), start::queue(start))?;
     let (run, started) = match start::plan(draft, start, WorkflowIdConflictPolicy::UseExisting)? {
         // A run that this very request started has its signal already.
         Plan::Repeated(run) => return Ok(answer(draft, run, false, &request.request_id)),
@@ -87,6 +88,7 @@ fn as_start(request: &SignalWithStartWorkflowExecutionRequest) -> StartWorkflowE
         user_metadata: request.user_metadata.clone(),
         links: request.links.clone(),
         priority: request.priority.clone(),
+        versioning_override: request.versioning_override.clone(),
         ..StartWorkflowExecutionRequest::default()
     }
 }

@@ -10,11 +10,12 @@ use alloc::{
 use core::time::Duration;
 
 use proto::{
-    meridian::errand::v1::Sender,
+    meridian::errand::v1::{Sender, StartChild},
     temporal::api::{
-        common::v1::{Link, Payload, Payloads, WorkflowExecution, link},
+        common::v1::{Link, Payload, Payloads, link},
         enums::v1::{
-            ContinueAsNewInitiator, EventType, WorkflowExecutionStatus, WorkflowIdConflictPolicy, WorkflowIdReusePolicy,
+            ContinueAsNewInitiator, EventType, TaskQueueType, WorkflowExecutionStatus, WorkflowIdConflictPolicy,
+            WorkflowIdReusePolicy,
         },
         history::v1::WorkflowExecutionStartedEventAttributes,
         taskqueue::v1::TaskQueue,
@@ -34,10 +35,12 @@ use crate::{
     ids::{EventId, RunId},
     io::{Failure, Response, StartedWorkflowTask},
     namespace::Namespace,
-    nexus, schedule,
+    nexus,
+    routing::Version,
+    schedule,
     search::{self, Names},
     time::{Timestamp, duration, proto_duration},
-    workflow::{EventMeta, MutableState, cron::Cron, draft::Draft, retry},
+    workflow::{EventMeta, MutableState, cron::Cron, draft::Draft, overrides, retry, versioning},
 };
 
 /// How a start deals with the workflow's current run.
@@ -58,11 +61,12 @@ pub(super) enum Plan {
 pub(super) struct Parent<'a> {
     /// The run, and the event with which it began to start the child.
     pub(super) run: &'a Sender,
-    /// The run at the top of the tree of children.
-    pub(super) root: Option<&'a WorkflowExecution>,
+    /// What it wants.
+    pub(super) wanted: &'a StartChild,
 }
 
 pub(super) fn handle(draft: &mut Draft<'_>, request: &StartWorkflowExecutionRequest) -> Result<Response, Failure> {
+    draft.check_override(request.versioning_override.as_ref(), queue(request))?;
     match start(draft, request, None)? {
         Response::Started(started) if started.started && request.request_eager_execution => {
             let run = draft.resolve(None).expect("it was just started");
@@ -142,6 +146,9 @@ pub(super) fn start(
 /// What is wrong with it.
 pub fn check(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
     unsupported::check_start_fields(request)?;
+    if let Some(given) = &request.versioning_override {
+        overrides::normal(given, None).map_err(Failure::InvalidArgument)?;
+    }
     let reserved = [
         (schedule::PREFIX, "schedules"),
         (batch::PREFIX, "batch jobs"),
@@ -265,20 +272,35 @@ pub(super) fn replace(
 
 fn create_as(draft: &mut Draft<'_>, run: RunId, request: &StartWorkflowExecutionRequest, parent: Option<Parent<'_>>) {
     let mut attributes = started(draft.now, run, request);
-    if let Some(Parent { run: parent, root }) = parent {
+    if let Some(Parent { run: parent, wanted }) = parent {
         attributes.parent_workflow_namespace = parent.namespace.clone();
         attributes.parent_workflow_namespace_id = parent.namespace_id.clone();
         attributes.parent_workflow_execution = parent.execution.clone();
         attributes.parent_initiated_event_id = parent.event_id;
         attributes.parent_initiated_event_version = parent.version;
-        attributes.root_workflow_execution = root.cloned();
+        attributes.root_workflow_execution = wanted.root.clone();
         attributes.workflow_run_timeout.get_or_insert_default();
+        if let Some(from) = &wanted.versioning {
+            versioning::inherit(&mut attributes, from, &wanted.parent_task_queue, draft.routing, Default::default());
+        }
+    }
+    if attributes.eager_execution_accepted {
+        let affinity = versioning::affinity(versioning::begin(&attributes).as_deref());
+        let wanted =
+            draft.routing.version_for(TaskQueueType::Workflow, queue(request), &request.workflow_id, &affinity);
+        attributes.eager_execution_accepted =
+            wanted == Version::of_worker(request.eager_worker_deployment_options.as_ref());
     }
     let meta = EventMeta { user_metadata: request.user_metadata.clone(), links: request.links.clone() };
     // A request without an id is not the same as any other.
     let request_id =
         if request.request_id.is_empty() { draft.entropy.uuid().to_string() } else { request.request_id.clone() };
     draft.create_run(run, request_id, attributes, meta);
+}
+
+/// The task queue that a request names.
+pub(super) fn queue(request: &StartWorkflowExecutionRequest) -> &str {
+    request.task_queue.as_ref().map_or("", |queue| &queue.name)
 }
 
 /// The first event of the run that a request asks for.
@@ -304,7 +326,7 @@ fn started(
     let initiator = cron.map_or(ContinueAsNewInitiator::Unspecified, |_| ContinueAsNewInitiator::CronSchedule);
     WorkflowExecutionStartedEventAttributes {
         workflow_type: request.workflow_type.clone(),
-        task_queue: Some(normal_queue(request.task_queue.as_ref().map_or("", |queue| &queue.name))),
+        task_queue: Some(normal_queue(queue(request))),
         input: request.input.clone(),
         workflow_execution_timeout: optional(timeouts.execution),
         workflow_run_timeout: optional(timeouts.run),
@@ -325,6 +347,7 @@ fn started(
         header: request.header.clone(),
         workflow_id: request.workflow_id.clone(),
         priority: request.priority.clone(),
+        versioning_override: request.versioning_override.as_ref().and_then(|given| overrides::normal(given, None).ok()),
         completion_callbacks: request.completion_callbacks.clone(),
         eager_execution_accepted: request.request_eager_execution && delay.is_zero(),
         ..WorkflowExecutionStartedEventAttributes::default()

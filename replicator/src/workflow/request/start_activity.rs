@@ -11,6 +11,7 @@ use super::find;
 use crate::{
     ids::EventId,
     io::{Failure, Request, Response, StartedActivity},
+    routing::inherit_priority,
     workflow::draft::{Draft, Transition},
 };
 
@@ -78,7 +79,7 @@ fn started(transition: &Transition<'_>, scheduled: EventId) -> StartedActivity {
         start_to_close_timeout: attributes.start_to_close_timeout,
         heartbeat_timeout: attributes.heartbeat_timeout,
         retry_policy: attributes.retry_policy.clone(),
-        priority: attributes.priority.clone(),
+        priority: inherit_priority(attributes.priority.as_ref(), state.execution.priority()),
         ..poll
     };
     StartedActivity { poll, scheduled, attempt: activity.attempt, version: start.version }

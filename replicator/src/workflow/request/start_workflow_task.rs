@@ -12,6 +12,7 @@ use crate::{
     history::event::Attributes,
     ids::EventId,
     io::{Failure, Request, Response, StartedWorkflowTask, TaskClaim},
+    routing::Version,
     workflow::{
         MutableState,
         draft::{Draft, Run, Transition},
@@ -43,6 +44,10 @@ pub(super) fn handle(
             speculative::forget(&mut transition);
             return Err(find::no_task());
         }
+        None if transition.shuns(Version::of_worker(poll.deployment_options.as_ref()).as_ref()) => {
+            transition.run.changes.is_misdirected = true;
+            return Err(find::no_task());
+        }
         None => {
             if !sticky {
                 transition.clear_sticky();
@@ -65,8 +70,8 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
     assert!(task.started.is_none(), "a workflow task starts once");
     // Events were written after it was scheduled, or its version is older than the namespace's: schedule it anew, with
     // an event.
-    let is_outdated = task.scheduled != state.next_event_id() || task.version < transition.version;
-    if task.is_transient() && is_outdated {
+    let is_stale = task.scheduled != state.next_event_id() || task.version < transition.version;
+    if task.is_transient() && is_stale {
         let is_speculative = task.is_speculative();
         task_failure::forget_transient(transition);
         if is_speculative {
@@ -76,6 +81,7 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
     }
     let reasons = reasons_to_continue_as_new(&transition.run.state, transition.limits);
     let history_size = transition.run.state.local.history_size;
+    let is_outdated = transition.is_outdated();
     let (now, state) = (transition.now, &mut transition.run.state);
     let task = state.workflow_task.pending.as_mut().expect("it was scheduled again");
     if task.is_transient() {
@@ -85,6 +91,7 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
             request_id: request_id.into(),
             identity: identity.into(),
             history_size,
+            is_outdated,
             suggest_continue_as_new: !reasons.is_empty(),
         });
         if task.is_speculative() {
@@ -99,6 +106,7 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
             suggest_continue_as_new: !reasons.is_empty(),
             suggest_continue_as_new_reasons: reasons,
             history_size_bytes: history_size,
+            target_worker_deployment_version_changed: is_outdated,
             ..WorkflowTaskStartedEventAttributes::default()
         };
         transition.record(Attributes::WorkflowTaskStartedEventAttributes(attributes));
@@ -146,6 +154,7 @@ pub(super) fn started_attributes(task: &WorkflowTask, start: &WorkflowTaskStart)
         request_id: start.request_id.clone(),
         suggest_continue_as_new: start.suggest_continue_as_new,
         history_size_bytes: start.history_size,
+        target_worker_deployment_version_changed: start.is_outdated,
         ..WorkflowTaskStartedEventAttributes::default()
     }
 }

@@ -22,9 +22,6 @@ pub enum Handling {
 
 use Handling::{Built, Ignored, Refused};
 
-/// The same for workflows and for activities.
-const PRIORITY: &str = "it is checked, kept and shown, and tasks are handed out in the order in which they came";
-
 /// Every field of `StartWorkflowExecutionRequest`.
 pub const START_FIELDS: [(&str, Handling); 29] = [
     ("namespace", Built),
@@ -51,10 +48,10 @@ pub const START_FIELDS: [(&str, Handling); 29] = [
     ("completion_callbacks", Built),
     ("user_metadata", Built),
     ("links", Built),
-    ("versioning_override", Refused),
+    ("versioning_override", Built),
     ("on_conflict_options", Built),
-    ("priority", Ignored(PRIORITY)),
-    ("eager_worker_deployment_options", Ignored("it speaks of worker versions, and there are none")),
+    ("priority", Built),
+    ("eager_worker_deployment_options", Built),
     ("time_skipping_config", Refused),
 ];
 
@@ -83,8 +80,8 @@ pub const SIGNAL_WITH_START_FIELDS: [(&str, Handling); 26] = [
     ("workflow_start_delay", Built),
     ("user_metadata", Built),
     ("links", Built),
-    ("versioning_override", Refused),
-    ("priority", Ignored(PRIORITY)),
+    ("versioning_override", Built),
+    ("priority", Built),
     ("time_skipping_config", Refused),
 ];
 
@@ -94,10 +91,7 @@ pub const SIGNAL_WITH_START_FIELDS: [(&str, Handling); 26] = [
 ///
 /// [`Failure::Unimplemented`], naming the first such field.
 pub fn check_start_fields(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
-    refuse_filled(&[
-        ("versioning_override", request.versioning_override.is_some()),
-        ("time_skipping_config", request.time_skipping_config.is_some()),
-    ])
+    refuse_filled(&[("time_skipping_config", request.time_skipping_config.is_some())])
 }
 
 /// Refuse a signal-with-start that fills in what is not built.
@@ -106,10 +100,7 @@ pub fn check_start_fields(request: &StartWorkflowExecutionRequest) -> Result<(),
 ///
 /// [`Failure::Unimplemented`], naming the first such field.
 pub fn check_signal_with_start_fields(request: &SignalWithStartWorkflowExecutionRequest) -> Result<(), Failure> {
-    refuse_filled(&[
-        ("versioning_override", request.versioning_override.is_some()),
-        ("time_skipping_config", request.time_skipping_config.is_some()),
-    ])
+    refuse_filled(&[("time_skipping_config", request.time_skipping_config.is_some())])
 }
 
 fn refuse_filled(fields: &[(&str, bool)]) -> Result<(), Failure> {
@@ -122,7 +113,7 @@ fn refuse_filled(fields: &[(&str, bool)]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proto::temporal::api::{common::v1::TimeSkippingConfig, workflow::v1::VersioningOverride};
+    use proto::temporal::api::common::v1::TimeSkippingConfig;
     use std::{
         collections::BTreeSet,
         string::{String, ToString},
@@ -138,10 +129,8 @@ mod tests {
     #[test]
     fn each_refused_field_is_refused_by_its_name() {
         type Fill = fn(&mut StartWorkflowExecutionRequest);
-        let fills: [(&str, Fill); 2] = [
-            ("versioning_override", |r| r.versioning_override = Some(VersioningOverride::default())),
-            ("time_skipping_config", |r| r.time_skipping_config = Some(TimeSkippingConfig::default())),
-        ];
+        let fills: [(&str, Fill); 1] =
+            [("time_skipping_config", |r| r.time_skipping_config = Some(TimeSkippingConfig::default()))];
         for (field, fill) in fills {
             let mut request = StartWorkflowExecutionRequest::default();
             fill(&mut request);
@@ -173,9 +162,8 @@ mod tests {
             let ignored = table.iter().filter(|(_, how)| matches!(how, Ignored(_)));
             ignored.map(|(name, _)| *name).collect::<Vec<_>>()
         };
-        let expected = ["priority", "eager_worker_deployment_options"];
-        assert_eq!(ignored(&START_FIELDS), expected);
-        assert_eq!(ignored(&SIGNAL_WITH_START_FIELDS), ["control", "priority"]);
+        assert_eq!(ignored(&START_FIELDS), [""; 0]);
+        assert_eq!(ignored(&SIGNAL_WITH_START_FIELDS), ["control"]);
     }
 
     fn names(table: &[(&'static str, Handling)]) -> BTreeSet<String> {

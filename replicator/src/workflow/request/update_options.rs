@@ -16,7 +16,8 @@ use crate::{
     history::event::{Attributes, HistoryEvent},
     ids::RunId,
     io::{Failure, Request, Response},
-    workflow::{EventMeta, MutableState, draft::Draft, options::change_priority},
+    routing::Version,
+    workflow::{EventMeta, MutableState, draft::Draft, options::change_priority, overrides},
 };
 
 pub(super) fn handle(
@@ -26,58 +27,70 @@ pub(super) fn handle(
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
     let mask = wanted.update_mask.as_ref();
-    let priority = change(draft, run, wanted.workflow_execution_options.as_ref(), mask, &wanted.identity)?;
-    Ok(Response::Options(Box::new(WorkflowExecutionOptions { priority, ..WorkflowExecutionOptions::default() })))
+    let options = change(draft, run, wanted.workflow_execution_options.as_ref(), mask, &wanted.identity)?;
+    Ok(Response::Options(Box::new(options)))
 }
 
-/// Change options of an open run; answers the priority that it has then.
+/// Change options of an open run; answers those that it has then.
 pub(super) fn change(
     draft: &mut Draft<'_>,
     run: RunId,
     given: Option<&WorkflowExecutionOptions>,
     mask: Option<&FieldMask>,
     identity: &str,
-) -> Result<Option<Priority>, Failure> {
-    let mut transition = draft.transition(run).expect("the run is loaded");
-    let before = transition.run.state.priority().cloned();
-    let priority = changed(before.clone(), given, mask)?;
-    if priority.clone().unwrap_or_default() != before.unwrap_or_default() {
+) -> Result<WorkflowExecutionOptions, Failure> {
+    let state = &draft.runs[&run].state;
+    let before = WorkflowExecutionOptions {
+        priority: state.priority().cloned(),
+        versioning_override: state.versioning_override().cloned(),
+        ..WorkflowExecutionOptions::default()
+    };
+    let mut options = changed(before.clone(), state.execution.worker_version(), given, mask)?;
+    let moves = options.versioning_override != before.versioning_override;
+    if moves {
+        draft.check_override(options.versioning_override.as_ref(), state.execution.start.task_queue())?;
+    }
+    if moves || options.priority.clone().unwrap_or_default() != before.priority.unwrap_or_default() {
         let attributes = WorkflowExecutionOptionsUpdatedEventAttributes {
-            unset_versioning_override: true,
+            unset_versioning_override: options.versioning_override.is_none(),
+            versioning_override: options.versioning_override.clone(),
             identity: identity.into(),
-            priority: priority.clone(),
+            priority: options.priority.clone(),
             ..WorkflowExecutionOptionsUpdatedEventAttributes::default()
         };
+        let mut transition = draft.transition(run).expect("the run is loaded");
         transition
             .receive(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes), EventMeta::default());
     }
-    Ok(priority.filter(|priority| *priority != Priority::default()))
+    options.priority.take_if(|priority| *priority == Priority::default());
+    Ok(options)
 }
 
-/// The priority after a change.
+/// The options after a change, of a run whose workers have this version.
 pub(super) fn changed(
-    mut priority: Option<Priority>,
+    mut options: WorkflowExecutionOptions,
+    version: Option<Version>,
     given: Option<&WorkflowExecutionOptions>,
     mask: Option<&FieldMask>,
-) -> Result<Option<Priority>, Failure> {
+) -> Result<WorkflowExecutionOptions, Failure> {
     let missing = |field: &str| Failure::InvalidArgument(format!("{field} is required"));
-    let given = given.ok_or_else(|| missing("WorkflowExecutionOptions"))?.priority.clone().unwrap_or_default();
+    let given = given.ok_or_else(|| missing("WorkflowExecutionOptions"))?;
+    let priority = given.priority.clone().unwrap_or_default();
     for path in &mask.ok_or_else(|| missing("UpdateMask"))?.paths {
-        if change_priority(&mut priority, Some(&given), path) {
-            continue;
-        }
-        let field = path.split('.').next().unwrap_or_default();
-        return Err(match field {
-            "versioning_override" | "time_skipping_config" => {
-                Failure::Unimplemented(format!("{field} is not supported"))
+        match path.split('.').next().unwrap_or_default() {
+            _ if change_priority(&mut options.priority, Some(&priority), path) => {}
+            "versioning_override" => {
+                let normal = given.versioning_override.as_ref().map(|given| overrides::normal(given, version.clone()));
+                options.versioning_override = normal.transpose().map_err(Failure::InvalidArgument)?;
             }
+            field @ "time_skipping_config" => return Err(Failure::Unimplemented(format!("{field} is not supported"))),
             _ => {
                 let text = format!("error parsing UpdateMask: workflow options have no field {path:?}");
-                Failure::InvalidArgument(text)
+                return Err(Failure::InvalidArgument(text));
             }
-        });
+        }
     }
-    Ok(priority)
+    Ok(options)
 }
 
 /// A start found an open run and uses it. Note what the caller wants to be noted. Answers whether the run stands for the

@@ -46,6 +46,7 @@ pub(super) fn handle(
         return update::wait(draft, id, run, wanted, Some(answer)).map_err(of_update);
     }
     start::check(start).map_err(of_start)?;
+    draft.check_override(start.versioning_override.as_ref(), start::queue(start)).map_err(of_start)?;
     let plan = start::plan(draft, start, WorkflowIdConflictPolicy::Fail).map_err(of_start)?;
     let used = match plan {
         Plan::Repeated(run) | Plan::Use(run) => Some(run),

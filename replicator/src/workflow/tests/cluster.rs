@@ -99,6 +99,7 @@ impl Cluster {
             announced: &self.announced,
             limits: &self.limits,
             endpoints: &BTreeMap::new(),
+            routing: crate::routing::Routing::NONE,
             read: &self.read,
             absent: &BTreeSet::new(),
             recovers: false,
@@ -388,6 +389,7 @@ impl Transition<'_> {
             identity: "worker".to_string(),
             history_size: 0,
             suggest_continue_as_new: false,
+            is_outdated: false,
         });
         self.run.changes.changed = true;
     }

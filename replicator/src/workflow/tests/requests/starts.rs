@@ -2,7 +2,7 @@
 
 use std::string::{String, ToString};
 
-use proto::temporal::api::workflow::v1::VersioningOverride;
+use proto::temporal::api::common::v1::TimeSkippingConfig;
 
 use super::world::*;
 use crate::{
@@ -140,8 +140,8 @@ fn what_is_not_built_is_refused_by_name() {
     let mut world = World::new();
     let reply = world.start_with(|start| start.time_skipping_config = Some(Default::default()));
     assert_eq!(refusal(reply), "Unimplemented: time_skipping_config is not supported");
-    let reply = world.signal_with_start(|both| both.versioning_override = Some(VersioningOverride::default()));
-    assert_eq!(refusal(reply), "Unimplemented: versioning_override is not supported");
+    let reply = world.signal_with_start(|both| both.time_skipping_config = Some(TimeSkippingConfig::default()));
+    assert_eq!(refusal(reply), "Unimplemented: time_skipping_config is not supported");
 }
 
 #[test]

@@ -219,7 +219,7 @@ fn a_list_that_cannot_be_meant_changes_nothing() {
 fn fields_of_a_completion_that_are_not_built_are_refused() {
     let mut world = World::taken();
     let reply = world.complete_with(|completion| completion.versioning_behavior = 1);
-    assert_eq!(refusal(reply), "InvalidArgument: versioning_behavior is not supported");
+    assert_eq!(refusal(reply), "InvalidArgument: versioning_behavior needs deployment_options in versioned mode");
 }
 
 #[test]

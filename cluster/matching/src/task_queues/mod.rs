@@ -1,5 +1,7 @@
 //! Every task queue of a cluster, and what waits in them.
 
+mod rerouting;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -9,13 +11,16 @@ use std::{
 use replicator::{
     ids::{EventId, NamespaceId, RunKey},
     io::Dispatch,
+    routing::{Directions, Routing, Routings},
     time::Timestamp,
 };
 
 use crate::{
+    backlog::Rank,
     key::{MAX_NAME_BYTES, QueueKey, QueueKind},
-    pollers::{Poller, SeenPoller},
-    queue::{Queue, Step},
+    pollers::Poller,
+    queue::{Description, Queue, Step},
+    throttle::Throttle,
     wants::{HostId, Wants},
 };
 
@@ -49,6 +54,10 @@ pub struct TaskQueues {
     throttled: BTreeSet<(Timestamp, Arc<QueueKey>)>,
     /// When to check whether a queue is still used; one entry for each queue.
     checks: BTreeSet<(Timestamp, Arc<QueueKey>)>,
+    /// Which versions of workers get tasks, and what operators have set for queues.
+    routings: Routings,
+    /// For queues that operators have configured, under their keys without a version.
+    throttles: BTreeMap<QueueKey, Throttle>,
     /// The pollers that queues lack on other hosts.
     wants: Wants,
     /// Whether other hosts have parts of the queues.
@@ -126,23 +135,8 @@ pub struct HandedTask {
     pub waited: Duration,
     /// Whether the poll was there before the task.
     pub is_sync: bool,
-}
-
-/// What an operator sees of a queue.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Description {
-    /// Who polled it lately, by identity.
-    pub pollers: Vec<SeenPoller>,
-    /// Tasks that wait.
-    pub backlog: usize,
-    /// How long the oldest of them has waited.
-    pub backlog_age: Duration,
-    /// Tasks offered in a second, lately.
-    pub add_rate: f32,
-    /// Tasks handed out in a second, lately.
-    pub dispatch_rate: f32,
-    /// The rate limit, if pollers named one.
-    pub rate_limit: Option<f64>,
+    /// Whether the worker may be advised to poll more.
+    pub may_advise: bool,
 }
 
 /// Why a poll cannot wait here.
@@ -169,6 +163,8 @@ struct Task {
     origin: Arc<QueueKey>,
     /// The queue that gets it when `origin`, a sticky queue, is given up.
     normal: Option<Arc<QueueKey>>,
+    directions: Directions,
+    rank: Rank,
     place: Place,
 }
 
@@ -200,13 +196,21 @@ impl TaskQueues {
     }
 
     /// A shard offers a task for a worker, and says which partition of its queue gets it. If the same attempt is
-    /// already in the same queue, nothing changes. Another attempt replaces it.
+    /// already in the same queue, nothing changes. Another attempt replaces it, and so do other directions.
     pub fn offer(&mut self, now: Timestamp, dispatch: Dispatch, partition: u32) {
         let (origin, normal) = QueueKey::of(&dispatch);
         let attempt = dispatch.attempt;
         let name = TaskName { run: dispatch.run, scheduled: dispatch.scheduled };
+        let directions = dispatch.directions;
+        let (version, rank) = rerouting::aim(
+            Routing::of(&self.routings, origin.namespace),
+            &name,
+            normal.as_ref().unwrap_or(&origin),
+            &directions,
+        );
+        let (origin, normal) = (origin.for_version(version.clone()), normal.map(|key| key.for_version(version)));
         if let Some(known) = self.tasks.get_mut(&name) {
-            if known.attempt == attempt && *known.origin == origin {
+            if known.attempt == attempt && *known.origin == origin && known.directions == directions {
                 known.partition = partition;
                 return;
             }
@@ -214,11 +218,13 @@ impl TaskQueues {
         }
         let (origin, normal) = (self.intern(origin), normal.map(|key| self.intern(key)));
         let (serial, scheduled_time) = (Serial(self.next()), dispatch.scheduled_time);
+        let level = rank.level;
         // It counts as handed out until it is placed.
-        let task = Task { serial, attempt, partition, scheduled_time, origin, normal, place: Place::Handed };
+        let task =
+            Task { serial, attempt, partition, scheduled_time, origin, normal, directions, rank, place: Place::Handed };
         self.tasks.insert(name.clone(), task);
         let key = self.place(now, name);
-        self.queue(&key).added.count(now);
+        self.queue(&key).count(now, level);
     }
 
     /// A shard withdraws a task. If it was handed out, the worker's start will show that it is over.
@@ -268,6 +274,7 @@ impl TaskQueues {
         let key = self.load(now, key);
         let id = PollerId(self.next());
         self.polls.insert(id, key.clone());
+        self.configure(now, &key, poller.share);
         self.queue(&key).enter(now, id, poller);
         self.pump(now, &key);
         Ok(id)
@@ -294,13 +301,18 @@ impl TaskQueues {
 
     /// The worker of a sticky queue shuts down. What waits there moves on at once.
     pub fn shutdown_worker(&mut self, now: Timestamp, namespace: NamespaceId, sticky: &str) {
-        let key = QueueKey::new(namespace, QueueKind::Sticky, sticky);
-        let Some(queue) = self.queues.get_mut(&key) else { return };
+        for key in self.versions(&QueueKey::new(namespace, QueueKind::Sticky, sticky)) {
+            self.give_up(now, &key);
+        }
+    }
+
+    fn give_up(&mut self, now: Timestamp, key: &QueueKey) {
+        let queue = self.queue(key);
         let (pollers, tasks) = (queue.evict(), queue.take_backlog());
         let queries = queue.take_queries();
         for id in pollers {
             self.polls.remove(&id).expect("it waited");
-            self.forget_poll(&key);
+            self.forget_poll(key);
             self.outputs.push_back(Output::Answer(id, Matched::Nothing));
         }
         for name in tasks {
@@ -460,15 +472,7 @@ impl TaskQueues {
 
     /// What an operator sees of a queue. This does not load the queue.
     pub fn describe(&mut self, now: Timestamp, key: &QueueKey) -> Description {
-        let Some(queue) = self.queues.get_mut(key) else { return Description::default() };
-        Description {
-            pollers: queue.pollers.list(now),
-            backlog: queue.backlog_len(),
-            backlog_age: queue.oldest().map_or(Duration::ZERO, |oldest| now.since(oldest)),
-            add_rate: queue.added.per_second(now),
-            dispatch_rate: queue.dispatched.per_second(now),
-            rate_limit: queue.rate_limit(),
-        }
+        self.queues.get_mut(key).map(|queue| queue.describe(now)).unwrap_or_default()
     }
 
     /// How many queues are loaded.
@@ -547,9 +551,9 @@ impl TaskQueues {
             Some(normal) if !is_origin_polled() => normal.clone(),
             _ => task.origin.clone(),
         };
-        let (scheduled_time, serial) = (task.scheduled_time, task.serial);
+        let (rank, age) = (task.rank.clone(), (task.scheduled_time, task.serial));
         let key = self.load(now, (*key).clone());
-        self.queue(&key).put_task(now, scheduled_time, serial, name.clone());
+        self.queue(&key).put_task(now, &rank, age, name.clone());
         self.tasks.get_mut(&name).expect("seen").place = Place::Backlog(key.clone());
         self.pump(now, &key);
         key
@@ -560,7 +564,7 @@ impl TaskQueues {
         let Some(task) = self.tasks.remove(name) else { return };
         match task.place {
             Place::Backlog(key) => {
-                self.queue(&key).remove_task(task.scheduled_time, task.serial);
+                self.queue(&key).backlog.remove(&task.rank, (task.scheduled_time, task.serial));
                 self.weigh(&key);
             }
             Place::Deferred(until) => drop(self.deferred.remove(&(until, task.serial))),
@@ -601,8 +605,10 @@ impl TaskQueues {
 
     fn bring_together(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
         let Some(queue) = self.queues.get_mut(key) else { return };
+        let mut open = Throttle::default();
+        let throttle = self.throttles.get_mut(&key.for_version(None)).unwrap_or(&mut open);
         loop {
-            let (id, matched) = match queue.step(now) {
+            let (id, matched) = match queue.step(now, throttle) {
                 Step::Nothing => return,
                 Step::At(moment) => {
                     if queue.wake.is_none_or(|wake| moment < wake) {
@@ -624,7 +630,8 @@ impl TaskQueues {
                         attempt: task.attempt,
                         queue: key.clone(),
                         scheduled_time: task.scheduled_time,
-                        backlog: queue.backlog_len(),
+                        backlog: queue.backlog.len(),
+                        may_advise: queue.may_advise(now),
                         waited: now.since(since),
                         is_sync: id.0 < serial.0,
                     };
@@ -639,7 +646,7 @@ impl TaskQueues {
 
     fn return_permit(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
         if let Some(queue) = self.queues.get_mut(key) {
-            queue.unused();
+            queue.unused(self.throttles.get_mut(&key.for_version(None)).unwrap_or(&mut Throttle::default()));
             self.pump(now, key);
         }
     }
@@ -694,5 +701,4 @@ pub const MAX_POLLS: usize = 1200;
 const DISUSE: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
-#[path = "task_queues_tests.rs"]
 mod tests;

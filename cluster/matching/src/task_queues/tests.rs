@@ -51,7 +51,11 @@ impl World {
         let (id, attempt) = task.split_once('#').unwrap_or((task, "1"));
         let TaskName { run, scheduled } = name(id);
         let attempt = attempt.parse().unwrap();
-        self.queues.offer(self.now, Dispatch { run, scheduled, attempt, queue, scheduled_time }, 0);
+        self.queues.offer(
+            self.now,
+            Dispatch { run, scheduled, attempt, queue, scheduled_time, directions: Default::default() },
+            0,
+        );
     }
 
     fn offer(&mut self, task: &str) {
@@ -105,7 +109,7 @@ impl World {
     }
 
     fn backlog(&mut self, queue: &QueueKey) -> usize {
-        self.queues.describe(self.now, queue).backlog
+        self.queues.describe(self.now, queue).load().backlog
     }
 }
 
@@ -515,8 +519,8 @@ fn a_description_tells_who_polls_and_how_it_goes() {
     let described = world.queues.describe(world.now, &workflow("q"));
     let pollers: Vec<_> = described.pollers.iter().map(|seen| seen.poller.identity.as_str()).collect();
     assert_eq!(pollers, ["", "one", "two"]);
-    assert_eq!((described.backlog, described.backlog_age), (2, Duration::from_secs(2)));
-    assert_eq!((described.add_rate, described.dispatch_rate), (0.1, 1.0 / 30.0));
+    assert_eq!((described.load().backlog, described.load().backlog_age), (2, Duration::from_secs(2)));
+    assert_eq!((described.load().add_rate, described.load().dispatch_rate), (0.1, 1.0 / 30.0));
     assert_eq!(world.queues.describe(world.now, &workflow("unknown")), Description::default());
 }
 
@@ -657,7 +661,8 @@ fn what_is_kept_is_said_by_partition() {
     for (partition, id) in [(0, "a"), (1, "b"), (2, "c")] {
         let TaskName { run, scheduled } = name(id);
         let queue = DispatchQueue::Workflow("q".into());
-        let dispatch = Dispatch { run, scheduled, attempt: 1, queue, scheduled_time: world.now };
+        let dispatch =
+            Dispatch { run, scheduled, attempt: 1, queue, scheduled_time: world.now, directions: Default::default() };
         world.queues.offer(world.now, dispatch, partition);
     }
     world.queues.keep(|_, _, partition| partition == 1, |_, _| true, |_| true);

@@ -1,0 +1,190 @@
+//! Workers report how they are, and operators ask.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use config::Setting;
+use hosts::Service;
+use prost::Message;
+use proto::temporal::api::{
+    worker::v1::{WorkerHeartbeat, WorkerInfo, WorkerListInfo},
+    workflowservice::v1 as api,
+};
+use replicator::{search::Names, time::Timestamp};
+use store::visibility::filter::{self, Value};
+
+use super::Call;
+use crate::{errors::Error, frontend::Frontend, validation};
+
+pub(super) async fn heartbeat(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::RecordWorkerHeartbeatRequest,
+) -> Result<api::RecordWorkerHeartbeatResponse, Error> {
+    request.worker_heartbeat.iter().try_for_each(check)?;
+    request
+        .worker_heartbeat
+        .into_iter()
+        .for_each(|heartbeat| frontend.workers.hear(frontend.now(), call.id(), heartbeat));
+    Ok(api::RecordWorkerHeartbeatResponse {})
+}
+
+fn check(heartbeat: &WorkerHeartbeat) -> Result<(), Error> {
+    if LARGEST < heartbeat.encoded_len() {
+        return Err(Error::invalid(format!("worker_heartbeat has more than {LARGEST} bytes")));
+    }
+    Ok(())
+}
+
+/// Whether the polls of a worker end when it shuts down.
+pub(super) fn ends_polls(frontend: &Frontend, namespace: &str) -> bool {
+    (frontend.limits)(Setting::EndPolls, namespace) == Some(1)
+}
+
+/// A worker shuts down. It has polled on any host, here and in the active cluster, so all are told. Its polls of normal queues
+/// here end last: a task may be on its way to them.
+pub(super) async fn shutdown(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::ShutdownWorkerRequest,
+) -> Result<api::ShutdownWorkerResponse, Error> {
+    request.worker_heartbeat.iter().try_for_each(check)?;
+    if !request.sticky_task_queue.is_empty() {
+        frontend.matching.shutdown_worker(call.id(), &request.sticky_task_queue);
+    }
+    if !call.caller.is_inside {
+        if let Some(cluster) = frontend.elsewhere(call.caller, call.namespace)
+            && let Err(status) = frontend.forward(call.caller, &cluster, call.id()).await
+        {
+            tracing::debug!(%cluster, %status, "the active cluster was not told that a worker goes");
+        }
+        for host in frontend.hosts.iter().flat_map(|hosts| hosts.others(Service::Matching)) {
+            if let Err(error) = frontend.pass(&host, call.caller).await {
+                tracing::debug!(host = host.member().address, ?error, "a host was not told that a worker goes");
+            }
+        }
+    }
+    if let Some(heartbeat) = request.worker_heartbeat {
+        frontend.workers.hear(frontend.now(), call.id(), heartbeat);
+    }
+    if (1..=call.sizes.id).contains(&request.worker_instance_key.len()) && ends_polls(frontend, &call.namespace.name) {
+        frontend.workers.see_off((call.id(), request.worker_instance_key));
+    }
+    Ok(api::ShutdownWorkerResponse {})
+}
+
+pub(super) async fn describe(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::DescribeWorkerRequest,
+) -> Result<api::DescribeWorkerResponse, Error> {
+    let key = (call.id(), request.worker_instance_key);
+    let found = frontend
+        .workers
+        .get(frontend.now(), &key)
+        .ok_or_else(|| Error::not_found(format!("Worker {} not found", key.1)))?;
+    Ok(api::DescribeWorkerResponse { worker_info: Some(whole(&found)) })
+}
+
+#[allow(deprecated, reason = "tools still read the whole reports")]
+pub(super) async fn list(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::ListWorkersRequest,
+) -> Result<api::ListWorkersResponse, Error> {
+    let first = String::from_utf8(request.next_page_token.into())
+        .map_err(|_| Error::invalid("next_page_token is malformed"))?;
+    let found = find(frontend, call, &request.query, request.include_system_workers, first)?;
+    let (page, rest) = found.split_at(found.len().min(validation::page_size(request.page_size)));
+    Ok(api::ListWorkersResponse {
+        workers_info: page.iter().map(|worker| whole(worker)).collect(),
+        workers: page.iter().map(|worker| short(worker.as_ref().clone())).collect(),
+        next_page_token: rest.first().map(|next| next.worker_instance_key.clone().into()).unwrap_or_default(),
+    })
+}
+
+pub(super) async fn count(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: api::CountWorkersRequest,
+) -> Result<api::CountWorkersResponse, Error> {
+    let found = find(frontend, call, &request.query, request.include_system_workers, String::new())?;
+    Ok(api::CountWorkersResponse { count: i64::try_from(found.len()).unwrap_or(i64::MAX) })
+}
+
+fn find(
+    frontend: &Frontend,
+    call: Call<'_>,
+    query: &str,
+    with_system: bool,
+    first: String,
+) -> Result<Vec<Arc<WorkerHeartbeat>>, Error> {
+    let texts = (1..).zip(TEXTS).map(|(number, name)| (format!("Keyword{number:02}"), name.to_owned()));
+    let names: BTreeMap<_, _> = texts.chain([("Datetime01".into(), "HeartbeatTime".into())]).collect();
+    let query = filter::parse(query, Names::new(&names)).map_err(Error::invalid)?;
+    if query.group_by.is_some() || !query.order_by.is_empty() {
+        return Err(Error::invalid("query cannot group or order workers"));
+    }
+    let mut found = frontend.workers.list(frontend.now(), &(call.id(), first));
+    found.retain(|worker| with_system || !worker.task_queue.starts_with("temporal-sys-"));
+    if let Some(condition) = query.condition {
+        found.retain(|worker| condition.holds_for(&|attribute| Vec::from_iter(value(worker, attribute.name()))));
+    }
+    Ok(found)
+}
+
+/// What queries know of workers beside times and `TaskQueue`.
+const TEXTS: [&str; 9] = [
+    "WorkerInstanceKey",
+    "WorkerIdentity",
+    "HostName",
+    "DeploymentName",
+    "BuildId",
+    "SdkName",
+    "SdkVersion",
+    "Status",
+    "WorkerStatus",
+];
+
+fn value(worker: &WorkerHeartbeat, name: &str) -> Option<Value> {
+    let text = match name {
+        "WorkerInstanceKey" => &worker.worker_instance_key,
+        "WorkerIdentity" => &worker.worker_identity,
+        "HostName" => &worker.host_info.as_ref()?.host_name,
+        "TaskQueue" => &worker.task_queue,
+        "DeploymentName" => &worker.deployment_version.as_ref()?.deployment_name,
+        "BuildId" => &worker.deployment_version.as_ref()?.build_id,
+        "SdkName" => &worker.sdk_name,
+        "SdkVersion" => &worker.sdk_version,
+        "Status" | "WorkerStatus" => &format!("{:?}", worker.status()),
+        "StartTime" => return Some(Value::Number(Timestamp::from(worker.start_time?).0)),
+        "HeartbeatTime" => return Some(Value::Number(Timestamp::from(worker.heartbeat_time?).0)),
+        _ => return None,
+    };
+    (!text.is_empty()).then(|| Value::Text(text.clone()))
+}
+
+fn whole(worker: &WorkerHeartbeat) -> WorkerInfo {
+    WorkerInfo { worker_heartbeat: Some(worker.clone()) }
+}
+
+fn short(worker: WorkerHeartbeat) -> WorkerListInfo {
+    let host = worker.host_info.unwrap_or_default();
+    WorkerListInfo {
+        worker_instance_key: worker.worker_instance_key,
+        worker_identity: worker.worker_identity,
+        task_queue: worker.task_queue,
+        deployment_version: worker.deployment_version,
+        sdk_name: worker.sdk_name,
+        sdk_version: worker.sdk_version,
+        status: worker.status,
+        start_time: worker.start_time,
+        plugins: worker.plugins,
+        drivers: worker.drivers,
+        host_name: host.host_name,
+        worker_grouping_key: host.worker_grouping_key,
+        process_id: host.process_id,
+    }
+}
+
+/// Bytes of one report.
+const LARGEST: usize = 64 << 10;

@@ -1,0 +1,221 @@
+//! The tasks that wait in a queue, in the order in which they are handed out.
+//!
+//! The lowest priority key goes first. Within a priority each fairness key has a lane, and lanes take turns in proportion
+//! to their weights (self-clocked fair queueing). Within a lane the oldest task goes first. Each step is logarithmic.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use proto::temporal::api::{common::v1::Priority, taskqueue::v1::TaskQueueConfig};
+use replicator::time::Timestamp;
+
+use crate::{
+    limiter::Permit,
+    task_queues::{Serial, TaskName},
+};
+
+/// What a task's priority means in its queue.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Rank {
+    /// From 1 to 5.
+    pub(crate) level: i32,
+    pub(crate) key: Arc<str>,
+    pub(crate) weight: f32,
+}
+
+impl Rank {
+    pub(crate) fn new(priority: Option<&Priority>, config: Option<&TaskQueueConfig>) -> Self {
+        let key: Arc<str> = priority.map(|priority| priority.fairness_key.as_str().into()).unwrap_or_default();
+        let set = config.and_then(|config| config.fairness_weight_overrides.get(&*key)).copied();
+        let weight = set.or(priority.map(|priority| priority.fairness_weight)).filter(|weight| 0.0 < *weight);
+        let level = priority.map(|priority| priority.priority_key).filter(|level| 0 < *level);
+        Self { level: level.unwrap_or(USUAL_PRIORITY).min(5), key, weight: weight.unwrap_or(1.0).clamp(0.001, 1000.0) }
+    }
+}
+
+/// Orders the tasks of a lane.
+pub(crate) type Age = (Timestamp, Serial);
+
+/// No level and no lane is empty.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    levels: BTreeMap<i32, Level>,
+}
+
+/// Each lane is in `turns` or in `rests`, as its `wait` says.
+#[derive(Debug, Default)]
+struct Level {
+    lanes: BTreeMap<Arc<str>, Lane>,
+    turns: BTreeMap<Turn, Arc<str>>,
+    rests: BTreeSet<(Timestamp, Arc<str>)>,
+    /// The last turn that was taken.
+    clock: u128,
+    /// How many turns were given.
+    given: u64,
+    /// All tasks, and those of lanes that rest.
+    len: usize,
+    resting: usize,
+    /// Tasks of higher priorities that were handed out since its last one.
+    passed_over: u32,
+}
+
+/// When by the level's clock, and in which order among equals.
+type Turn = (u128, u64);
+
+#[derive(Debug, Default)]
+struct Lane {
+    /// With their weights.
+    tasks: BTreeMap<Age, (TaskName, f32)>,
+    /// `None` only while it is changed.
+    wait: Option<Wait>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Wait {
+    Turn(Turn),
+    /// Its key has used up its rate.
+    Until(Timestamp),
+}
+
+impl Backlog {
+    pub(crate) fn insert(&mut self, rank: &Rank, age: Age, name: TaskName) {
+        let level = self.levels.entry(rank.level).or_default();
+        let lane = level.lanes.entry(rank.key.clone()).or_default();
+        lane.tasks.insert(age, (name, rank.weight));
+        level.len += 1;
+        match lane.wait {
+            None => level.line_up(rank.key.clone()),
+            Some(Wait::Until(_)) => level.resting += 1,
+            Some(Wait::Turn(_)) => {}
+        }
+    }
+
+    pub(crate) fn remove(&mut self, rank: &Rank, age: Age) -> Option<TaskName> {
+        let level = self.levels.get_mut(&rank.level)?;
+        let lane = level.lanes.get_mut(&rank.key)?;
+        let (name, _) = lane.tasks.remove(&age)?;
+        level.len -= 1;
+        level.resting -= usize::from(matches!(lane.wait, Some(Wait::Until(_))));
+        if level.len == 0 {
+            self.levels.remove(&rank.level);
+        } else if lane.tasks.is_empty() {
+            level.step_out(&rank.key);
+            level.lanes.remove(&rank.key);
+        }
+        Some(name)
+    }
+
+    /// The task whose turn it is.
+    pub(crate) fn peek(&self) -> Option<(Rank, Age)> {
+        let ready = || self.levels.iter().filter(|(_, level)| !level.turns.is_empty());
+        let (number, level) = ready().find(|(_, level)| PATIENCE <= level.passed_over).or_else(|| ready().next())?;
+        let (_, key) = level.turns.first_key_value()?;
+        let (age, (_, weight)) = level.lanes[key].tasks.first_key_value()?;
+        Some((Rank { level: *number, key: key.clone(), weight: *weight }, *age))
+    }
+
+    /// Take the next task that `permit` lets go. Lanes that it holds back rest.
+    pub(crate) fn pop(&mut self, mut permit: impl FnMut(&Rank) -> Permit) -> Option<(i32, Serial, TaskName)> {
+        loop {
+            let (rank, age) = self.peek()?;
+            let level = self.levels.get_mut(&rank.level).expect("it has a task");
+            match permit(&rank) {
+                Permit::At(until) => level.rest(rank.key, until),
+                Permit::Never => level.rest(rank.key, Timestamp::MAX),
+                Permit::Now => {
+                    level.clock = level.turns.first_key_value().map_or(level.clock, |((at, _), _)| *at);
+                    level.passed_over = 0;
+                    let name = self.remove(&rank, age)?;
+                    for (number, level) in self.levels.range_mut(rank.level..) {
+                        match *number == rank.level {
+                            true => level.line_up(rank.key.clone()),
+                            false => level.passed_over = level.passed_over.saturating_add(1),
+                        }
+                    }
+                    return Some((rank.level, age.1, name));
+                }
+            }
+        }
+    }
+
+    /// Lanes whose rest is over take turns again.
+    pub(crate) fn wake(&mut self, now: Timestamp) {
+        for level in self.levels.values_mut() {
+            while let Some((_, key)) = level.rests.first().filter(|(until, _)| *until <= now).cloned() {
+                level.line_up(key);
+            }
+        }
+    }
+
+    /// When the next rest is over.
+    pub(crate) fn next_wake(&self) -> Option<Timestamp> {
+        let ends = self.levels.values().filter_map(|level| level.rests.first());
+        ends.map(|(until, _)| *until).min().filter(|until| *until < Timestamp::MAX)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.levels.values().map(|level| level.len).sum()
+    }
+
+    /// How many tasks do not rest.
+    pub(crate) fn ready(&self) -> usize {
+        self.levels.values().map(|level| level.len - level.resting).sum()
+    }
+
+    /// Each priority, with the number of its tasks and the time of the oldest. This looks at every lane.
+    pub(crate) fn levels(&self) -> impl Iterator<Item = (i32, usize, Timestamp)> {
+        self.levels.iter().filter_map(|(number, level)| {
+            let (oldest, _) = level.lanes.values().filter_map(|lane| lane.tasks.keys().next()).min()?;
+            Some((*number, level.len, *oldest))
+        })
+    }
+
+    pub(crate) fn into_names(self) -> impl Iterator<Item = TaskName> {
+        let lanes = self.levels.into_values().flat_map(|level| level.lanes.into_values());
+        lanes.flat_map(|lane| lane.tasks.into_values()).map(|(name, _)| name)
+    }
+}
+
+impl Level {
+    /// Give a lane its next turn, if it is there.
+    fn line_up(&mut self, key: Arc<str>) {
+        self.step_out(&key);
+        let Some(lane) = self.lanes.get_mut(&key) else { return };
+        let weight = lane.tasks.values().next().map_or(1.0, |(_, weight)| *weight);
+        self.given += 1;
+        let turn = (self.clock + (STRIDE / f64::from(weight)) as u128, self.given);
+        lane.wait = Some(Wait::Turn(turn));
+        self.turns.insert(turn, key);
+    }
+
+    fn rest(&mut self, key: Arc<str>, until: Timestamp) {
+        self.step_out(&key);
+        let Some(lane) = self.lanes.get_mut(&key) else { return };
+        lane.wait = Some(Wait::Until(until));
+        self.resting += lane.tasks.len();
+        self.rests.insert((until, key));
+    }
+
+    fn step_out(&mut self, key: &Arc<str>) {
+        let Some(lane) = self.lanes.get_mut(key) else { return };
+        match lane.wait.take() {
+            Some(Wait::Turn(turn)) => drop(self.turns.remove(&turn)),
+            Some(Wait::Until(until)) => {
+                self.rests.remove(&(until, key.clone()));
+                self.resting -= lane.tasks.len();
+            }
+            None => {}
+        }
+    }
+}
+
+/// The priority of tasks that name none.
+pub const USUAL_PRIORITY: i32 = 3;
+
+/// After so many tasks of higher priorities, one of a lower priority goes.
+const PATIENCE: u32 = 100;
+
+/// Between two turns of a lane of weight 1.
+const STRIDE: f64 = 1e9;

@@ -1,0 +1,55 @@
+//! The rates that an operator has set for a task queue. All versions of its workers share them.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use proto::temporal::api::taskqueue::v1::{RateLimitConfig, TaskQueueConfig};
+use replicator::time::Timestamp;
+
+use crate::{
+    backlog::Rank,
+    limiter::{Limiter, Permit},
+};
+
+/// This host's part of those rates.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle {
+    /// For all tasks. It replaces what workers ask for.
+    pub(crate) whole: Option<Limiter>,
+    /// The rate of a fairness key of weight 1.
+    each: Option<f64>,
+    /// Keys that had tasks lately.
+    keys: BTreeMap<Arc<str>, Limiter>,
+    /// With so many keys, those are forgotten whose limiters are like new ones.
+    crowd: usize,
+    /// This host's part, from 0 to 1.
+    share: Option<f64>,
+}
+
+impl Throttle {
+    /// Follow a configuration. Without a `share` the last one stays.
+    pub(crate) fn set(&mut self, now: Timestamp, config: &TaskQueueConfig, share: Option<f64>) {
+        self.share = share.or(self.share);
+        let share = self.share.unwrap_or(1.0);
+        let part = |limit: &Option<RateLimitConfig>| {
+            let rate = f64::from(limit.as_ref()?.rate_limit?.requests_per_second) * share;
+            (rate.is_finite() && 0.0 <= rate).then_some(rate)
+        };
+        self.each = part(&config.fairness_keys_rate_limit_default);
+        match part(&config.queue_rate_limit) {
+            Some(rate) => self.whole.get_or_insert_with(|| Limiter::new(rate, now)).set(rate, now),
+            None => self.whole = None,
+        }
+    }
+
+    /// Whether the key of a task lets it go.
+    pub(crate) fn permit(&mut self, now: Timestamp, rank: &Rank) -> Permit {
+        let Some(rate) = self.each.map(|each| each * f64::from(rank.weight)) else { return Permit::Now };
+        if self.crowd < self.keys.len() {
+            self.keys.retain(|_, limiter| !limiter.is_full(now));
+            self.crowd = 2 * self.keys.len();
+        }
+        let limiter = self.keys.entry(rank.key.clone()).or_insert_with(|| Limiter::new(rate, now));
+        limiter.set(rate, now);
+        limiter.take(now)
+    }
+}
