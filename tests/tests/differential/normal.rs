@@ -24,9 +24,8 @@ const OPAQUE: &[&str] = &[
     "temporal-callback-token",
 ];
 
-/// Fields that are not compared at all: hints, and versions, which are zero only where nothing is global. Also what is
-/// said for the sake of features that Meridian refuses by name, and so does not claim: points to reset to, versions of
-/// the workers of a queue, and limits of its rate.
+/// Fields that are not compared at all: hints, and versions, which are zero only where nothing is global. The scripts about
+/// deployments and rates compare `versioningInfo` and `effectiveRateLimit` under other names.
 const IGNORED: &[&str] = &[
     "backlogCountHint",
     "clusters",
