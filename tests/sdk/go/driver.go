@@ -77,6 +77,7 @@ var operations = map[string]func(*driver, *request) (any, error){
 	"list":              (*driver).list,
 	"count":             (*driver).count,
 	"serve":             (*driver).serve,
+	"deploy":            (*driver).deploy,
 	"open_gate":         (*driver).openGate,
 }
 

@@ -50,6 +50,7 @@ from temporalio.worker import Replayer, UnsandboxedWorkflowRunner, Worker
 
 import activities
 import bank
+import rollout
 import workflows
 
 
@@ -112,6 +113,11 @@ class Driver:
             nexus_service_handlers=[bank.Bank()],
             workflow_runner=UnsandboxedWorkflowRunner(),
         )
+        self.workers[name] = (worker, asyncio.create_task(worker.run()))
+
+    async def deploy(self, name: str, address: str, queue: str) -> None:
+        """Start a worker of the deployment `shop`, whose build is `name`."""
+        worker = await rollout.worker(address, queue, name)
         self.workers[name] = (worker, asyncio.create_task(worker.run()))
 
     async def stop(self, name: str) -> None:

@@ -88,6 +88,23 @@ const operations = {
     workers.set(name, { worker, running: worker.run() });
   },
 
+  /** Start a worker of the deployment `shop`, whose build is `name`. */
+  async deploy({ name, address, queue }) {
+    const worker = await Worker.create({
+      connection: await nativeOf(address),
+      taskQueue: queue,
+      workflowBundle: await bundle(require.resolve('./workflows')),
+      activities: { build: async () => name },
+      workerDeploymentOptions: {
+        version: { deploymentName: 'shop', buildId: name },
+        useWorkerVersioning: true,
+        defaultVersioningBehavior: 'PINNED',
+      },
+      shutdownForceTime: '5s',
+    });
+    workers.set(name, { worker, running: worker.run() });
+  },
+
   /** Show another token from now on, without a new connection. */
   async renew({ address, token }) {
     (await clientOf(address)).connection.setApiKey(token);

@@ -208,3 +208,16 @@ exports.Customer = async () => {
   const refused = await bank.executeOperation('double', -1).catch((error) => error.cause.type === 'BAD_REQUEST');
   return [results, stopped, refused];
 };
+
+/** Which builds run an activity before and after the signal `go`. */
+exports.Stays = async () => {
+  let goes = false;
+  wf.setHandler(wf.defineSignal('go'), () => void (goes = true));
+  const { build } = activities({ startToCloseTimeout: '10s' });
+  const before = await build();
+  await wf.condition(() => goes);
+  return [before, await build()];
+};
+
+exports.Moves = () => exports.Stays();
+wf.setWorkflowOptions({ versioningBehavior: 'AUTO_UPGRADE' }, exports.Moves);
