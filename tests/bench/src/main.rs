@@ -11,6 +11,7 @@ mod confirmed;
 mod conflict;
 mod crowd;
 mod drills;
+mod fairness;
 mod handover;
 mod hosts;
 mod isolation;
@@ -109,6 +110,8 @@ enum Other {
     Confirmed(confirmed::Options),
     /// What an activity without a workflow costs, beside Temporal's dev server, as JSON.
     Alone(alone::Options),
+    /// Whether a loud fairness key holds up others, and whether priorities overtake a backlog, as JSON.
+    Fairness(fairness::Options),
     /// Drills on a schedule, of namespaces under load, as JSON.
     Drills(drills::Options),
     /// Graceful handovers to and fro under half of the load that two clusters of Meridian sustain, as JSON.
@@ -155,6 +158,10 @@ impl Other {
             }
             Self::Outages(options) => {
                 let figures = outages::measure(options).await?;
+                return Ok((serde_json::to_value(&figures)?, figures.check()));
+            }
+            Self::Fairness(options) => {
+                let figures = fairness::measure(options).await?;
                 return Ok((serde_json::to_value(&figures)?, figures.check()));
             }
             Self::Alone(options) => {
