@@ -407,6 +407,9 @@ impl Shard {
     /// A task is gone from the store: it was applied after all, or an operator skipped it.
     pub(super) fn on_released(&mut self, now: Timestamp, key: TaskKey) {
         if let Some((run, quarantined)) = self.quarantine.remove(now, key) {
+            if !self.quarantine.holds(&run) {
+                self.resend_released(now, &run, quarantined.cluster);
+            }
             self.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
             self.chores.ack.get_or_insert(now);
             self.retry_due(now);

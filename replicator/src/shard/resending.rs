@@ -13,7 +13,7 @@ use proto::meridian::replication::v1::{Seeded, Wanted as WantedWire};
 use super::{Shard, flight::InFlight, loading::RETRY, storage::Wanted, work::Work};
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowId, shard_of},
+    ids::{ClusterId, Life, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowId, shard_of},
     io::{BacklogTask, Load, LoadId, Loaded, Report, StreamKey, Transaction},
     stream::seeds::{Place, Progress, Question},
     task::{HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind},
@@ -211,6 +211,23 @@ impl Shard {
             if let Some(removal) = self.tombstones.removal(run).cloned() {
                 self.write_removed(key, vec![(run.clone(), removal)], false);
             }
+        }
+    }
+
+    /// The last task of a run has left quarantine. If the cluster that sent it was restored from a backup, it may have lost
+    /// those events, and its full resend came without them. Then only this cluster has them, and sends the run to all.
+    pub(super) fn resend_released(&mut self, now: Timestamp, run: &RunKey, from: ClusterId) {
+        let mut lives =
+            self.targets.values().filter(|target| target.key.cluster == from).filter_map(|target| target.life);
+        if lives.all(|life| life == Life::FIRST) {
+            return;
+        }
+        let is_way = |key: &StreamKey| {
+            self.is_member(key.cluster, run.workflow.namespace)
+                && self.topology.is_way_of(&run.workflow, key.cluster, key.cluster, key.shard)
+        };
+        for key in self.sources.keys().copied().filter(is_way).collect::<Vec<_>>() {
+            self.park(now, run.workflow.clone(), Work::Seed(run.clone(), key));
         }
     }
 
