@@ -393,6 +393,7 @@ impl Shard {
         closed.completed.extend(turn.fired.drain(..).map(|key| (Category::Timer, key)));
         for deletion in core::mem::take(&mut turn.deleted) {
             closed.completed.extend(deletion.done);
+            turn.dispatches.retain(|offer| offer.run.run != deletion.run);
             let run = self.slots.get(key).and_then(|slot| slot.runs.get(&deletion.run)).map(|run| &run.state);
             let spread = run.map(|state| Spread::of(state, &self.topology));
             let is_over = matches!(deletion.why, Why::Retention(_));
