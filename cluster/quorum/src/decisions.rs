@@ -110,10 +110,14 @@ pub enum Tenancy {
 pub type Refusal = String;
 
 impl Decisions {
-    /// A cluster that has a member, by its name.
+    /// A cluster that has a member, by its name. Of several lives the earliest counts: it leaves as soon as a later one
+    /// votes, and a later one that never does may be long dead.
     #[must_use]
     pub fn cluster(&self, name: &ClusterName) -> Option<&Peer> {
-        self.members.values().find(|peer| peer.name == *name && peer.versions.is_some())
+        self.members
+            .values()
+            .filter(|peer| peer.name == *name && peer.versions.is_some())
+            .min_by_key(|peer| peer.joined)
     }
 
     /// A member, by its name.
