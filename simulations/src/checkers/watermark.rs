@@ -24,6 +24,8 @@ pub(super) struct Watermark {
     /// Tasks that a shard wrote for its peers.
     told: BTreeMap<(usize, ShardId), BTreeMap<TaskId, Told>>,
     have: BTreeMap<(usize, RunKey), VersionHistories>,
+    /// What a cluster had of runs when it removed them. One that comes back lacks the branches that lost.
+    had: BTreeMap<(usize, RunKey), Vec<VersionHistories>>,
     /// Tasks in quarantine: the cluster that has them, the one that sent them, its shard, and their ids there.
     kept: BTreeSet<(usize, usize, ShardId, TaskId)>,
     /// Clusters that joined later. They get earlier runs as they are now.
@@ -66,6 +68,7 @@ impl Watermark {
             is_bounded: plan.backlog.is_some(),
             told,
             have,
+            had: BTreeMap::new(),
             kept,
             late: plan.late.iter().copied().chain(leaving).collect(),
             buried,
@@ -77,7 +80,12 @@ impl Watermark {
     }
 
     fn has(&self, cluster: usize, run: &RunKey, item: VersionHistoryItem) -> bool {
-        self.have.get(&(cluster, run.clone())).is_some_and(|histories| histories.containing(item).is_some())
+        let key = (cluster, run.clone());
+        self.have
+            .get(&key)
+            .into_iter()
+            .chain(self.had.get(&key).into_iter().flatten())
+            .any(|histories| histories.containing(item).is_some())
     }
 
     fn check(&self, cluster: usize, source: (usize, ShardId), task: TaskId, told: &Told) -> Result<(), Finding> {
@@ -155,7 +163,10 @@ impl Checker for Watermark {
                 for state in *runs {
                     self.have.insert((*cluster, state.run.clone()), state.histories.clone());
                 }
-                self.removed.extend(transaction.removed().map(|run| (*cluster, run.clone())));
+                for key in transaction.removed().map(|run| (*cluster, run.clone())) {
+                    self.had.entry(key.clone()).or_default().extend(self.have.get(&key).cloned());
+                    self.removed.insert(key);
+                }
                 for task in &transaction.tasks {
                     match &task.kind {
                         TaskKind::Quarantined(kept) => {
