@@ -33,7 +33,7 @@ use std::{
 
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator::{
-    ids::{BranchId, ClusterId, EventId, NamespaceId, RunKey, WorkflowId, WorkflowKey},
+    ids::{BranchId, ClusterId, EventId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, LoadId, Loaded, Reply, Transaction, TransactionId},
     namespace::Namespace,
     time::Timestamp,
@@ -93,6 +93,8 @@ pub struct World {
     is_healed: bool,
     /// Whether clusters had time to tell each other everything since.
     is_calm: bool,
+    /// Runs that no cluster had any more when a store was restored.
+    lost_runs: BTreeSet<RunId>,
     next_id: u64,
     at_this_moment: u64,
     trace: Trace,
@@ -306,6 +308,7 @@ impl World {
             },
             is_healed: false,
             is_calm: false,
+            lost_runs: BTreeSet::new(),
             next_id: 0,
             at_this_moment: 0,
             trace: Trace::new(BEGIN, keeps_lines),

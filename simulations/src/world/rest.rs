@@ -8,6 +8,10 @@ use replicator::{
     namespace::Namespace,
     schedule::PREFIX,
     task::{HistoryTask, TaskKind, TransferTask},
+    workflow::{
+        MutableState,
+        ties::{Child, What},
+    },
 };
 
 use super::{Event, World};
@@ -73,7 +77,11 @@ impl World {
                     }
                 }
                 if !self.waits_for(&run.workflow, None) {
-                    wishes.push(wish(Ask::Signal));
+                    wishes.push(wish(if self.has_lost_child(tenant.active, run) {
+                        Ask::Terminate
+                    } else {
+                        Ask::Signal
+                    }));
                 }
             }
         }
@@ -81,6 +89,15 @@ impl World {
         // A run cannot end while it has a signal that its worker has not seen. So slow workers get time between two.
         let healed_for = self.now.since(super::BEGIN + self.plan.duration);
         self.after(if healed_for < SLOW_AFTER { NUDGE_EVERY } else { NUDGE_LATER }, Event::Nudge);
+    }
+
+    /// Whether a run waits for a child that was lost with a store before any peer had it. An operator has to end it.
+    fn has_lost_child(&self, cluster: usize, run: &RunKey) -> bool {
+        let stored = self.clusters[cluster].store.run(run).filter(|_| self.is_calm);
+        let Some(state) = stored.and_then(|stored| MutableState::decode(stored).ok()) else { return false };
+        state.ties.table.iter().any(|(_, tie)| {
+            matches!(&tie.what, What::Child(Child { started: Some((_, child)), .. }) if self.lost_runs.contains(child))
+        })
     }
 
     /// Is everything at rest, or should it be?

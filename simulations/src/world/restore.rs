@@ -48,11 +48,14 @@ impl World {
         let others = (0..self.plan.clusters()).filter(|other| *other != cluster && !self.late.contains(other));
         here.unasked = others.collect();
         let runs: Vec<MutableState> = here.store.runs().map(|run| stored(&here.store, run)).collect();
+        let before = std::mem::take(&mut here.runs);
         here.runs = runs.iter().map(|state| (state.run.clone(), Standing::of(state))).collect();
         let seen = Seen::Restored { cluster, runs: &runs, store: &here.store, lost: &lost };
         if let Err((promise, finding)) = self.checkers.see(&seen) {
             self.find(promise, finding);
         }
+        let gone = before.keys().filter(|run| self.clusters.iter().all(|any| !any.runs.contains_key(run)));
+        self.lost_runs.extend(gone.map(|run| run.run));
         self.after(time, Event::Restart(cluster, self.clusters[cluster].incarnation));
         for other in self.clusters[cluster].unasked.clone() {
             self.after(time, Event::Recall(cluster, other));
