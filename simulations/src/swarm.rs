@@ -394,7 +394,15 @@ fn add_operations(plan: &mut Plan, random: &mut Random) {
         return;
     }
     let namespaces = plan.namespaces.len();
-    for workflow in CALLERS..CALLERS + 1 + random.below(4) as u32 {
+    if plan.may_conflict() && 1 < namespaces && plan.late.is_empty() && random.chance(300_000) {
+        add_unheard_operations(plan, random);
+    }
+    let moved = |step: &Step| match step.what {
+        What::FailOver { namespace, .. } | What::HandOver { namespace, .. } => Some((step.at, namespace)),
+        _ => None,
+    };
+    let moves: Vec<_> = plan.steps.iter().filter_map(moved).collect();
+    for workflow in CALLERS..CALLERS + 1 + random.below(8) as u32 {
         let handler = |random: &mut Random| random.index(HANDLERS.len()) as u32;
         let step = |random: &mut Random| match random.below(6) {
             0 => Do::Timer(Duration::from_secs(1)),
@@ -408,9 +416,14 @@ fn add_operations(plan: &mut Plan, random: &mut Random) {
                 vec![Ask::Cancel, Ask::Terminate, Ask::Signal],
             ),
         };
-        let (from, namespace) = (random.index(plan.clusters()), random.index(namespaces));
+        // Most are under way when their namespace moves.
+        let (end, namespace) = match !moves.is_empty() && random.chance(800_000) {
+            true => *random.pick(&moves),
+            false => (random.duration(Range(Duration::from_secs(2), plan.duration)), random.index(namespaces)),
+        };
+        let lead = *random.pick(&[100, 1_000, 3_000]);
+        let (at, from) = (end.saturating_sub(random.duration(Range::millis(0, lead))), random.index(plan.clusters()));
         let wish = |call| What::Client(Wish { from, namespace, workflow, call });
-        let at = random.duration(Range(Duration::from_secs(2), plan.duration));
         plan.steps.push(Step { at, what: wish(begin) });
         if random.chance(400_000) {
             let at = at + random.duration(Range::millis(0, 3_000));
@@ -683,6 +696,26 @@ fn add_unheard_updates(plan: &mut Plan, random: &mut Random) {
     let steps = steps.into_iter().chain(alone);
     let steps = steps.map(|(at, what)| Step { at: Duration::from_millis(begin + at), what });
     plan.steps.extend(steps);
+}
+
+/// Nor that a handler calls back while its caller is taken to a cluster that hears nothing: the callback goes to the branch
+/// that loses, or comes before the caller's events.
+fn add_unheard_operations(plan: &mut Plan, random: &mut Random) {
+    let (begin, a, b) = (3_000 + random.below(40_000), 0, 1);
+    let asks = |from, number, call| What::Client(Wish { from, namespace: 0, workflow: CALLERS - number, call });
+    let start = || Ask::Start(Program(vec![Do::Operation(Abroad { namespace: 1, number: 2 })]));
+    let steps = [
+        (0, What::FailOver { namespace: 0, to: a, by: a }),
+        (0, What::FailOver { namespace: 1, to: *random.pick(&[a, b]), by: a }),
+        (1_500, asks(a, 1, start())),
+        (2_600, asks(a, 2, start())),
+        (3_500, What::FailOver { namespace: 0, to: b, by: b }),
+        (4_000, asks(b, 1, Ask::Signal)),
+    ];
+    let apart = (2_500, What::Disconnect(a, b, Duration::from_secs(8)));
+    plan.steps.extend(
+        steps.into_iter().chain([apart]).map(|(at, what)| Step { at: Duration::from_millis(begin + at), what }),
+    );
 }
 
 /// Which faults a world knows is drawn, too: where everything breaks all the time, little is ever reached.
