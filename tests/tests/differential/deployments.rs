@@ -109,7 +109,8 @@ impl Side {
     /// A worker polls until its version is known, and shuts down. That ends its poll.
     async fn enrol(&self, build: &str) {
         let instance = json!({"workerInstanceKey": self.id(build), "identity": "first"});
-        let poll = self.quietly("PollWorkflowTaskQueue", merged(self.poll_of(build), instance.clone()));
+        // The real server may end it with an error.
+        let poll = self.quietly_or_not("PollWorkflowTaskQueue", merged(self.poll_of(build), instance.clone()));
         let shut_down = async {
             self.until_version(build, "TASK_QUEUE_TYPE_WORKFLOW").await;
             let request = merged(json!({"namespace": "default", "taskQueue": self.script}), instance);

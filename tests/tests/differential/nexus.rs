@@ -17,6 +17,8 @@ use crate::{compare::compare, side::Side};
 pub(crate) async fn endpoint(side: &Side) -> String {
     let target = json!({"worker": {"namespace": "default", "taskQueue": side.script}});
     let created = side.quietly("CreateNexusEndpoint", json!({"spec": {"name": side.script, "target": target}})).await;
+    // The parts of the real server hear of it a moment later, and no call tells when.
+    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     created["endpoint"]["urlPrefix"].as_str().expect("a path").to_owned()
 }
 

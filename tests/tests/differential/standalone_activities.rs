@@ -207,17 +207,17 @@ fn by_their_ids() {
 #[test]
 fn in_lists() {
     compare("lists of standalone activities", async |side| {
-        for name in ["one", "two"] {
-            side.call("StartActivityExecution", start(side, name, json!({}))).await;
-        }
+        // Of two that wait, the real server hands out either.
+        side.call("StartActivityExecution", start(side, "one", json!({}))).await;
         let task = side.activity_task().await;
+        side.call("StartActivityExecution", start(side, "two", json!({}))).await;
         side.call("RespondActivityTaskCompleted", respond(&task, result())).await;
         let queue = format!("TaskQueue = '{}'", side.script);
         let with = |filter: &str| json!({"namespace": "default", "query": format!("{queue}{filter}")});
         let has = |count: usize| move |page: &Value| page["executions"].as_array().map_or(0, Vec::len) == count;
         for (filter, count) in [
-            ("", 2),
             (" AND ExecutionStatus = 'Completed'", 1),
+            ("", 2),
             (" AND ExecutionStatus = 'Running'", 1),
             (" AND ActivityType = 'activity'", 2),
             (" AND ActivityType = 'other'", 0),
