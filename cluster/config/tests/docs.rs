@@ -48,9 +48,9 @@ fn dynamic_keys_are_known() {
     let keys: Vec<&str> = keys.filter(|key| key.contains('.')).collect();
     assert!(keys.len() >= 20, "{keys:?}");
     for key in keys {
-        // Most are numbers, the others switches and lists of texts.
+        // Most are numbers, the others switches, durations and lists of texts.
         let read = |value: &str| Dynamic::parse(&format!("{key}: [{{value: {value}}}]"));
-        let (_, notices) = read("1").or_else(|_| read("true")).or_else(|_| read("['a']")).expect("a value");
+        let (_, notices) = ["1", "true", "1s", "['a']"].into_iter().find_map(|value| read(value).ok()).expect(key);
         assert!(notices.is_empty(), "{key}: {notices:?}");
     }
 }
