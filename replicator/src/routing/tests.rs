@@ -42,7 +42,9 @@ fn a_ramp_gets_its_share_and_keeps_its_workflows_when_it_grows() {
             |n: &i32| routing.version_for(Workflow, "q", &n.to_string(), &Affinity::Target) == Some(version("new"));
         (0..10_000).filter(is_new).collect::<BTreeSet<_>>()
     });
-    assert_eq!([none.len(), (tenth.len() + 100) / 200, (half.len() + 100) / 200, all.len()], [0, 5, 25, 10_000]);
+    assert_eq!([none.len(), all.len()], [0, 10_000]);
+    // Four standard deviations.
+    assert!(tenth.len().abs_diff(1000) < 120 && half.len().abs_diff(5000) < 200, "{} and {}", tenth.len(), half.len());
     assert!(tenth.is_subset(&half));
 }
 
