@@ -27,8 +27,13 @@ static SERVERS: LazyLock<[Server; 2]> = LazyLock::new(|| {
     Server::both_with_settings("deployments", &settings)
 });
 
-/// What the real server's own workflows keep, or say at times of their own.
-const NOT_COMPARED: [&str; 8] = [
+/// What the real server's own workflows keep, or say at times of their own. It may carry a change out twice, and then
+/// names the new state as the previous one.
+const NOT_COMPARED: [&str; 12] = [
+    "previousVersion",
+    "previousDeploymentVersion",
+    "previousPercentage",
+    "previousManagerIdentity",
     "conflictToken",
     "drainageInfo",
     "revisionNumber",
