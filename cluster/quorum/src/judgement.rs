@@ -52,7 +52,7 @@ impl Moment<'_> {
         let found =
             |why: String, to, is_return| Some(Finding { namespace, name: governed.name.clone(), why, to, is_return });
         let stay = self.wall.since(governed.since);
-        if let Some((trouble, is_down)) = self.trouble(holder, governed.policy.patience()) {
+        if let Some((trouble, is_down)) = self.trouble(holder, governed.policy.patience(), stay) {
             let to = match is_down || governed.policy.minimum_stay <= stay {
                 true => self.successor(namespace, governed),
                 false => Err(format!("it came to cluster {holder} only {} s ago", stay.as_secs())),
@@ -66,7 +66,7 @@ impl Moment<'_> {
     }
 
     /// What is wrong with a cluster, once that has lasted for as long as `patience`, and whether it serves nobody.
-    fn trouble(&self, cluster: &ClusterName, patience: Duration) -> Option<(String, bool)> {
+    fn trouble(&self, cluster: &ClusterName, patience: Duration, stay: Duration) -> Option<(String, bool)> {
         let peer = self.decisions.cluster(cluster)?;
         let (report, ago) = match self.reports.of(peer.id, self.now) {
             Some((report, ago)) => (Some(report), ago),
@@ -76,7 +76,8 @@ impl Moment<'_> {
             return Some((format!("cluster {cluster} has not answered for {} s", ago.as_secs()), true));
         }
         let Trouble { text, lasted, is_down } = report?.trouble.as_ref()?;
-        (patience <= *lasted + ago).then(|| (format!("cluster {cluster}: {text}"), *is_down))
+        // A cluster that has just taken the namespace has written that. Its report may be older.
+        (patience <= *lasted + ago).then(|| (format!("cluster {cluster}: {text}"), *is_down && patience <= stay))
     }
 
     fn successor(&self, namespace: NamespaceId, governed: &Governed) -> Result<ClusterName, String> {

@@ -164,6 +164,10 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     for (fault, took) in faults.into_iter().zip([&mut first_ms, &mut second_ms]) {
         for round in 0..options.rounds {
             tokio::time::sleep(CALM).await;
+            ensure!(
+                block_in_place(|| state(&quorum))?.0 == "a",
+                "round {round}: the namespace has left before the fault"
+            );
             load.look_from_now_on();
             let struck = SystemTime::now();
             block_in_place(|| fault.strike(&mut quorum, database.as_ref()));
