@@ -71,7 +71,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         without_keys_p99_ms: queue("plain").p99(250, 9, false).await?,
         backlog: options.backlog,
         urgent_tasks: URGENT,
-        polls_for_urgent_tasks: queue("full").overtake(options.backlog).await?,
+        polls_for_urgent_tasks: queue("full").overtake(&cluster.addresses()[0], options.backlog).await?,
     })
 }
 
@@ -114,14 +114,17 @@ impl Queue {
         Ok(milliseconds(percentile(&times, 99)))
     }
 
-    async fn overtake(mut self, backlog: usize) -> anyhow::Result<usize> {
-        let fill = |(first, mut queue): (usize, Self)| async move {
+    async fn overtake(mut self, address: &str, backlog: usize) -> anyhow::Result<usize> {
+        let fill = |first: usize, mut queue: Self| async move {
             for number in (first..backlog).step_by(STARTERS) {
                 queue.start(number, Priority::default()).await?;
             }
             anyhow::Ok(())
         };
-        let starters: JoinSet<_> = std::iter::repeat_n(self.clone(), STARTERS).enumerate().map(fill).collect();
+        let mut starters = JoinSet::new();
+        for first in 0..STARTERS {
+            starters.spawn(fill(first, Self { client: connect(address).await?, ..self.clone() }));
+        }
         starters.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
         for number in backlog..backlog + URGENT {
             self.start(number, Priority { priority_key: 1, ..Priority::default() }).await?;
@@ -181,5 +184,5 @@ const BEAT: Duration = Duration::from_millis(40);
 const WORKERS: usize = 40;
 const WORK: Duration = Duration::from_millis(200);
 
-const STARTERS: usize = 200;
+const STARTERS: usize = 64;
 const URGENT: usize = 100;
