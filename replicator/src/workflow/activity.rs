@@ -178,7 +178,8 @@ impl Activities {
         attributes: &ActivityTaskCancelRequestedEventAttributes,
     ) -> Result<(), Reason> {
         let activity = self.pending(attributes.scheduled_event_id)?;
-        activity.version = at.version;
+        // A promoted cluster may have made attempts before this event reached it.
+        activity.version = activity.version.max(at.version);
         activity.cancel_requested = Some(at.event);
         Ok(())
     }

@@ -2,9 +2,9 @@
 
 use std::{mem, vec, vec::Vec};
 
-use proto::temporal::api::workflowservice::v1::{SignalWorkflowExecutionRequest, TerminateWorkflowExecutionRequest};
+use proto::temporal::api::{command::v1::{RequestCancelActivityTaskCommandAttributes, command::Attributes}, enums::v1::CommandType, workflowservice::v1::{SignalWorkflowExecutionRequest, TerminateWorkflowExecutionRequest}};
 
-use super::world::{A, B, World, activity, go_on, topology, workflow};
+use super::world::{A, B, World, activity, command, go_on, topology, workflow};
 use crate::{
     ids::ShardId,
     io::{Call, Failure, Report, Request, RequestId},
@@ -98,6 +98,25 @@ fn attempts_under_another_version_are_not_compared() {
     world.signal(A, "before");
     world.deliver_to(B);
     assert!(world.complaints().is_empty());
+}
+
+/// The event is older than the attempt, though it comes later.
+#[test]
+fn a_late_request_to_cancel_hides_no_attempt_under_a_newer_version() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.work(A, vec![activity("x")]);
+    world.try_start_activity(A).unwrap().expect("it starts");
+    world.deliver_all();
+    world.failover(B, &[B]);
+    world.try_end_activity(B, 0).unwrap().expect("a heartbeat");
+    world.signal(A, "stop");
+    let cancel = RequestCancelActivityTaskCommandAttributes { scheduled_event_id: 5 };
+    let cancel = Attributes::RequestCancelActivityTaskCommandAttributes(cancel);
+    world.work(A, vec![command(CommandType::RequestCancelActivityTask, cancel)]);
+    world.failover(A, &[B]);
+    world.deliver_to(B);
+    assert_eq!(world.current(B).unwrap().newest_version().0, 2, "states are compared unless this shows");
 }
 
 /// A worker began under the earlier version, and sends heartbeats under this one. The other cluster does not know that,
