@@ -16,7 +16,7 @@ from pathlib import Path
 AT_ONCE = 3
 
 # Packages whose tests take longest.
-LONGEST = ("tests", "replicator", "membership", "store")
+LONGEST = ("tests", "replicator", "membership", "store", "visibility")
 
 
 def built(lines):

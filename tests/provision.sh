@@ -1,7 +1,7 @@
 #!/bin/sh
 # Provisions what the tests drive: the published Python SDK, CLI and dev server below tests/.provision, and the published
 # TypeScript SDK in tests/sdk/typescript/node_modules, and a program with the published Go SDK. The test run calls it by itself. Does nothing when nothing changed.
-# PostgreSQL, MariaDB and faketime come from the system: where they are missing, root gets them from Debian's packages, and anybody
+# PostgreSQL, MariaDB, faketime and Java come from the system: where they are missing, root gets them from Debian's packages, and anybody
 # else is told.
 set -eu
 cd "$(dirname "$0")"
@@ -75,6 +75,18 @@ faketime() {
     fi
 }
 
+java() {
+    for compiler in /usr/lib/jvm/*17*/bin/javac; do
+        if [ -x "$compiler" ] && command -v mvn >/dev/null; then return; fi
+    done
+    if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+        apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends openjdk-17-jdk-headless maven
+    else
+        echo "tests/provision.sh: Java 17 or Maven is missing (Debian: apt-get install openjdk-17-jdk-headless maven)" >&2
+        exit 1
+    fi
+}
+
 mkdir -p "$provision"
 postgres
 mariadb
@@ -82,3 +94,8 @@ faketime
 once python python_sdk "$python"
 once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"
 once go go_sdk sdk/go/*
+java
+for server in cassandra opensearch s3; do
+    mkdir -p "$provision/$server"
+    flock "$provision/$server" "servers/$server" provision "$provision/$server"
+done

@@ -27,6 +27,8 @@ use tonic_health::ServingStatus;
 use tracing::warn;
 
 use crate::{
+    archiving::Archiving,
+    lists::Lists,
     metrics::Metrics,
     operations::Operations,
     quorum_member::Quorum,
@@ -39,6 +41,8 @@ use crate::{
 pub struct Cluster {
     pub(crate) name: String,
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) lists: Lists,
+    pub(crate) archiving: Option<Arc<Archiving>>,
     pub(crate) frontend: Frontend,
     pub(crate) history: History,
     pub(crate) matching: Matching,
@@ -162,6 +166,10 @@ impl Cluster {
         families.numshards_gauge.set(gauge(self.history.held().len()));
         families.memory(&self.history.memory());
         self.measure_replication().await;
+        self.lists.measure();
+        if let Some(archiving) = &self.archiving {
+            archiving.measure(&self.history).await;
+        }
         if let Ok(standing) = self.quorum.standing().await {
             families.quorum_leader.set(standing.is_led.into());
             families.quorum_spare_members.set(gauge(standing.spare));

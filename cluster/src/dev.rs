@@ -52,7 +52,9 @@ impl Plan {
             let name = letter.to_string();
             Config {
                 log: Log { level, format: Format::Text, stdout: false },
+                archival: config::Archival::default(),
                 persistence: Persistence {
+                    lists: Vec::new(),
                     location: folder.map_or(Location::Memory, |folder| Location::File(file(folder, &name))),
                     num_history_shards: SHARDS,
                     backlog: ReplicationBacklog::default(),

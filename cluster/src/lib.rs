@@ -11,6 +11,7 @@ pub mod logs;
 pub mod metrics;
 pub mod telemetry;
 
+mod archiving;
 mod counted_store;
 mod draining;
 mod drills;
@@ -19,6 +20,7 @@ mod entrance;
 mod errands;
 mod failover;
 mod joining;
+mod lists;
 mod nexus_calls;
 mod notifications;
 mod operations;

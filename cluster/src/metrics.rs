@@ -584,7 +584,11 @@ pub(crate) fn counter(registry: &Registry, name: &str, help: &str, labels: &[&st
     registered(registry, IntCounterVec::new(Opts::new(name, help), labels).expect(CONSTANT))
 }
 
-fn gauge(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
+pub(crate) fn seconds(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> prometheus::GaugeVec {
+    registered(registry, prometheus::GaugeVec::new(Opts::new(name, help), labels).expect("a valid name"))
+}
+
+pub(crate) fn gauge(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
     registered(registry, IntGaugeVec::new(Opts::new(name, help), labels).expect(CONSTANT))
 }
 

@@ -42,6 +42,8 @@ async fn run(cli: &Cli) -> Result<ExitCode, Failed> {
         Command::Witness(command) => command.run().await?,
         Command::ValidateConfig(command) => command.run(cli.output)?,
         Command::Schema(command) => command.run(cli.output).await?,
+        Command::Store(command) => command.run(cli.output).await?,
+        Command::Visibility(command) => command.run(cli.output).await?,
         Command::Cluster(command) => command.run(cli.output).await?,
         Command::Status(command) => command.run(cli.output).await?,
         Command::Failover(command) => return command.run(cli.output).await,

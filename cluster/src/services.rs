@@ -22,6 +22,7 @@ use proto::{
         routing::v1::routing_service_server::RoutingServiceServer,
         status::v1::status_service_server::StatusServiceServer,
         verification::v1::verification_service_server::VerificationServiceServer,
+        visibility::v1::visibility_service_server::VisibilityServiceServer,
     },
     temporal::{
         api::operatorservice::v1::operator_service_server::OperatorServiceServer,
@@ -189,6 +190,7 @@ impl Services {
             )
             .add_service(doors.before(QuorumServiceServer::new(quorum)))
             .add_service(doors.before(DrillServiceServer::new(drills)))
+            .add_service(doors.before(VisibilityServiceServer::new(ground.lists.clone())))
             // Whether this server is well, and what its API is, everybody may know.
             .add_service(health_service);
         Self { everybody: reflection::add_to(everybody), inside, health, lags: measured, operations, draining }
@@ -215,7 +217,7 @@ fn about(config: &Config) -> metadata::service::About {
     metadata::service::About {
         server_version: SERVER_VERSION.to_owned(),
         persistence_store: storage::name(&config.persistence.location).to_owned(),
-        visibility_store: storage::name(&config.persistence.location).to_owned(),
+        visibility_store: storage::name_of_lists(&config.persistence),
         host: config.frontend.grpc.to_string(),
         ..Default::default()
     }

@@ -33,6 +33,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use crate::{
+    archiving::{self, Archiving},
     cluster::Cluster,
     counted_store::{Counted, Counts},
     entrance,
@@ -43,6 +44,7 @@ use crate::{
         running::Running,
     },
     joining,
+    lists::Lists,
     metrics::Metrics,
     multi_host::{self as inside, AllShards, Claims, Follower, Offers, Wants},
     nexus_calls::Courier,
@@ -105,6 +107,8 @@ impl Cluster {
         Ok(Self {
             name: config.cluster.name.clone(),
             store: ground.store,
+            lists: ground.lists,
+            archiving: ground.archiving,
             history: engine.history,
             matching: engine.matching,
             metadata: ground.metadata,
@@ -129,6 +133,8 @@ impl Cluster {
 /// What everything else stands on: the store, the hosts of the cluster, and what it knows of namespaces and clusters.
 pub(crate) struct Ground {
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) lists: Lists,
+    pub(crate) archiving: Option<Arc<Archiving>>,
     pub(crate) cluster_id: Uuid,
     pub(crate) membership: Membership,
     /// The way to other hosts, if there are any.
@@ -145,6 +151,8 @@ impl Ground {
         entropy: &mut Entropy,
     ) -> Result<Self, StartError> {
         let metrics = Metrics::new(&config.cluster.name);
+        let lists = Lists::start(&store, config, &metrics, ports)?;
+        let store = lists.queued.clone().map_or(store, |queued| queued);
         let counts = Counts::new(&metrics);
         let store: Arc<dyn Store> = Arc::new(Counted { store, counts: counts.clone() });
         let cluster_id = store.begin_incarnation(entropy.uuid()).await.map_err(StartError::Unavailable)?.id;
@@ -163,7 +171,8 @@ impl Ground {
         let metadata = Metadata::open(metadata_ports, own(config, cluster_id)).await?;
         counts.know(metadata.namespaces().clone());
         let hosts = hosts.map(|hosts| hosts.with_partitions(partitions(&ports.limits, &metadata)));
-        Ok(Self { store, cluster_id, membership, hosts, metadata, metrics })
+        let archiving = Archiving::new(config, &store, &metadata, &metrics, ports);
+        Ok(Self { store, lists, archiving, cluster_id, membership, hosts, metadata, metrics })
     }
 }
 
@@ -240,6 +249,7 @@ impl Engine {
                 run_limits: ports.run_limits.clone(),
                 call_elsewhere: Some(call_elsewhere(hosts.clone(), metadata.clone())),
                 courier: Some(courier.clone()),
+                archiver: ground.archiving.clone().map(Archiving::archiver),
                 routings: Arc::new(move || routings.all()),
                 claim: among.as_ref().map(|among| among.claims.claim()),
             },
@@ -340,12 +350,14 @@ fn frontend(
             initial_failover_version: config.cluster.initial_failover_version,
             failover_version_increment: config.cluster.failover_version_increment,
             store: storage::name(&config.persistence.location).to_owned(),
+            lists: storage::name_of_lists(&config.persistence),
         },
         namespaces: Arc::new(Registry::new(metadata, namespaces.clone())),
         shards: Arc::new(engine.history.clone()),
         matching: engine.matching.clone(),
         hosts: ground.hosts.clone(),
         lists: Arc::new(ground.store.clone()),
+        archives: ground.archiving.as_ref().map(|archiving| archiving.archives.clone()),
         lease: engine.quorum.lease(),
         peers: peers(metadata),
         policy: match config.redirection {
@@ -456,6 +468,8 @@ fn own(config: &Config, cluster_id: Uuid) -> Own {
         initial_failover_version: cluster.initial_failover_version,
         global_namespaces: cluster.enable_global_namespace,
         is_master: cluster.master == cluster.name,
+        history_archival: archiving::offer(config.archival.history.as_ref()),
+        visibility_archival: archiving::offer(config.archival.visibility.as_ref()),
     }
 }
 

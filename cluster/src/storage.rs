@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use config::Location;
-use store::{Address, Failed, Spawner, Store, Tls, mysql, postgres, sqlite};
+use config::{Keyspace, ListsIn, Location, Persistence};
+use store::{Address, Failed, Spawner, Store, Tls, cassandra, copy, mysql, postgres, sqlite};
 
 /// Open the store of a configuration.
 ///
 /// `exclusive`: only this process may have it open.
 pub(crate) async fn open(location: &Location, exclusive: bool, spawner: &Spawner) -> Result<Arc<dyn Store>, Failed> {
-    Ok(match location {
+    let store: Arc<dyn Store> = match location {
         Location::Memory => Arc::new(sqlite::open(&sqlite::Location::Memory, spawner).await?),
         Location::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), spawner).await?),
         Location::Postgres(database) => {
@@ -27,6 +27,29 @@ pub(crate) async fn open(location: &Location, exclusive: bool, spawner: &Spawner
             options.exclusive = exclusive;
             Arc::new(mysql::open(&options, spawner).await?)
         }
+        Location::Cassandra(place) => Arc::new(cassandra::open(&keyspace(place)?, spawner).await?),
+    };
+    copy::check_finished(&*store).await?;
+    Ok(store)
+}
+
+/// How a keyspace is used.
+pub(crate) fn keyspace(keyspace: &Keyspace) -> Result<cassandra::Options, Failed> {
+    let usual = cassandra::Options::new(keyspace.nodes.clone(), keyspace.name.clone());
+    Ok(cassandra::Options {
+        datacenter: keyspace.datacenter.clone(),
+        login: keyspace.login.clone().map(|login| (login.user, login.password)),
+        tls: keyspace.tls.as_ref().map(tls::Client::settings).transpose().map_err(Failed)?.map(Arc::new),
+        consistency: if keyspace.is_quorum_global { cassandra::Consistency::Quorum } else { usual.consistency },
+        serial_consistency: if keyspace.is_serial_global {
+            cassandra::SerialConsistency::Serial
+        } else {
+            usual.serial_consistency
+        },
+        connections: keyspace.connections.unwrap_or(usual.connections),
+        connect_timeout: keyspace.connect_timeout.unwrap_or(usual.connect_timeout),
+        timeout: keyspace.timeout.unwrap_or(usual.timeout),
+        ..usual
     })
 }
 
@@ -36,7 +59,17 @@ pub(crate) fn name(location: &Location) -> &'static str {
         Location::Memory | Location::File(_) => "sqlite",
         Location::Postgres(_) => "postgres12",
         Location::Mysql(_) => "mysql8",
+        Location::Cassandra(_) => "cassandra",
     }
+}
+
+/// The same of the visibility store that is read.
+pub(crate) fn name_of_lists(persistence: &Persistence) -> String {
+    String::from(match persistence.lists.first().map(|lists| &lists.place) {
+        None | Some(ListsIn::Store) => name(&persistence.location),
+        Some(ListsIn::Sql(location)) => name(location),
+        Some(ListsIn::Search(_)) => "elasticsearch",
+    })
 }
 
 fn address(database: &config::Database) -> Address {

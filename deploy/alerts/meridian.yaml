@@ -124,6 +124,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} tasks wait in {{ $labels.cluster }}, and no worker polls"
+      - alert: MeridianListsBehind
+        expr: max by (cluster, index) (visibility_lag_seconds) > 60
+        labels: {severity: warning}
+        annotations:
+          summary: "The index {{ $labels.index }} of {{ $labels.cluster }} is more than a minute behind"
+      - alert: MeridianArchivalBehind
+        expr: max by (cluster, namespace) (archival_lag_seconds) > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "Runs of {{ $labels.namespace }} wait for the archive in {{ $labels.cluster }}"
       - alert: MeridianDynamicConfigWrong
         expr: max by (cluster, instance) (dynamic_config_update_failure) > 0
         for: 1m

@@ -119,6 +119,8 @@ defects! {
     ScheduleActsTwice,
     /// How an activity without a workflow ended is forgotten if that took it more than one attempt.
     OutcomeIsForgotten,
+    /// Retention removes a run that is not archived yet.
+    RetentionOvertakesArchival,
     /// A promoted cluster does not send the Nexus requests and callbacks that are due.
     OutboundIsForgotten,
     /// The end of a Nexus operation that only a losing branch has is not given to the winner.

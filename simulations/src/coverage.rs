@@ -117,6 +117,7 @@ pub const EXPECTED: &[&str] = &[
     "path: Nexus operation asked to stop",
     "path: Nexus operation started without a workflow",
     "path: callback sent",
+    "path: run archived",
     "path: run pinned by an operator",
     "path: workflow task timed out",
     "path: zombie closed",

@@ -42,6 +42,9 @@ pub struct Plan {
     /// Whether workers have versions, which are rolled out all the time.
     #[serde(default)]
     pub has_versions: bool,
+    /// Whether namespaces archive their closed runs, to an archive that often refuses.
+    #[serde(default)]
+    pub archives: bool,
     /// How long faults and clients go on. Afterwards everything is healed, and must come to rest.
     #[serde(with = "written::time")]
     pub duration: Duration,

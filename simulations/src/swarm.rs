@@ -36,6 +36,7 @@ pub fn plan(seed: u64) -> Plan {
         retention: None,
         is_paired: false,
         has_versions: false,
+        archives: false,
         duration: DURATION,
         steps: Vec::new(),
     };
@@ -96,6 +97,7 @@ pub fn plan(seed: u64) -> Plan {
     add_versions(&mut plan, &mut Random::of(seed, "versions", 0));
     plan.steps.sort_by_key(|step| step.at);
     plan.is_paired = may_be_paired(&plan) && Random::of(seed, "partners", 0).chance(300_000);
+    plan.archives = Random::of(seed, "archives", 0).chance(120_000);
     plan
 }
 

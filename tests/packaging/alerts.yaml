@@ -231,3 +231,23 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a, instance: "a:9090"}
             exp_annotations: {summary: "a:9090 cannot use a new certificate, and keeps the old one"}
+  - interval: 1m
+    input_series:
+      - {series: 'visibility_lag_seconds{cluster="a", index="search"}', values: 1 1000}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: MeridianListsBehind}
+      - eval_time: 1m
+        alertname: MeridianListsBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: a, index: search}
+            exp_annotations: {summary: "The index search of a is more than a minute behind"}
+  - interval: 1m
+    input_series:
+      - {series: 'archival_lag_seconds{cluster="a", namespace="shop"}', values: 1 1000}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: MeridianArchivalBehind}
+      - eval_time: 1m
+        alertname: MeridianArchivalBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: a, namespace: shop}
+            exp_annotations: {summary: "Runs of shop wait for the archive in a"}

@@ -4,7 +4,15 @@ use std::{fs, net::TcpStream};
 
 use serde_json::Value;
 
-use crate::{certificates::Authority, cli, pages::Metrics, ports::free_port, server::Server, wait, written};
+use crate::{
+    certificates::Authority,
+    cli,
+    pages::Metrics,
+    ports::free_port,
+    server::Server,
+    stores::{self, Datastore},
+    wait, written,
+};
 
 /// The processes of a cluster.
 #[derive(Debug)]
@@ -100,6 +108,12 @@ impl Apart {
     #[must_use]
     pub fn start_noted(name: &str, server: &scratch_postgres::Server, services: &[&'static str]) -> Self {
         Start::of("a", name, services).on(server, |database| written::note(server, database))
+    }
+
+    /// Start a process for each of these services, on these stores.
+    #[must_use]
+    pub fn start_on(name: &str, stores: &[&Datastore], services: &[&'static str]) -> Self {
+        Start::of("a", name, services).each(&stores[0].name, |_| String::new(), |config| stores::with(&config, stores))
     }
 
     /// The database that all of them share.
@@ -201,7 +215,6 @@ impl<'a> Start<'a> {
     }
 
     fn on(self, server: &scratch_postgres::Server, prepare: impl FnOnce(&str)) -> Apart {
-        let Self { cluster, name, services, global, base, is_asked } = self;
         let database = server.create();
         let _ = cli::meridian(&["schema", "setup", "--store", &server.url(&database)]).ok();
         prepare(&database);
@@ -213,12 +226,17 @@ impl<'a> Start<'a> {
                 "{{pluginName: postgres12, databaseName: {database}, connectProtocol: unix, connectAddr: '{socket}', user: {user}, maxConns: 8}}"
             )
         };
+        self.each(&database, sql, |config| config)
+    }
+
+    fn each(self, database: &str, sql: impl Fn(u16) -> String, change: impl Fn(String) -> String) -> Apart {
+        let Self { cluster, name, services, global, base, is_asked } = self;
         let hosts = services.iter().zip(0..).map(|(service, number)| {
-            let config = config(cluster, service, &sql(number), base, base + PORTS * number) + global;
+            let config = change(config(cluster, service, &sql(number), base, base + PORTS * number) + global);
             let port = (*service == "frontend" && is_asked).then_some(base + PORTS * number);
             (*service, Server::meridian_service(&format!("{name}-{number}-{service}"), &config, service, port))
         });
-        Apart { hosts: hosts.collect(), database, base }
+        Apart { hosts: hosts.collect(), database: database.to_owned(), base }
     }
 }
 

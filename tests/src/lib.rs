@@ -5,6 +5,7 @@
 //!   Meridian and the real dev server as such processes; two of Meridian's clusters that are one process each; one cluster of several processes; two
 //!   of those.
 //! - [`secured`], [`certificates`], [`tokens`]: two clusters that are reached by TLS alone, and what everybody shows there.
+//! - [`stores`]: databases and indexes that are prepared for them.
 //! - [`proxy`]: a link between two of them that can be cut.
 //! - [`written`], [`pages`]: what each host wrote, as its database saw it; what a server says over HTTP, and what it counts.
 //! - [`ui`], [`browser`]: the published Web UI in front of a server, and what a person reads there.
@@ -34,6 +35,7 @@ pub mod request;
 pub mod sdk;
 pub mod secured;
 pub mod server;
+pub mod stores;
 pub mod tokens;
 pub mod ui;
 pub mod wait;

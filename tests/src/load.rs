@@ -250,6 +250,25 @@ impl Ledger {
         check(client, self).await;
     }
 
+    /// A list of all runs has each once, as completed.
+    pub async fn check_list(&self, client: &Client, rpc: &str) {
+        let expected: Vec<_> = self.started.iter().map(|(id, run)| json!({"workflowId": id, "runId": run})).collect();
+        wait::until_async("the list to be right", async || {
+            let (mut listed, mut request) =
+                (Vec::new(), json!({"namespace": "default", "pageSize": 50, "nextPageToken": ""}));
+            while !request["nextPageToken"].is_null() {
+                let page = client.call(rpc, request.clone()).await.map_err(|refusal| refusal.to_string())?;
+                listed.extend(page["executions"].as_array().cloned().unwrap_or_default());
+                request["nextPageToken"] = page["nextPageToken"].clone();
+            }
+            listed.sort_by_key(|run| run["execution"]["workflowId"].as_str().map(str::to_owned));
+            let open = listed.iter().filter(|run| run["status"] != "WORKFLOW_EXECUTION_STATUS_COMPLETED").count();
+            let is_right = open == 0 && listed.iter().map(|run| &run["execution"]).eq(&expected);
+            if is_right { Ok(()) } else { Err(format!("{} of {}, {open} open", listed.len(), expected.len())) }
+        })
+        .await;
+    }
+
     /// Two stores hold the same bytes of what was started.
     ///
     /// # Panics

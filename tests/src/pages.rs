@@ -17,6 +17,12 @@ pub fn http(grpc: &str) -> String {
     format!("{host}:{}", port.parse::<u16>().expect("a number") + 10)
 }
 
+/// Where its metrics are.
+#[must_use]
+pub fn metrics(grpc: &str) -> String {
+    http(&http(grpc))
+}
+
 /// What a page says, and with which code.
 ///
 /// # Panics

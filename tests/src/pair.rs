@@ -4,7 +4,13 @@ use std::{fs, path::Path};
 
 use scratch_postgres::link::Link;
 
-use crate::{cli, ports::free_port, proxy::Proxy, server::Server};
+use crate::{
+    cli,
+    ports::free_port,
+    proxy::Proxy,
+    server::Server,
+    stores::{self, Datastore},
+};
 
 /// Where the clusters keep their data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -239,6 +245,15 @@ fn start_on_database(name: &str, cluster: &str, url: &str, sql: &str, config: &s
     let text = format!("{}\n", lines.collect::<Vec<_>>().join("\n"));
     assert!(text.contains("connectProtocol"), "the example of {cluster} has no line for sql: {text}");
     Server::meridian_from_file(&format!("{name}-{cluster}"), &text, base + port)
+}
+
+/// Start one of the clusters on these stores (see [`stores::with`]), with more in its configuration. It passes on everything
+/// that belongs to the other one.
+#[must_use]
+pub fn on_stores(name: &str, cluster: &str, stores: &[&Datastore], more: &str) -> Server {
+    let base = free_port(4);
+    let text = stores::with(&moved(&forwarding_all(&example(cluster, Keep::OnDisk)), base), stores) + more;
+    Server::meridian_from_file(&format!("{name}-{cluster}"), &text, base + if cluster == "a" { 33 } else { 133 })
 }
 
 /// Let each know the other, as an operator does.

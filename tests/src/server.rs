@@ -221,6 +221,16 @@ impl Server {
         self.wait_until_ready();
     }
 
+    /// Change its configuration file, for its next start.
+    ///
+    /// # Panics
+    ///
+    /// When it has none.
+    pub fn configure(&self, change: impl FnOnce(&str) -> String) {
+        let file = self.folder.join("cluster.yaml");
+        fs::write(&file, change(&fs::read_to_string(&file).expect("read the configuration"))).expect("write it");
+    }
+
     /// `kill -9`.
     pub fn kill(&mut self) {
         self.process.kill();
@@ -289,7 +299,8 @@ fn temporal_is_under_test() -> bool {
 
 fn launch(program: &Path, folder: &Path, arguments: &[String]) -> Process {
     let mut command = Command::new(program);
-    command.args(arguments).current_dir(folder);
+    // With these, no archive asks a cloud for keys.
+    command.args(arguments).current_dir(folder).envs(scratch_servers::S3_KEYS).env("GOOGLE_SKIP_SIGNATURE", "true");
     Process::start(command, &folder.join("log"), false)
 }
 

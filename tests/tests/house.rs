@@ -26,6 +26,12 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("watch", &[]),
     ("matching", &["proto", "replicator"]),
     ("store", &["proto", "replicator", "scratch-mariadb", "scratch-postgres"]),
+    ("web", &["config", "tls"]),
+    (
+        "visibility",
+        &["config", "proto", "replicator", "scratch-mariadb", "scratch-postgres", "scratch-servers", "store", "web"],
+    ),
+    ("archive", &["config", "proto", "replicator", "store", "web"]),
     ("quorum", &["proto", "replicator"]),
     ("membership", &["config", "proto", "replicator", "store", "watch"]),
     ("metadata", &["proto", "replicator", "store", "watch"]),
@@ -34,6 +40,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     (
         "frontend",
         &[
+            "archive",
             "authorization",
             "config",
             "history",
@@ -52,6 +59,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     (
         "cluster",
         &[
+            "archive",
             "authorization",
             "config",
             "frontend",
@@ -67,6 +75,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "replicator",
             "store",
             "tls",
+            "visibility",
         ],
     ),
     ("simulations", &["proto", "quorum", "replicator"]),
@@ -78,8 +87,9 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     // Tests drive real processes, so they need nothing of what they test but the wire.
     ("scratch-postgres", &[]),
     ("scratch-mariadb", &["scratch-postgres"]),
-    ("tests", &["proto", "scratch-mariadb", "scratch-postgres"]),
-    ("bench", &["proto", "scratch-postgres", "tests"]),
+    ("scratch-servers", &["scratch-postgres"]),
+    ("tests", &["proto", "scratch-mariadb", "scratch-postgres", "scratch-servers"]),
+    ("bench", &["proto", "scratch-mariadb", "scratch-postgres", "scratch-servers", "tests"]),
     ("powercut", &[]),
     // Everything that parses what comes from outside.
     (

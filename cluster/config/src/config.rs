@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
 use crate::{
     address,
+    archival::Archival,
     audit::Audit,
     authorization::Authorization,
     cluster::Cluster,
@@ -13,7 +14,7 @@ use crate::{
     host::{Host, Ports},
     log::Log,
     notifications::Receiver,
-    persistence::Persistence,
+    persistence::{ListsIn, Persistence},
     redirection::Redirection,
     report::{Notice, Problem, Report},
     section::Section,
@@ -30,6 +31,8 @@ pub struct Config {
     pub log: Log,
     /// Where this cluster keeps everything.
     pub persistence: Persistence,
+    /// Where closed runs may go.
+    pub archival: Archival,
     /// Where the frontend listens, if this process runs one. No two addresses of one file collide.
     pub frontend: Frontend,
     /// What this process is when it is one of several; `None`: it is the whole cluster.
@@ -86,6 +89,7 @@ impl Config {
             root.section("dcRedirectionPolicy", report).and_then(|section| Redirection::read(section, report));
         let dynamic = root.section("dynamicConfigClient", report);
         let dynamic = dynamic.and_then(|section| DynamicFile::read(section, report));
+        let archival = Archival::read(&mut root, report);
         for (key, why) in WITHOUT_EFFECT {
             root.inert(key, why, report);
         }
@@ -109,9 +113,15 @@ impl Config {
         {
             report.problem("persistence.defaultStore".to_owned(), ONE_OWNER);
         }
+        for lists in persistence.iter().flat_map(|persistence| &persistence.lists) {
+            if host.is_some() && matches!(&lists.place, ListsIn::Sql(location) if !location.is_shared()) {
+                report.problem(format!("persistence.datastores.{}", lists.name), ONE_OWNER);
+            }
+        }
         Some(Self {
             log: log?,
             persistence: persistence?,
+            archival: archival?,
             frontend,
             host,
             metrics,
@@ -159,9 +169,7 @@ const ONE_OWNER: &str = "is SQLite, which one process has for itself; several sh
                          (pluginName: postgres12) or MariaDB (pluginName: mysql8)";
 
 /// Parts of Temporal's configuration that this server does not have.
-const WITHOUT_EFFECT: [(&str, &str); 5] = [
-    ("archival", "nothing is archived"),
-    ("namespaceDefaults", "nothing is archived"),
+const WITHOUT_EFFECT: [(&str, &str); 3] = [
     ("publicClient", "the server's own workers share its process"),
     (
         "otel",

@@ -21,9 +21,11 @@ mod spelling;
 mod template;
 mod yaml;
 
+mod archival;
 mod audit;
 mod authorization;
 mod backlog;
+mod cassandra;
 mod cluster;
 mod database;
 mod destinations;
@@ -36,6 +38,7 @@ mod log;
 mod notifications;
 mod persistence;
 mod redirection;
+mod search;
 mod service;
 mod tls;
 
@@ -45,9 +48,11 @@ mod policies;
 mod witness;
 
 pub use crate::{
+    archival::{Archival, Archive, S3},
     audit::Audit,
     authorization::{Authorization, Decider},
     backlog::ReplicationBacklog,
+    cassandra::{Keyspace, Login},
     cluster::Cluster,
     config::{Config, parse},
     database::{Database, DatabaseTls},
@@ -59,10 +64,11 @@ pub use crate::{
     host::Host,
     log::{Format, Level, Log},
     notifications::Receiver,
-    persistence::{Location, MAX_HISTORY_SHARDS, Persistence},
+    persistence::{Lists, ListsIn, Location, MAX_HISTORY_SHARDS, Persistence},
     policies::{Durability, Mode, Policy, parse_policies},
     redirection::Redirection,
     report::{Notice, Problem},
+    search::SearchIndex,
     service::{Service, Services},
     tls::{Internode, Pem, PemSource, Tls, TlsChecks, TlsClient, TlsIdentity, TlsServer},
     witness::{Witness, parse_witness},

@@ -1,19 +1,23 @@
 //! `persistence`: where this cluster keeps everything, and in how many shards.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use crate::{
     backlog::ReplicationBacklog,
+    cassandra::Keyspace,
     database::{Database, Server},
     report::Report,
+    search::SearchIndex,
     section::Section,
 };
 
 /// Where this cluster keeps everything.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Persistence {
-    /// The one database.
+    /// The database with runs and namespaces.
     pub location: Location,
+    /// Where lists are kept. All are written, and the first is read. None: in that database alone.
+    pub lists: Vec<Lists>,
     /// Number of history shards; 1 ≤ it ≤ [`MAX_HISTORY_SHARDS`]. Never changes in the life of a database.
     pub num_history_shards: u32,
     /// What each of them keeps for peers that are away.
@@ -31,6 +35,34 @@ pub enum Location {
     Postgres(Database),
     /// In MariaDB or MySQL, prepared by `meridian schema setup`.
     Mysql(Database),
+    /// In Cassandra or ScyllaDB, prepared by `meridian schema setup`.
+    Cassandra(Box<Keyspace>),
+}
+
+/// A visibility store.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Lists {
+    /// The name of its datastore.
+    pub name: String,
+    /// Where it is.
+    pub place: ListsIn,
+}
+
+/// Where lists are.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum ListsIn {
+    /// Beside the runs.
+    Store,
+    /// In an SQL database of their own.
+    Sql(Location),
+    /// In a search engine.
+    Search(SearchIndex),
+}
+
+/// What a datastore is.
+enum Datastore {
+    Database(Location),
+    Search(SearchIndex),
 }
 
 impl Location {
@@ -39,7 +71,7 @@ impl Location {
     pub fn is_shared(&self) -> bool {
         match self {
             Self::Memory | Self::File(_) => false,
-            Self::Postgres(_) | Self::Mysql(_) => true,
+            Self::Postgres(_) | Self::Mysql(_) | Self::Cassandra(_) => true,
         }
     }
 }
@@ -49,17 +81,8 @@ impl Persistence {
         let num_history_shards = persistence.integer("numHistoryShards", 1..=i64::from(MAX_HISTORY_SHARDS), report);
         let default = persistence.required_text("defaultStore", "the name of one of the datastores", report);
         let datastores = persistence.section("datastores", report);
-        let visibility = persistence.text("visibilityStore", report).filter(|store| !store.is_empty());
-        if let (Some(default), Some(visibility)) = (&default, visibility)
-            && *default != visibility
-        {
-            let problem =
-                format!("is {visibility:?}; visibility records are kept in the default store: write {default}");
-            report.problem(persistence.path("visibilityStore"), problem);
-        }
-        for key in ["secondaryVisibilityStore", "advancedVisibilityStore"] {
-            persistence.refused(key, "visibility records are kept in the default store only; remove this key", report);
-        }
+        let names = LISTS.map(|key| persistence.text(key, report).filter(|name| !name.is_empty()));
+        persistence.refused("advancedVisibilityStore", "is not read any more; write visibilityStore", report);
         let backlog = if persistence.is_set("replicationBacklog") {
             let backlog = persistence.section("replicationBacklog", report);
             backlog.and_then(|section| ReplicationBacklog::read(section, report)).unwrap_or_default()
@@ -67,44 +90,99 @@ impl Persistence {
             ReplicationBacklog::default()
         };
         persistence.finish(report);
-        let location = read_datastores(datastores?, &default?, report);
+        let (default, [first, second]) = (default?, names);
+        let first = first.unwrap_or_else(|| default.clone());
+        let named: Vec<_> = [("defaultStore", default), (LISTS[0], first)]
+            .into_iter()
+            .chain(second.map(|name| (LISTS[1], name)))
+            .collect();
+        let stores = read_datastores(datastores?, &named, report);
+        let Datastore::Database(location) = stores.get(named[0].1.as_str())? else {
+            report.problem(
+                "persistence.defaultStore".to_owned(),
+                "is a search engine, which holds lists alone; sql or cassandra is required",
+            );
+            return None;
+        };
+        let lists = lists(location, &named[1..], &stores, report)?;
         let num_history_shards = u32::try_from(num_history_shards?).expect("in range");
-        Some(Self { location: location?, num_history_shards, backlog })
+        Some(Self { location: location.clone(), lists, num_history_shards, backlog })
     }
 }
 
-fn read_datastores(mut datastores: Section<'_>, default: &str, report: &mut Report) -> Option<Location> {
-    let mut location = None;
-    let mut found = false;
+/// The keys that name visibility stores.
+const LISTS: [&str; 2] = ["visibilityStore", "secondaryVisibilityStore"];
+
+/// The visibility stores that these keys name.
+fn lists(
+    default: &Location,
+    named: &[(&str, String)],
+    stores: &BTreeMap<&str, Datastore>,
+    report: &mut Report,
+) -> Option<Vec<Lists>> {
+    let mut all: Vec<Lists> = Vec::new();
+    for (key, name) in named {
+        let path = format!("persistence.{key}");
+        let place = match stores.get(name.as_str())? {
+            Datastore::Database(Location::Cassandra(_)) => {
+                report.problem(path, "must name a datastore with sql or elasticsearch: Cassandra holds no lists");
+                return None;
+            }
+            Datastore::Database(location) if location == default => ListsIn::Store,
+            Datastore::Database(location) => ListsIn::Sql(location.clone()),
+            Datastore::Search(index) => ListsIn::Search(index.clone()),
+        };
+        if all.iter().any(|other| other.place == place) {
+            report.problem(path, "is the same as visibilityStore");
+        }
+        all.push(Lists { name: name.clone(), place });
+    }
+    Some(if matches!(all[..], [Lists { place: ListsIn::Store, .. }]) { Vec::new() } else { all })
+}
+
+/// The datastores that these keys name, as far as they can be read.
+fn read_datastores<'a>(
+    mut datastores: Section<'a>,
+    named: &[(&str, String)],
+    report: &mut Report,
+) -> BTreeMap<&'a str, Datastore> {
+    let mut missing: BTreeMap<&str, &str> = named.iter().rev().map(|(key, name)| (name.as_str(), *key)).collect();
+    let mut stores = BTreeMap::new();
     for name in datastores.names() {
-        if name == default {
-            found = true;
-            location = datastores.section(name, report).and_then(|store| read_datastore(store, report));
+        if missing.remove(name).is_some() {
+            let store = datastores.section(name, report).and_then(|store| read_datastore(store, report));
+            stores.extend(store.map(|store| (name, store)));
         } else {
-            datastores.inert(name, "only the default store is opened", report);
+            datastores.inert(name, "no key names this store", report);
         }
     }
-    if !found {
-        report.problem(datastores.path(default), "is missing, and defaultStore names it");
+    for (name, key) in missing {
+        report.problem(datastores.path(name), format!("is missing, and {key} names it"));
     }
-    location
+    stores
 }
 
-fn read_datastore(mut store: Section<'_>, report: &mut Report) -> Option<Location> {
-    let other_kinds = ["cassandra", "elasticsearch", "customDatastore"];
-    let refused = other_kinds.map(|kind| {
-        store.refused(
-            kind,
-            "does not exist yet; the only store is sql with pluginName: sqlite, postgres12 or mysql8",
-            report,
-        );
-        store.is_set(kind)
-    });
+fn read_datastore(mut store: Section<'_>, report: &mut Report) -> Option<Datastore> {
+    store.refused("customDatastore", "does not exist; there are sql, cassandra and elasticsearch", report);
     store.inert("faultInjection", "a server does not contain its own faults", report);
-    // Without this, a datastore of another kind would also be reported to lack `sql`.
-    let sql = if refused.contains(&true) && !store.is_set("sql") { None } else { store.section("sql", report) };
+    let kinds: Vec<_> = ["sql", "cassandra", "elasticsearch", "customDatastore"]
+        .into_iter()
+        .filter(|kind| store.is_set(kind))
+        .collect();
+    if let [first, second, ..] = kinds[..] {
+        report.problem(store.path(second), format!("stands beside {first}; a datastore is of one kind"));
+    }
+    let kind = kinds.first().copied().unwrap_or("sql");
+    let section = store.section(kind, report);
     store.finish(report);
-    read_sql(sql?, report)
+    match kind {
+        "sql" => read_sql(section?, report).map(Datastore::Database),
+        "cassandra" => {
+            Keyspace::read(section?, report).map(|keyspace| Datastore::Database(Location::Cassandra(keyspace.into())))
+        }
+        "elasticsearch" => SearchIndex::read(section?, report).map(Datastore::Search),
+        _ => None,
+    }
 }
 
 fn read_sql(mut sql: Section<'_>, report: &mut Report) -> Option<Location> {
@@ -172,7 +250,12 @@ mod tests {
     #[test]
     fn locations() {
         let check = |sql: &str, location| {
-            let expected = Persistence { location, num_history_shards: 4, backlog: ReplicationBacklog::default() };
+            let expected = Persistence {
+                location,
+                lists: Vec::new(),
+                num_history_shards: 4,
+                backlog: ReplicationBacklog::default(),
+            };
             assert_eq!(read("persistence", &with_sql(sql), Persistence::read), (Some(expected), vec![]), "{sql}");
         };
         let file = Location::File("a.db".into());
@@ -256,14 +339,13 @@ mod tests {
             check(&format!("{{numHistoryShards: 1, defaultStore: default, datastores: {{{datastores}}}}}"), expected);
         };
         check(
-            "default: {cassandra: {hosts: a}}",
-            "! persistence.datastores.default.cassandra: does not exist yet; the only store is sql with pluginName: \
-             sqlite, postgres12 or mysql8",
+            "default: {cassandra: {hosts: a, keyspace: k}}",
+            "! persistence.visibilityStore: must name a datastore with sql or elasticsearch: Cassandra holds no lists",
         );
         check(
             "other: {sql: {pluginName: sqlite}}",
             "! persistence.datastores.default: is missing, and defaultStore names it\n\
-             ~ persistence.datastores.other: has no effect: only the default store is opened",
+             ~ persistence.datastores.other: has no effect: no key names this store",
         );
         check("", "! persistence.datastores.default: is missing, and defaultStore names it");
         check(
@@ -274,23 +356,26 @@ mod tests {
     }
 
     #[test]
-    fn visibility_is_in_the_default_store() {
-        let sql = "datastores: {default: {sql: {pluginName: sqlite, databaseName: a.db}}}";
-        let check = |keys: &str, expected: &str| {
-            check(&format!("{{numHistoryShards: 1, defaultStore: default, {sql}, {keys}}}"), expected);
+    fn lists_are_in_the_default_store_unless_a_key_names_another() {
+        let check = |keys: &str, names: &[&str], problem: &str| {
+            let text = format!(
+                "{{numHistoryShards: 1, defaultStore: default, {keys}, datastores: {{\
+                 default: {{sql: {{pluginName: sqlite, databaseName: a.db}}}}, \
+                 es: {{elasticsearch: {{url: {{host: 'es:9200'}}, indices: {{visibility: v}}}}}}}}}}"
+            );
+            let (found, report) = read("persistence", &text, Persistence::read);
+            assert_eq!(report.iter().find(|line| line.starts_with('!')).map_or("", String::as_str), problem);
+            if problem.is_empty() {
+                assert_eq!(found.expect(keys).lists.iter().map(|lists| &lists.name).collect::<Vec<_>>(), names);
+            }
         };
-        check("visibilityStore: default", "");
-        check("visibilityStore: ", "");
-        check("secondaryVisibilityStore: ''", "");
-        check(
-            "visibilityStore: es",
-            "! persistence.visibilityStore: is \"es\"; visibility records are kept in the default store: write default",
-        );
-        check(
-            "secondaryVisibilityStore: es",
-            "! persistence.secondaryVisibilityStore: visibility records are kept in the default store only; remove \
-             this key",
-        );
+        check("visibilityStore: default", &[], "");
+        check("visibilityStore: , secondaryVisibilityStore: ''", &[], "");
+        check("visibilityStore: es", &["es"], "");
+        check("secondaryVisibilityStore: es", &["default", "es"], "");
+        check("visibilityStore: x", &[], "! persistence.datastores.x: is missing, and visibilityStore names it");
+        let twice = "! persistence.secondaryVisibilityStore: is the same as visibilityStore";
+        check("visibilityStore: es, secondaryVisibilityStore: es", &[], twice);
     }
 
     #[test]

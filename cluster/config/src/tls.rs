@@ -278,6 +278,25 @@ fn read_client(
     Some(asks.then_some(client))
 }
 
+impl TlsClient {
+    /// Shows no certificate, and trusts whom this machine trusts.
+    #[must_use]
+    pub fn usual(path: &str) -> Self {
+        Self { path: path.to_owned(), identity: None, authorities: Vec::new(), server_name: None, verify_host: true }
+    }
+
+    /// The section `tls` of a datastore; `None` within: it is not enabled.
+    pub(crate) fn of_datastore(store: &mut Section<'_>, report: &mut Report) -> Option<Option<Self>> {
+        let mut tls = store.section("tls", report)?;
+        let (is_enabled, verify_host) = (tls.boolean("enabled", report), tls.boolean("enableHostVerification", report));
+        let (identity, authority) = (read_identity(&mut tls, report), read_one(&mut tls, "caFile", "caData", report));
+        let server_name = tls.text("serverName", report).filter(|name| !name.is_empty());
+        tls.finish(report);
+        let (identity, authorities, verify_host) = (identity?, authority?.into_iter().collect(), verify_host?);
+        Some(is_enabled?.then(|| Self { path: store.path("tls"), identity, authorities, server_name, verify_host }))
+    }
+}
+
 fn read_identity(section: &mut Section<'_>, report: &mut Report) -> Option<Option<TlsIdentity>> {
     let certificate = read_one(section, "certFile", "certData", report);
     let key = read_one(section, "keyFile", "keyData", report);

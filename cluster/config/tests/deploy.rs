@@ -25,7 +25,9 @@ fn cluster_a() {
         A,
         Config {
             log: Log { level: Level::Info, format: Format::Json, stdout: true },
+            archival: config::Archival::default(),
             persistence: Persistence {
+                lists: Vec::new(),
                 location: Location::File("cluster-a.db".into()),
                 num_history_shards: 4,
                 backlog: ReplicationBacklog::default(),
@@ -65,7 +67,9 @@ fn cluster_b() {
         B,
         Config {
             log: Log { level: Level::Info, format: Format::Json, stdout: true },
+            archival: config::Archival::default(),
             persistence: Persistence {
+                lists: Vec::new(),
                 location: Location::File("cluster-b.db".into()),
                 num_history_shards: 4,
                 backlog: ReplicationBacklog::default(),

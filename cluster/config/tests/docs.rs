@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 
 use config::{Dynamic, Service, Services, parse};
 
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 7] = [
     include_str!("../../../docs/configuration.md"),
+    include_str!("../../../docs/archival.md"),
+    include_str!("../../../docs/cassandra.md"),
     include_str!("../../../docs/databases.md"),
+    include_str!("../../../docs/visibility.md"),
     include_str!("../../../docs/running.md"),
     include_str!("../../../docs/tls.md"),
 ];

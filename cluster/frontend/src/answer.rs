@@ -88,11 +88,17 @@ pub(crate) struct HistoryPage {
     pub history: RawHistory,
     /// Where to go on; empty at the end.
     pub next_page_token: Bytes,
+    /// Whether the events come from the archive.
+    pub archived: bool,
 }
 
 impl Answer for HistoryPage {
     fn into_bytes(self) -> Bytes {
-        let rest = GetWorkflowExecutionHistoryResponse { next_page_token: self.next_page_token, ..Default::default() };
+        let rest = GetWorkflowExecutionHistoryResponse {
+            next_page_token: self.next_page_token,
+            archived: self.archived,
+            ..Default::default()
+        };
         let len = self.history.encoded_len(PAGE_HISTORY) + rest.encoded_len();
         let mut buffer = BytesMut::with_capacity(len);
         self.history.encode(PAGE_HISTORY, &mut buffer);
@@ -195,7 +201,7 @@ mod tests {
 
     #[test]
     fn an_empty_page_has_an_empty_history() {
-        let page = HistoryPage { history: raw(), next_page_token: Bytes::from_static(b"next") };
+        let page = HistoryPage { history: raw(), next_page_token: Bytes::from_static(b"next"), archived: false };
         let page = GetWorkflowExecutionHistoryResponse::decode(page.into_bytes()).unwrap();
         assert_eq!((page.history, page.next_page_token), (Some(history(1..=4)), Bytes::from_static(b"next")));
         let empty = GetWorkflowExecutionHistoryResponse::decode(HistoryPage::default().into_bytes()).unwrap();

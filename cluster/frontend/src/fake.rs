@@ -364,6 +364,7 @@ impl World {
         let matching = Matching::new(clock.clone());
         let next = AtomicU64::new(1);
         let parts = Parts {
+            archives: None,
             about: About {
                 cluster: name.into(),
                 host: "machine".into(),
@@ -372,6 +373,7 @@ impl World {
                 initial_failover_version: 1,
                 failover_version_increment: 10,
                 store: "sqlite".into(),
+                lists: "sqlite".into(),
             },
             namespaces: Arc::new(namespaces.clone()),
             shards: Arc::new(shards.clone()),

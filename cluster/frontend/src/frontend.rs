@@ -63,6 +63,8 @@ pub struct About {
     pub failover_version_increment: i64,
     /// The kind of its database, such as `sqlite`.
     pub store: String,
+    /// The same of where its lists are.
+    pub lists: String,
 }
 
 /// Everything that a frontend needs.
@@ -81,6 +83,8 @@ pub struct Parts {
     pub lease: Lease,
     /// Lists and counts of its runs.
     pub lists: Arc<dyn Lists>,
+    /// Its archives, if it has any.
+    pub archives: Option<Arc<archive::Archives>>,
     /// Channels to other clusters.
     pub peers: Peers,
     /// Which calls are forwarded to them.

@@ -271,7 +271,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services of operators and of other clusters.
-pub(crate) static OTHERS: [Service; 14] = {
+pub(crate) static OTHERS: [Service; 15] = {
     use Scope::{Cluster, Name};
     const fn of_shard(name: &'static str) -> Rpc {
         rpc(name, Place::Here, Scope::Cluster, Home::Shard, ADMIN).and_peers()
@@ -350,6 +350,10 @@ pub(crate) static OTHERS: [Service; 14] = {
                 here("SumRunDigests", Name(1), READ).and_peers(),
                 here("ListBatchDigests", Name(1), READ).and_peers(),
             ],
+        },
+        Service {
+            name: "meridian.visibility.v1.VisibilityService",
+            rpcs: &[here("RebuildVisibility", Cluster, ADMIN), here("DescribeRebuild", Cluster, ADMIN)],
         },
         Service {
             name: "meridian.routing.v1.RoutingService",

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
 use metadata::clusters::View;
 use proto::temporal::{
     api::common::v1::WorkflowExecution, server::api::adminservice::v1::GetWorkflowExecutionRawHistoryV2Request,
@@ -20,6 +20,7 @@ use replicator::{
     },
     namespace::Namespace,
     shard::{Confirmation, Shard, Standing},
+    task::TaskKey,
     time::Timestamp,
     version::{ClusterName, VersionHistoryItem},
     workflow::limits::Limits,
@@ -63,6 +64,8 @@ pub(crate) enum Event {
     Confirmation(NamespaceId, oneshot::Sender<Confirmation>),
     /// Which clusters' writes to a namespace may be missing.
     Unheard(NamespaceId, oneshot::Sender<BTreeSet<ClusterName>>),
+    /// Which runs wait for the archives.
+    Unarchived(oneshot::Sender<Vec<(NamespaceId, usize, Timestamp)>>),
     /// A request of an operator about the quarantine.
     Quarantine(Ask),
     /// Matching has lost some tasks.
@@ -85,6 +88,8 @@ enum Answer {
     NotOurs,
     /// The caller of a query has gone.
     Gone(WorkflowKey, RequestId),
+    /// Whether a run is in the archives now.
+    Archived(NamespaceId, TaskKey, bool),
     /// Another workflow has answered.
     Called(CallId, Option<io::Answer>),
     /// A request to a Nexus handler or to the receiver of a callback is over.
@@ -240,6 +245,7 @@ impl Driver {
                 self.shard.handle_commit(now, id, outcome);
             }
             Answer::NotOurs => self.release(),
+            Answer::Archived(namespace, key, is_there) => self.shard.handle_archived(now, namespace, key, is_there),
             Answer::Called(id, answer) => self.shard.handle_called(now, id, answer),
             Answer::Delivered(id, delivery) => self.shard.handle_delivery(now, id, *delivery),
             Answer::Gone(workflow, id) => {
@@ -308,6 +314,7 @@ impl Driver {
             Event::Unheard(namespace, caller) => {
                 let _ = caller.send(self.shard.unheard(namespace));
             }
+            Event::Unarchived(caller) => drop(caller.send(self.shard.unarchived().collect())),
             Event::Quarantine(ask) => self.answer(now, ask),
             Event::OfferAgain => self.shard.offer_again(now),
             Event::Doubt => self.shard.doubt(now),
@@ -361,6 +368,13 @@ impl Driver {
                         let delivery = courier.send(id.run.workflow.namespace, request);
                         self.underway.push(Box::pin(async move { Answer::Delivered(id, Box::new(delivery.await)) }));
                     }
+                }
+                Output::Archive(key, run) => {
+                    let namespace = run.workflow.namespace;
+                    let done =
+                        OptionFuture::from(self.ports.archiver.as_ref().map(|archive| archive(self.shard.id(), run)));
+                    self.underway
+                        .push(Box::pin(async move { Answer::Archived(namespace, key, done.await.unwrap_or(true)) }));
                 }
                 Output::Dispatch(dispatch) => self.ports.sink.offer(dispatch),
                 Output::Withdraw(run, scheduled) => self.ports.sink.withdraw(run, scheduled),

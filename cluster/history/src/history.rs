@@ -49,6 +49,9 @@ pub type Claim = Arc<dyn Fn(ShardId, Occasion) -> BoxFuture<'static, bool> + Sen
 /// Passes what one workflow wants of another on to that one's host or cluster. `None`: it has to be repeated.
 pub type CallElsewhere = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
 
+/// Makes sure that a closed run of a shard is in the archives of its namespace. `false`: it has to be repeated.
+pub type Archiver = Arc<dyn Fn(ShardId, RunKey) -> BoxFuture<'static, bool> + Send + Sync>;
+
 /// Why a shard is to be taken.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Occasion {
@@ -99,6 +102,8 @@ pub struct Ports {
     pub call_elsewhere: Option<CallElsewhere>,
     /// `None`: there are no endpoints, and callbacks stay due.
     pub courier: Option<Arc<dyn Courier>>,
+    /// `None`: this cluster has no archives, and no run waits for them.
+    pub archiver: Option<Archiver>,
     /// Tells which worker deployments there are now.
     pub routings: Arc<dyn Fn() -> Arc<Routings> + Send + Sync>,
     /// Whether a shard may be taken. `None`: there are no other hosts, so shards are taken at once.
@@ -289,6 +294,11 @@ impl History {
     pub async fn unheard(&self, namespace: NamespaceId) -> BTreeSet<ClusterName> {
         let unheard = self.ask(|answer| Event::Unheard(namespace, answer)).await;
         unheard.into_values().flatten().collect()
+    }
+
+    /// For each shard and namespace: how many runs wait for the archives, and since when.
+    pub async fn unarchived(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
+        self.ask(Event::Unarchived).await.into_values().flatten()
     }
 
     /// Other hosts declared this one dead, and may have taken its shards: have every shard be taken again.

@@ -18,6 +18,6 @@ mod streams;
 mod watches;
 
 pub use endpoint::Endpoint;
-pub use history::{CallElsewhere, Claim, Courier, Events, History, Occasion, Ports, TaskSink};
+pub use history::{Archiver, CallElsewhere, Claim, Courier, Events, History, Occasion, Ports, TaskSink};
 pub use room::Memory;
 pub use watches::{Ended, RunWatch};

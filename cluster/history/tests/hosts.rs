@@ -190,6 +190,8 @@ impl World {
             tell: None,
         };
         let own = Own {
+            history_archival: Default::default(),
+            visibility_archival: Default::default(),
             name: "a".into(),
             cluster_id: Entropy::new(1).uuid(),
             shard_count: SHARDS,
@@ -222,6 +224,7 @@ impl World {
             run_limits: Default::default(),
             call_elsewhere: None,
             courier: None,
+            archiver: None,
             routings: Arc::new(Arc::default),
             claim,
         };

@@ -10,7 +10,7 @@ use proto::temporal::server::api::{
 };
 use replicator::{
     ids::ClusterId,
-    namespace::Federation,
+    namespace::{Federation, archival::Offer},
     version::{ClusterName, Topology, failover::TopologyError},
 };
 use store::{ClusterRecord, Unavailable};
@@ -46,6 +46,10 @@ pub struct Own {
     pub global_namespaces: bool,
     /// Whether global namespaces are registered here.
     pub is_master: bool,
+    /// Where namespaces may archive histories.
+    pub history_archival: Offer,
+    /// Where they may archive records for lists.
+    pub visibility_archival: Offer,
 }
 
 /// The known clusters at one moment.
@@ -427,6 +431,8 @@ fn build(ports: &Ports, own: &Own, stored: &[ClusterRecord], before: Option<&Vie
         federation: Federation {
             global_namespaces: own.global_namespaces,
             is_master: own.is_master,
+            history_archival: own.history_archival.clone(),
+            visibility_archival: own.visibility_archival.clone(),
             ..Federation::alone(topology)
         },
         records: BTreeMap::new(),

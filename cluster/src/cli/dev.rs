@@ -134,6 +134,7 @@ impl Running {
                 Location::Memory => None,
                 Location::File(file) => Some(file.display().to_string().into()),
                 Location::Postgres(database) | Location::Mysql(database) => Some(database.database.as_str().into()),
+                Location::Cassandra(keyspace) => Some(keyspace.name.as_str().into()),
             },
         });
         Self { clusters: places.collect(), namespace: NAMESPACE, active: clusters[0].cluster.name.clone() }

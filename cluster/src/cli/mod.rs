@@ -16,8 +16,10 @@ pub mod returned;
 pub mod schema;
 pub mod server;
 pub mod status;
+pub mod stores;
 pub mod validate_config;
 pub mod verify;
+pub mod visibility;
 pub mod witness;
 pub mod workflow_tree;
 
@@ -29,6 +31,7 @@ mod quarantine_answer;
 mod shards;
 mod spoken;
 mod standstill;
+mod store_url;
 mod table;
 mod text;
 pub(crate) mod time;
@@ -61,9 +64,15 @@ pub enum Command {
     Witness(witness::Witness),
     /// Check a configuration file and start nothing.
     ValidateConfig(validate_config::ValidateConfig),
-    /// Prepare a database of PostgreSQL or MariaDB, and say that a store was brought back from a backup.
+    /// Prepare a database or an index, and say that a store was brought back from a backup.
     #[command(subcommand)]
     Schema(schema::Schema),
+    /// Copy a cluster's database to another one, or back it up.
+    #[command(subcommand)]
+    Store(stores::Stores),
+    /// Look after lists that are apart from the store.
+    #[command(subcommand)]
+    Visibility(visibility::Visibility),
     /// Look at the processes of a cluster, or have one give what it has to the others.
     #[command(subcommand)]
     Cluster(members::Processes),

@@ -1,12 +1,17 @@
-//! `meridian schema`: prepares a database of PostgreSQL or MariaDB, says how old its tables are, and that it was brought
+//! `meridian schema`: prepares a database or an index, says how old its tables are, and that it was brought
 //! back from a backup.
 
-use std::{fmt, path::Path};
+use std::fmt;
 
 use serde::Serialize;
-use store::{mysql, postgres, postgres::schema::Found, sqlite};
+use store::{cassandra, mysql, postgres, postgres::schema::Found, sqlite};
+use visibility::search::{self, SearchIndex};
 
-use super::{Answer, Failed, Output, text::Text};
+use super::{
+    Answer, Failed, Output,
+    store_url::{Named, StoreUrl},
+    text::Text,
+};
 
 /// The commands about the store of a cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -23,7 +28,14 @@ pub enum Schema {
 #[derive(Debug, clap::Subcommand)]
 pub enum Tables {
     /// Make the tables in an empty database.
-    Setup(Database),
+    Setup {
+        /// Which one.
+        #[command(flatten)]
+        database: Database,
+        /// How many copies Cassandra or a search engine keeps. With it, a keyspace that is missing is made.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        replicas: Option<u32>,
+    },
     /// Bring the tables to the version of this program. No server may run on them meanwhile.
     Update(Database),
     /// Say which version the tables have.
@@ -31,20 +43,14 @@ pub enum Tables {
 }
 
 /// Which database.
-#[derive(clap::Args)]
+#[derive(Debug, clap::Args)]
 pub struct Database {
     /// Where it is: postgres://USER:PASSWORD@HOST:PORT/DATABASE, with ?sslmode=verify-full&sslrootcert=FILE for TLS and
     /// ?host=/FOLDER for a socket; or mysql://USER:PASSWORD@HOST:PORT/DATABASE, with ?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE
-    /// and ?socket=/FILE. `restored` takes the path of a SQLite file as well.
+    /// and ?socket=/FILE; or cassandra://USER:PASSWORD@HOST,HOST/KEYSPACE, with ?datacenter=NAME&caFile=FILE; or
+    /// https://USER:PASSWORD@HOST:PORT/INDEX. `restored` takes the path of a SQLite file as well.
     #[arg(long, env = "MERIDIAN_STORE", hide_env_values = true, value_name = "URL")]
-    store: String,
-}
-
-impl fmt::Debug for Database {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The URL may hold a password.
-        f.debug_struct("Database").finish_non_exhaustive()
-    }
+    store: StoreUrl,
 }
 
 /// What was found or done.
@@ -77,55 +83,55 @@ impl Schema {
 
 impl Tables {
     async fn run(&self) -> Result<Versions, store::Failed> {
-        let (Self::Setup(database) | Self::Update(database) | Self::Version(database)) = self;
-        if is_mysql(&database.store) {
-            self.on_mysql(&database.store).await
-        } else {
-            self.on_postgres(&database.store).await
-        }
-    }
-
-    async fn on_postgres(&self, url: &str) -> Result<Versions, store::Failed> {
-        use postgres::schema;
-        let options = postgres::Options::from_url(url)?;
-        let before = known(&options, schema::inspect(&options).await?)?;
-        let version = match self {
-            Self::Setup(_) => Some(schema::setup(&options).await?),
-            Self::Update(_) => Some(schema::update(&options).await?),
-            Self::Version(_) => before,
+        let (Self::Setup { database, .. } | Self::Update(database) | Self::Version(database)) = self;
+        let store = database.store.read()?;
+        let (before, latest) = match &store {
+            Named::File(_) => {
+                return Err(store::Failed("that is no URL; whoever opens a SQLite file prepares it".into()));
+            }
+            Named::Postgres(options) => {
+                (known(options, postgres::schema::inspect(options).await?)?, postgres::schema::VERSION)
+            }
+            Named::Mysql(options) => (known(options, mysql::schema::inspect(options).await?)?, mysql::schema::VERSION),
+            Named::Cassandra(options) => {
+                (known(options, cassandra::schema::inspect(options).await?)?, cassandra::schema::VERSION)
+            }
+            Named::Search(index) => (SearchIndex::new(index.clone())?.version().await?, search::VERSION),
         };
-        Ok(Versions { store: options.to_string().into(), version, before, known: schema::VERSION })
-    }
-
-    async fn on_mysql(&self, url: &str) -> Result<Versions, store::Failed> {
-        use mysql::schema;
-        let options = mysql::Options::from_url(url)?;
-        let before = known(&options, schema::inspect(&options).await?)?;
-        let version = match self {
-            Self::Setup(_) => Some(schema::setup(&options).await?),
-            Self::Update(_) => Some(schema::update(&options).await?),
-            Self::Version(_) => before,
+        let version = match (self, &store) {
+            (Self::Version(_), _) | (_, Named::File(_)) => before,
+            (Self::Setup { .. }, Named::Postgres(options)) => Some(postgres::schema::setup(options).await?),
+            (Self::Update(_), Named::Postgres(options)) => Some(postgres::schema::update(options).await?),
+            (Self::Setup { .. }, Named::Mysql(options)) => Some(mysql::schema::setup(options).await?),
+            (Self::Update(_), Named::Mysql(options)) => Some(mysql::schema::update(options).await?),
+            (Self::Setup { replicas, .. }, Named::Cassandra(options)) => {
+                Some(cassandra::schema::setup(options, *replicas).await?)
+            }
+            (Self::Update(_), Named::Cassandra(options)) => Some(cassandra::schema::update(options).await?),
+            (Self::Setup { replicas, .. }, Named::Search(index)) => {
+                SearchIndex::new(index.clone())?.setup(*replicas).await.map(|()| Some(latest))?
+            }
+            (Self::Update(_), Named::Search(index)) => {
+                SearchIndex::new(index.clone())?.check().await.map(|()| before)?
+            }
         };
-        Ok(Versions { store: options.to_string().into(), version, before, known: schema::VERSION })
+        Ok(Versions { store: store.to_string().into(), version, before, known: latest })
     }
 }
 
 /// Count another life of a store.
-async fn restored(store: &str) -> Result<Lives, store::Failed> {
-    let (store, life) = if is_mysql(store) {
-        let options = mysql::Options::from_url(store)?;
-        (options.to_string(), mysql::schema::restored(&options).await?)
-    } else if store.contains("://") {
-        let options = postgres::Options::from_url(store)?;
-        (options.to_string(), postgres::schema::restored(&options).await?)
-    } else {
-        (store.to_owned(), sqlite::restored(Path::new(store)).await?)
+async fn restored(store: &StoreUrl) -> Result<Lives, store::Failed> {
+    let store = store.read()?;
+    let life = match &store {
+        Named::File(path) => sqlite::restored(path).await?,
+        Named::Postgres(options) => postgres::schema::restored(options).await?,
+        Named::Mysql(options) => mysql::schema::restored(options).await?,
+        Named::Cassandra(options) => cassandra::schema::restored(options).await?,
+        Named::Search(_) => {
+            return Err(store::Failed("after an index was restored, run meridian visibility rebuild".into()));
+        }
     };
-    Ok(Lives { store: store.into(), life })
-}
-
-fn is_mysql(store: &str) -> bool {
-    ["mysql:", "mariadb:"].iter().any(|scheme| store.starts_with(scheme))
+    Ok(Lives { store: store.to_string().into(), life })
 }
 
 /// How often a store was brought back, and one more.
@@ -200,7 +206,7 @@ mod tests {
 
     #[test]
     fn the_url_is_not_shown() {
-        let schema = Schema::Tables(Tables::Setup(Database { store: "postgres://u:hunter2@h/d".into() }));
+        let schema = Schema::Tables(Tables::Update(Database { store: "postgres://u:hunter2@h/d".parse().unwrap() }));
         assert!(!format!("{schema:?}").contains("hunter2"));
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, future::Future, pin::Pin, sync::Arc};
 use bytes::Bytes;
 use replicator::{
     history::Branch,
-    ids::{EventId, Life, NamespaceId, RecordVersion, RunId, ShardId, WorkflowId, WorkflowKey},
+    ids::{EventId, Life, NamespaceId, RecordVersion, RunId, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
     time::Timestamp,
 };
@@ -229,6 +229,12 @@ impl fmt::Display for Failed {
 
 impl std::error::Error for Failed {}
 
+impl From<Unavailable> for Failed {
+    fn from(cause: Unavailable) -> Self {
+        Self(cause.0)
+    }
+}
+
 /// Why history could not be read.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum HistoryError {
@@ -254,6 +260,8 @@ pub struct HistoryPage {
 pub struct StoredBatch {
     /// Which events.
     pub node: Node,
+    /// The write that added it.
+    pub transaction: TaskId,
     /// The events, as first written.
     pub events: Bytes,
 }

@@ -5,14 +5,15 @@
 //! which lists find runs. And it never acknowledges anything that could still be lost.
 //!
 //! [`Store`] is the contract. Operations and outcomes are data of the core ([`replicator::io`]), so that every
-//! store can answer them. [`sqlite::open`] answers them from one file, or from memory, [`postgres::open`] and
-//! [`mysql::open`] from a server that several hosts may share. [`visibility::filter`] is the
+//! store can answer them. [`sqlite::open`] answers them from one file, or from memory, [`postgres::open`],
+//! [`mysql::open`] and [`cassandra::open`] from a server that several hosts may share. [`visibility::filter`] is the
 //! language of lists and counts, the same for every store. [`conformance`] is the contract as a program.
 
 pub mod contract;
 
 pub mod visibility;
 
+mod forward;
 mod group;
 mod page;
 mod plan;
@@ -20,10 +21,14 @@ mod reads;
 mod select;
 mod stored_task;
 mod table;
+mod tree;
 mod upgrade;
+
+pub mod copy;
 
 mod server;
 
+pub mod cassandra;
 pub mod mysql;
 pub mod postgres;
 pub mod sqlite;

@@ -5,7 +5,7 @@ use std::future::Future;
 
 use replicator::{
     history::Branch,
-    ids::{BranchId, EventId},
+    ids::{BranchId, EventId, TaskId},
     io::Loaded,
 };
 
@@ -187,7 +187,7 @@ impl Forward {
         self.transaction = Some(node.transaction);
         self.expected = EventId(node.next);
         let place = Node { first: EventId(node.node), next: EventId(node.next) };
-        self.batches.push(StoredBatch { node: place, events: node.events });
+        self.batches.push(StoredBatch { node: place, transaction: TaskId(node.transaction), events: node.events });
         Ok(true)
     }
 
@@ -241,7 +241,7 @@ impl Backward {
         }
         self.after = Some((node.node, node.transaction, node.previous));
         let place = Node { first: EventId(node.node), next: EventId(node.next) };
-        self.page.batches.push(StoredBatch { node: place, events: node.events });
+        self.page.batches.push(StoredBatch { node: place, transaction: TaskId(node.transaction), events: node.events });
         Ok(true)
     }
     fn finish(self) -> Result<HistoryPage, HistoryError> {

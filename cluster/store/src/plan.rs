@@ -17,6 +17,7 @@ use replicator::{
 };
 
 use crate::table::{attribute, dropped, item, name, node, run, start, task, visibility};
+pub(crate) use crate::tree::{Line, Tree};
 
 /// The rows that conditions need, as far as they are known.
 #[derive(Debug, Default)]
@@ -52,24 +53,6 @@ pub(crate) struct StoredRun {
     pub(crate) listed: Option<run::Listed>,
     /// Whether the table `attribute` has rows of it.
     pub(crate) is_indexed: bool,
-}
-
-/// Branches of a tree that a deletion concerns.
-#[derive(Debug, Default)]
-pub(crate) struct Tree {
-    /// Its branches.
-    pub(crate) branches: BTreeMap<BranchId, Line>,
-    /// Those that belong to no run.
-    pub(crate) dropped: BTreeSet<BranchId>,
-}
-
-/// The nodes of one branch.
-#[derive(Debug, Default)]
-pub(crate) struct Line {
-    /// The first.
-    pub(crate) first: i64,
-    /// Where batches end, and so where others may have forked; not looked up in a tree with one branch.
-    pub(crate) ends: BTreeSet<i64>,
 }
 
 /// Rows to be written.
@@ -210,27 +193,25 @@ impl View {
         };
         let known = self.workflows.get(workflow).expect("looked up before");
         let stored = |run: RunId| known.entries.get(&run).expect("looked up before").and_then(|entry| entry.run);
-        for write in &transaction.runs {
-            if stored(write.run.run).map(|run| run.record) != write.expected {
-                return CommitOutcome::ConditionFailed;
-            }
-        }
-        // Whether a run is stored when the transaction is done.
-        let remains = |run: RunId| match transaction.runs.iter().rev().find(|write| write.run.run == run) {
-            Some(write) => matches!(write.change, RunChange::Put { .. }),
-            None => stored(run).is_some(),
-        };
-        if let Some(current) = &transaction.current {
-            let pointer = known.pointer.expect("looked up before");
-            if pointer != current.expected || current.next.is_some_and(|next| !remains(next)) {
-                return CommitOutcome::ConditionFailed;
-            }
-        }
-        if transaction.visibility.iter().any(|VisibilityWrite::Put(record)| !remains(record.run.run)) {
-            return CommitOutcome::ConditionFailed;
-        }
-        CommitOutcome::Committed
+        check(transaction, |run| stored(run).map(|run| run.record), || known.pointer.expect("looked up before"))
     }
+}
+
+/// Whether the conditions on a workflow hold, given the versions of its stored runs and its pointer.
+pub(crate) fn check(
+    transaction: &Transaction,
+    stored: impl Fn(RunId) -> Option<RecordVersion>,
+    pointer: impl Fn() -> Option<RunId>,
+) -> CommitOutcome {
+    // Whether a run is stored when the transaction is done.
+    let remains = |run: RunId| match transaction.runs.iter().rev().find(|write| write.run.run == run) {
+        Some(write) => matches!(write.change, RunChange::Put { .. }),
+        None => stored(run).is_some(),
+    };
+    let holds = transaction.runs.iter().all(|write| stored(write.run.run) == write.expected)
+        && transaction.current.iter().all(|current| pointer() == current.expected && current.next.is_none_or(remains))
+        && transaction.visibility.iter().all(|VisibilityWrite::Put(record)| remains(record.run.run));
+    if holds { CommitOutcome::Committed } else { CommitOutcome::ConditionFailed }
 }
 
 /// Workflows of the view. Enough for those that are at work at one time; some 300 bytes each.
@@ -431,38 +412,15 @@ impl Plan {
     }
 
     /// Remove branches from a tree, but for what the branches that stay may read. Answers whether nothing of the tree is left.
-    ///
-    /// A write does not say what its branch forked from. But forks lie between batches, so a branch that begins at an event
-    /// can only read, just before it, a branch with a batch that ends there.
     fn prune(&mut self, row: i64, own: &BTreeSet<BranchId>, tree: &Tree) -> bool {
-        let gone = |branch: &BranchId| own.contains(branch) || tree.dropped.contains(branch);
-        let mut forks: Vec<i64> =
-            tree.branches.iter().filter(|(branch, _)| !gone(branch)).map(|(_, line)| line.first).collect();
-        if forks.is_empty() {
+        let Some(cuts) = tree.cuts(own) else {
             self.felled.insert(row);
             return true;
-        }
-        let mut kept: BTreeMap<BranchId, i64> = BTreeMap::new();
-        while let Some(fork) = forks.pop() {
-            for (&branch, line) in
-                tree.branches.iter().filter(|(branch, line)| gone(branch) && line.ends.contains(&fork))
-            {
-                // What is kept of this one may read another.
-                let before = kept.insert(branch, fork.max(kept.get(&branch).copied().unwrap_or(fork)));
-                if before.is_none() {
-                    forks.push(line.first);
-                }
-            }
-        }
-        for &branch in tree.branches.keys().filter(|branch| gone(branch)) {
-            match kept.get(&branch) {
-                Some(&fork) => {
-                    self.cut.insert((row, branch), fork);
-                    self.dropped.insert(dropped::Row { tree: row, branch });
-                }
-                None => {
-                    self.cut.insert((row, branch), 0);
-                }
+        };
+        for (branch, from) in cuts {
+            self.cut.insert((row, branch), from);
+            if from > 0 {
+                self.dropped.insert(dropped::Row { tree: row, branch });
             }
         }
         false

@@ -105,7 +105,7 @@ pub(crate) async fn load<C: Send>(
 }
 
 /// Take a shard, in the life that the store has now.
-async fn acquire<C: Send>(
+pub(crate) async fn acquire<C: Send>(
     jobs: &mpsc::Sender<Job<C>>,
     life: Life,
     shard: ShardId,

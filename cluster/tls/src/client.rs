@@ -57,6 +57,18 @@ impl Client {
         Self::speaking("http/1.1", config)
     }
 
+    /// The settings for a library that makes its own connections. They name no protocol, and are not read again.
+    ///
+    /// # Errors
+    ///
+    /// The first mistake, by its configuration key.
+    pub fn settings(config: &TlsClient) -> Result<ClientConfig, String> {
+        let client = Self::for_web(config).map_err(|problems| problems[0].to_string())?;
+        let mut settings = ClientConfig::clone(&client.0.get().config);
+        settings.alpn_protocols.clear();
+        Ok(settings)
+    }
+
     fn speaking(protocol: &'static str, config: &TlsClient) -> Result<Self, Vec<Problem>> {
         let caller = Caller { config: config.clone(), protocol };
         Current::load(caller).map(|current| Self(Arc::new(current)))

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId},
     routing::Directions,
+    task::TaskKey,
     time::Timestamp,
 };
 
@@ -31,6 +32,8 @@ pub enum Output {
     Call(CallId, Box<Request>),
     /// Send a request to a Nexus handler or to the receiver of a callback, and answer with `handle_delivery`.
     Outbound(OutboundId, Box<Outbound>),
+    /// Make sure that a closed run is in the archives of its namespace, and answer with `handle_archived`.
+    Archive(TaskKey, RunKey),
     /// Send to the other end of a stream.
     Frame(StreamKey, Box<Frame>),
     /// A run changed, durably; whoever waits for it may look.

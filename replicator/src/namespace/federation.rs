@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::{
     Namespace,
+    archival::Offer,
     refusal::{Refusal, invalid},
 };
 use crate::version::{ClusterName, Topology};
@@ -20,6 +21,10 @@ pub struct Federation {
     pub is_master: bool,
     /// Bounds of a setting that every cluster must share.
     pub retention: RetentionBounds,
+    /// Where histories may be archived.
+    pub history_archival: Offer,
+    /// Where records for lists may be archived.
+    pub visibility_archival: Offer,
 }
 
 /// The shortest retention that is accepted.
@@ -42,7 +47,14 @@ impl Federation {
     /// A cluster that stands alone, and is its own master.
     #[must_use]
     pub fn alone(topology: Topology) -> Self {
-        Self { topology, global_namespaces: true, is_master: true, retention: RetentionBounds::default() }
+        Self {
+            topology,
+            global_namespaces: true,
+            is_master: true,
+            retention: RetentionBounds::default(),
+            history_archival: Offer::default(),
+            visibility_archival: Offer::default(),
+        }
     }
 
     /// Whether a namespace may be in the clusters of `new`. It may stay where `old` was: a dead cluster that was

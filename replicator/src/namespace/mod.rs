@@ -7,6 +7,7 @@ pub mod closed_runs;
 pub mod record;
 pub mod refusal;
 
+pub mod archival;
 pub mod federation;
 
 pub mod collision;

@@ -60,7 +60,7 @@ pub struct Namespace {
     pub kept_until: Option<Timestamp>,
 }
 
-/// Settings that have no effect here, but belong to the namespace. A peer replaces the whole record, so a setting that
+/// Further settings of a namespace. A peer replaces the whole record, so a setting that
 /// is not sent is deleted there.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Carried {

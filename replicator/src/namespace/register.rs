@@ -1,11 +1,6 @@
 //! Registering a namespace.
 
-use alloc::{format, string::String};
-
-use proto::temporal::{
-    api::{enums::v1::ArchivalState, workflowservice::v1::RegisterNamespaceRequest},
-    server::api::enums::v1::NamespaceOperation,
-};
+use proto::temporal::{api::workflowservice::v1::RegisterNamespaceRequest, server::api::enums::v1::NamespaceOperation};
 
 use super::{
     Change, ClosedRuns, Federation, Namespace,
@@ -39,8 +34,10 @@ pub fn register(
     }
     let retention = federation
         .check_retention(request.workflow_execution_retention_period.as_ref(), request.is_global_namespace)?;
-    refuse_archival("history_archival_state", request.history_archival_state)?;
-    refuse_archival("visibility_archival_state", request.visibility_archival_state)?;
+    let (state, uri) = (request.history_archival_state(), &request.history_archival_uri);
+    let history_archival = federation.history_archival.begin("history_archival", state, uri)?;
+    let (state, uri) = (request.visibility_archival_state(), &request.visibility_archival_uri);
+    let visibility_archival = federation.visibility_archival.begin("visibility_archival", state, uri)?;
     if taken || request.namespace == SYSTEM {
         return Err(Refusal::AlreadyExists(request.namespace.clone()));
     }
@@ -59,6 +56,8 @@ pub fn register(
     namespace.description.clone_from(&request.description);
     namespace.owner_email.clone_from(&request.owner_email);
     namespace.data.clone_from(&request.data);
+    namespace.carried.history_archival = history_archival;
+    namespace.carried.visibility_archival = visibility_archival;
     if namespace.is_global {
         let first = federation.topology.next_version(&active, FailoverVersion::EMPTY);
         namespace.failover_version = first.expect("the active cluster was found to be known");
@@ -76,15 +75,6 @@ fn check_name(name: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Archives are not built. A namespace that relied on one would lose its histories.
-pub(super) fn refuse_archival(field: &str, state: i32) -> Result<(), Refusal> {
-    if state == i32::from(ArchivalState::Enabled) {
-        let text: String = format!("{field}: archival is not built, ARCHIVAL_STATE_ENABLED cannot be set");
-        return Err(Refusal::Unimplemented(text));
-    }
-    Ok(())
-}
-
 /// `limit.maxIDLength`.
 const NAME_LIMIT: usize = 1000;
 
@@ -93,6 +83,8 @@ const SYSTEM: &str = "temporal-system";
 
 #[cfg(test)]
 mod tests {
+    use alloc::{format, string::String};
+
     use super::*;
     use crate::namespace::tests::{abc, cluster_list, days};
 
@@ -170,11 +162,11 @@ mod tests {
         for (title, edit, refusal) in cases {
             check(title, edit, Err(refusal));
         }
-        let archive = |r: &mut RegisterNamespaceRequest| r.history_archival_state = ArchivalState::Enabled.into();
+        let archive = |r: &mut RegisterNamespaceRequest| r.history_archival_state = 2;
         check(
             "an archive",
             archive,
-            Err("history_archival_state: archival is not built, ARCHIVAL_STATE_ENABLED cannot be set"),
+            Err("history_archival_state: the configuration of this cluster enables no such archive"),
         );
     }
 

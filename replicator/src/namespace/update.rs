@@ -21,7 +21,6 @@ use super::{
     Change, ClosedRuns, Federation, Namespace, NamespaceState, Pause, ReplicationState,
     federation::distinct,
     refusal::{Refusal, invalid},
-    register::refuse_archival,
 };
 use crate::{time::Timestamp, version::ClusterName};
 
@@ -162,9 +161,12 @@ fn set_config(
     now: Timestamp,
     federation: &Federation,
 ) -> Result<bool, Refusal> {
-    refuse_archival("config.history_archival_state", config.history_archival_state)?;
-    refuse_archival("config.visibility_archival_state", config.visibility_archival_state)?;
-    let mut changed = false;
+    let (state, uri) = (config.history_archival_state(), &config.history_archival_uri);
+    let archival = &mut namespace.carried.history_archival;
+    let mut changed = federation.history_archival.change("config.history_archival", archival, state, uri)?;
+    let (state, uri) = (config.visibility_archival_state(), &config.visibility_archival_uri);
+    let archival = &mut namespace.carried.visibility_archival;
+    changed |= federation.visibility_archival.change("config.visibility_archival", archival, state, uri)?;
     if let Some(retention) = &config.workflow_execution_retention_ttl {
         namespace.retention = federation.check_retention(Some(retention), namespace.is_global)?;
         changed = true;
@@ -399,7 +401,7 @@ mod tests {
             (
                 "an archive",
                 |r| config(r).history_archival_state = 2,
-                "config.history_archival_state: archival is not built, ARCHIVAL_STATE_ENABLED cannot be set",
+                "config.history_archival_state: the configuration of this cluster enables no such archive",
             ),
             (
                 "a ramp",

@@ -30,7 +30,11 @@ impl Queues {
         match task.kind {
             TaskKind::Transfer(_) => self.transfer.insert(task.key, task),
             TaskKind::Timer(_) => self.timers.insert(task.key, task),
-            TaskKind::Replication(_) | TaskKind::Quarantined(_) | TaskKind::Diverged | TaskKind::Tombstone(_) => None,
+            TaskKind::Replication(_)
+            | TaskKind::Quarantined(_)
+            | TaskKind::Diverged
+            | TaskKind::Tombstone(_)
+            | TaskKind::Visibility(_) => None,
         };
     }
 
@@ -58,6 +62,12 @@ impl Queues {
         let (key, task) = self.timers.first_entry().filter(|due| due.key().fire_time <= now)?.remove_entry();
         self.fired.insert(key, task.clone());
         Some(task)
+    }
+
+    /// A timer that is not completed, whether or not it was handed out.
+    #[must_use]
+    pub fn timer(&self, key: TaskKey) -> Option<&HistoryTask> {
+        self.fired.get(&key).or_else(|| self.timers.get(&key))
     }
 
     /// The timer has to be handed out again: a write failed, or the namespace was not active here.

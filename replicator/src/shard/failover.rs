@@ -218,7 +218,11 @@ impl Shard {
             }
             TaskKind::Timer(_) if planted(Defect::MissedTimersAreForgotten) => {}
             TaskKind::Timer(_) => self.queues.again(task.key),
-            TaskKind::Replication(_) | TaskKind::Quarantined(_) | TaskKind::Diverged | TaskKind::Tombstone(_) => {}
+            TaskKind::Replication(_)
+            | TaskKind::Quarantined(_)
+            | TaskKind::Diverged
+            | TaskKind::Tombstone(_)
+            | TaskKind::Visibility(_) => {}
         }
     }
 

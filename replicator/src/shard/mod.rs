@@ -8,9 +8,10 @@
 //! - peers: `streams` (what is sent), `arrivals` (what is received), `seeding` and `resending` (full resends),
 //!   `unknown_namespaces`, `reapplications`, `exposure` (what peers lack);
 //! - what stays behind: `quarantine` (tasks that cannot be applied), `acknowledged` (what peers need not repeat), `tombstones`
-//!   (removed runs) and `copies` (clusters that may still have them).
+//!   (removed runs), `copies` (clusters that may still have them) and `archiving`.
 
 mod acknowledged;
+mod archiving;
 mod arrivals;
 mod calls;
 mod confirmations;

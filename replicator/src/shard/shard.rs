@@ -12,6 +12,7 @@ use proto::temporal::api::enums::v1::ResourceExhaustedCause;
 
 use super::{
     acknowledged::Acknowledged,
+    archiving::Archiving,
     calls::Calls,
     confirmations::Confirmations,
     copies::Memberships,
@@ -97,6 +98,8 @@ pub struct Shard {
     pub(super) calls: Calls,
     /// Requests to Nexus handlers and to the receivers of callbacks.
     pub(super) couriers: Couriers,
+    /// Closed runs on their way to the archives.
+    pub(super) archiving: Archiving,
     /// What peers know.
     pub(super) announced: Announced,
     /// The streams on which we send.
@@ -194,6 +197,7 @@ impl Shard {
             pumped: Timestamp::ZERO,
             calls: Calls::default(),
             couriers: Couriers::default(),
+            archiving: Archiving::default(),
             announced: Announced::default(),
             sources: BTreeMap::new(),
             targets: BTreeMap::new(),
@@ -391,6 +395,7 @@ impl Shard {
         self.retry_due(now);
         self.call_rested(now);
         self.send_due(now);
+        self.archive_rested(now);
         self.remove_tombstones(now);
         if self.chores.reapply.is_some_and(|due| due <= now) {
             self.chores.reapply = None;
@@ -462,7 +467,7 @@ impl Shard {
         let quarantine = self.quarantine.next_due().filter(|_| self.queues_read);
         let tombstones = self.tombstones.next_due().filter(|_| self.queues_read);
         let handovers = self.handovers.next_due();
-        let namespaces = [gates, handovers, self.confirmations.next_due()];
+        let namespaces = [gates, handovers, self.confirmations.next_due(), self.archiving.next_due()];
         let owned_only = [timers, retries, quarantine, tombstones, self.calls.next_due(), self.couriers.next_due()]
             .into_iter()
             .chain(namespaces)

@@ -594,8 +594,10 @@ impl Turn {
 
     fn decide_task(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
         // Each cluster removes runs by its own clock, when their retention is over.
-        let is_local =
-            matches!(task.kind, TaskKind::Timer(TimerTask::Retention) | TaskKind::Transfer(TransferTask::Delete));
+        let is_local = matches!(
+            task.kind,
+            TaskKind::Timer(TimerTask::Retention | TimerTask::Archive) | TaskKind::Transfer(TransferTask::Delete)
+        );
         let may_decide = draft.require_active_for(task.run.run).is_ok() && !draft.namespace.is_removed();
         if !may_decide && !is_local {
             return;
@@ -628,7 +630,11 @@ impl Turn {
                 }
                 self.works.push(Work::Task(task));
             }
-            TaskKind::Replication(_) | TaskKind::Quarantined(_) | TaskKind::Diverged | TaskKind::Tombstone(_) => {}
+            TaskKind::Replication(_)
+            | TaskKind::Quarantined(_)
+            | TaskKind::Diverged
+            | TaskKind::Tombstone(_)
+            | TaskKind::Visibility(_) => {}
         }
     }
 

@@ -49,6 +49,8 @@ pub enum TaskKind {
     Diverged,
     /// There is nothing to do: this stands for a run that was removed.
     Tombstone(Box<Tombstone>),
+    /// Bring a change of the run to lists that are apart from the store. The core neither writes nor reads these.
+    Visibility(Bytes),
 }
 
 impl TaskKind {
@@ -62,6 +64,7 @@ impl TaskKind {
             Self::Quarantined(_) => Category::Quarantine,
             Self::Diverged => Category::Divergence,
             Self::Tombstone(_) => Category::Tombstone,
+            Self::Visibility(_) => Category::Visibility,
         }
     }
 }
@@ -129,6 +132,8 @@ pub enum TimerTask {
     ExecutionTimeout,
     /// The retention of the closed run is over.
     Retention,
+    /// The closed run has to go to the archives of its namespace. The task is done when it is there.
+    Archive,
 }
 
 /// A task for other clusters. It has everything that they get, except the events. So the run itself is not needed to

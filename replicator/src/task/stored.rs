@@ -69,6 +69,7 @@ impl HistoryTask {
                 since: quarantined.since.0,
             }),
             TaskKind::Diverged => Kind::Diverged(nothing),
+            TaskKind::Visibility(change) => Kind::Visibility(change.clone()),
             TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { scheduled, attempt: n }) => {
                 Kind::TimerWorkflowTaskStartToClose(attempt(*scheduled, *n))
             }
@@ -84,6 +85,7 @@ impl HistoryTask {
             TaskKind::Timer(TimerTask::RunTimeout) => Kind::TimerRunTimeout(nothing),
             TaskKind::Timer(TimerTask::ExecutionTimeout) => Kind::TimerExecutionTimeout(nothing),
             TaskKind::Timer(TimerTask::Retention) => Kind::TimerRetention(nothing),
+            TaskKind::Timer(TimerTask::Archive) => Kind::TimerArchive(nothing),
             TaskKind::Replication(ReplicationTask::History(stretch)) => Kind::ReplicationHistory(wire::TaskHistory {
                 written: stretch.written.0,
                 batch: Some(batch_to_wire(&stretch.batch)),
@@ -136,6 +138,7 @@ impl HistoryTask {
             }
             Kind::TransferReapply(_) => TaskKind::Transfer(TransferTask::Reapply),
             Kind::Diverged(_) => TaskKind::Diverged,
+            Kind::Visibility(change) => TaskKind::Visibility(change),
             Kind::TransferDelete(_) => TaskKind::Transfer(TransferTask::Delete),
             Kind::TransferCall(_) => TaskKind::Transfer(TransferTask::Call),
             Kind::Tombstone(t) => TaskKind::Tombstone(Box::new(Tombstone {
@@ -172,6 +175,7 @@ impl HistoryTask {
             Kind::TimerRunTimeout(_) => TaskKind::Timer(TimerTask::RunTimeout),
             Kind::TimerExecutionTimeout(_) => TaskKind::Timer(TimerTask::ExecutionTimeout),
             Kind::TimerRetention(_) => TaskKind::Timer(TimerTask::Retention),
+            Kind::TimerArchive(_) => TaskKind::Timer(TimerTask::Archive),
             Kind::ReplicationHistory(t) => TaskKind::Replication(ReplicationTask::History(Box::new(HistoryStretch {
                 written: Timestamp(t.written),
                 batch: batch_from_wire(t.batch)?,
@@ -343,6 +347,7 @@ mod tests {
                 TimerTask::RunTimeout,
                 TimerTask::ExecutionTimeout,
                 TimerTask::Retention,
+                TimerTask::Archive,
             ]
             .map(TaskKind::Timer),
         );

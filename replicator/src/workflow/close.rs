@@ -18,6 +18,7 @@ use crate::{
     history::{Branch, HistoryBatch},
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     io::{CurrentWrite, HistoryWrite, Notification, Reply, Report, RequestId, RunChange, RunWrite, VisibilityWrite},
+    namespace::archival,
     task::{Category, HistoryStretch, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
     version::FailoverVersion,
@@ -100,6 +101,7 @@ impl Draft<'_> {
     /// deletion.
     fn finish(&mut self, id: RunId) {
         let retention = self.namespace.retention;
+        let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
         let Some(mut transition) = self.transition(id) else { return };
         if !transition.run.changes.passive {
             transition.flush_buffered();
@@ -119,6 +121,7 @@ impl Draft<'_> {
             // If another branch became current later, retention begins then, so that operators have time to find what
             // lost.
             close.delete_after = run.state.local.resolved.map_or(close.time, |time| time.max(close.time)) + retention;
+            run.changes.archive_at = archive_at;
             run.changes.changed = true;
         }
         request::tell_of_updates(self, id);
@@ -196,10 +199,13 @@ impl Closed {
             state.local.born = TaskId(0);
         }
         let scope = if changes.regenerate { Scope::All } else { Scope::Changed };
-        let diff = match changes.passive && planted(Defect::StandbyKeepsNoTasks) {
+        let mut diff = match changes.passive && planted(Defect::StandbyKeepsNoTasks) {
             false => state.generate_tasks(now, scope, ids),
             true => TaskDiff::default(),
         };
+        if let Some(time) = changes.archive_at {
+            diff = state.archive_at(time, ids, diff);
+        }
         let is_same = changes.batches.is_empty() && changes.backfill.is_empty() && diff.is_empty();
         if !changes.created && !changes.changed && is_same {
             return;

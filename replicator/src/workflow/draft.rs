@@ -139,6 +139,8 @@ pub struct Changes {
     pub backfill: Vec<(usize, HistoryBatch)>,
     /// Events of the batch that is still open. They have ids and are applied.
     pub events: Vec<HistoryEvent>,
+    /// The run has closed, and is to be archived at this time.
+    pub archive_at: Option<Timestamp>,
     /// Whether the run did not exist before.
     pub created: bool,
     /// Whether state changed, by an event or without one.

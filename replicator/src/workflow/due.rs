@@ -25,6 +25,7 @@ use super::{
     workflow_task::WorkflowTask,
 };
 use crate::{
+    defects::{Defect, planted},
     history::event::Attributes,
     ids::{EventId, RunId},
     task::{HistoryTask, TaskKind, TimerTask},
@@ -51,10 +52,16 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     // It no longer rests in a queue.
     entry.state.forget_task(task);
     entry.changes.changed = true;
+    if let TimerTask::Archive = timer {
+        return Fired::Changed;
+    }
     if let TimerTask::Retention = timer {
         let owes = is_active && (entry.state.ties.wanting().next().is_some() || entry.state.callbacks.are_fresh());
+        let owes =
+            owes || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
         return match &mut entry.state.execution.phase {
             // Its parent has not heard of its end yet, or a child that is to end with it, or the receiver of a callback.
+            // Or it is not archived yet.
             Phase::Closed(close) if close.delete_after <= now && owes => {
                 close.delete_after = now + AGAIN;
                 Fired::Stale
@@ -95,7 +102,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
         }
         TimerTask::RunTimeout => time_out_run(draft, run),
         TimerTask::ExecutionTimeout => time_out_chain(&mut transition),
-        TimerTask::Retention => unreachable!("answered above"),
+        TimerTask::Retention | TimerTask::Archive => unreachable!("answered above"),
     };
     if changed && let Some(guarded) = guarded {
         // There is no caller to answer. Whoever watches the run sees that it closed.

@@ -32,6 +32,8 @@ pub struct Outstanding {
     pub execution_timeout: Option<TaskKey>,
     /// Deletes the closed run.
     pub retention: Option<TaskKey>,
+    /// Archives the closed run. Retention waits for it.
+    pub archive: Option<TaskKey>,
     /// Applies the inputs of losing branches to the current run.
     pub reapply: Option<TaskKey>,
     /// Lets operators find a run that diverged.
@@ -70,6 +72,7 @@ impl Outstanding {
             self.run_timeout,
             self.execution_timeout,
             self.retention,
+            self.archive,
         ];
         let transfer =
             attempt(self.workflow_task).into_iter().chain(self.reapply).chain(self.deletion).chain(self.call);
@@ -113,9 +116,14 @@ impl MutableState {
                 TimerTask::RunTimeout => forget(&mut outstanding.run_timeout, task.key),
                 TimerTask::ExecutionTimeout => forget(&mut outstanding.execution_timeout, task.key),
                 TimerTask::Retention => forget(&mut outstanding.retention, task.key),
+                TimerTask::Archive => forget(&mut outstanding.archive, task.key),
                 TimerTask::ActivityRetry { .. } => unreachable!("matched above"),
             },
-            TaskKind::Replication(_) | TaskKind::Quarantined(_) | TaskKind::Diverged | TaskKind::Tombstone(_) => false,
+            TaskKind::Replication(_)
+            | TaskKind::Quarantined(_)
+            | TaskKind::Diverged
+            | TaskKind::Tombstone(_)
+            | TaskKind::Visibility(_) => false,
         }
     }
 }

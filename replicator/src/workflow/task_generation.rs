@@ -70,6 +70,15 @@ impl MutableState {
         self.generate_tasks(now, Scope::All, ids)
     }
 
+    /// Have the closed run archived. A task for an end that lost is replaced, even if it is under way.
+    pub(super) fn archive_at(&mut self, time: Timestamp, ids: &mut TaskIds, diff: TaskDiff) -> TaskDiff {
+        let mut plan = Plan { run: self.run.clone(), ids, diff };
+        let wanted = Wanted::timer(time, self.last_write_version(), TimerTask::Archive);
+        plan.keep_timer(&mut self.local.outstanding.archive, None, false);
+        plan.keep_timer(&mut self.local.outstanding.archive, wanted, false);
+        plan.diff
+    }
+
     /// Whether the run has tasks of its own. A zombie has not: only replication changes it.
     fn is_running(&self) -> bool {
         self.execution.phase == Phase::Running || planted(Defect::ZombieHasTasks) && self.execution.is_zombie()
@@ -224,6 +233,9 @@ impl Plan<'_> {
         self.keep_timer(&mut outstanding.run_timeout, run_timeout, false);
         self.keep_timer(&mut outstanding.execution_timeout, execution_timeout, false);
         self.keep_timer(&mut outstanding.retention, retention, false);
+        if close.is_none() {
+            self.keep_timer(&mut outstanding.archive, None, false);
+        }
     }
 
     /// Inputs of losing branches wait for the active cluster, those of a zombie, too.

@@ -48,7 +48,8 @@ impl MutableState {
     }
 
     /// The run's record, as of now. Sizes are known once the run closed.
-    pub(super) fn visibility(&self) -> VisibilityWrite {
+    #[must_use]
+    pub fn visibility(&self) -> VisibilityWrite {
         let execution = &self.execution;
         let start = &execution.start;
         let close = execution.close();

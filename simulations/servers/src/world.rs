@@ -214,7 +214,9 @@ fn config(plan: &Plan, cluster: usize, number: usize) -> Config {
     let is_one_of_several = plan.hosts[cluster] > 1;
     Config {
         log: Log { level: Level::Error, format: Format::Text, stdout: false },
+        archival: config::Archival::default(),
         persistence: Persistence {
+            lists: Vec::new(),
             location: Location::Memory,
             num_history_shards: plan.shards[cluster],
             backlog: ReplicationBacklog::default(),

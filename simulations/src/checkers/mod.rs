@@ -4,6 +4,7 @@
 mod acknowledged;
 pub(crate) mod agreement;
 mod alone;
+mod archived;
 mod batched;
 mod booked;
 mod branches;
@@ -83,6 +84,11 @@ pub enum Seen<'a> {
     Removed {
         /// Which one.
         namespace: NamespaceId,
+    },
+    /// The archive has taken a closed run.
+    Archived {
+        /// The run.
+        state: &'a MutableState,
     },
     /// The bank carried out an activity's order.
     Booked {
@@ -316,6 +322,7 @@ impl Checkers {
             Box::new(scheduled::Scheduled),
             Box::new(batched::Batched::default()),
             Box::new(alone::Alone),
+            Box::new(archived::Archived::new(plan)),
             Box::new(operated::Operated::new(plan)),
             Box::new(pinned::Pinned::new(plan)),
             Box::new(kin::Kin::new(plan.may_conflict())),

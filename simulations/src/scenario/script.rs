@@ -77,6 +77,7 @@ impl Script {
             retention: None,
             is_paired: false,
             has_versions: false,
+            archives: false,
             duration: Duration::from_secs(1),
             steps: vec![Step { at: Duration::ZERO, what: What::Register(0) }],
         };

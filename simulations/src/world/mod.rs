@@ -4,6 +4,7 @@
 //! [`Event`] lists what may happen. Each event is handled completely before the next. This code does not know what the
 //! core should do. That is for the checkers, which see what becomes durable, what is acknowledged and what is reported.
 
+mod archive;
 mod batches;
 mod calls;
 mod clients;
@@ -36,6 +37,7 @@ use replicator::{
     ids::{BranchId, ClusterId, EventId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, LoadId, Loaded, Reply, Transaction, TransactionId},
     namespace::Namespace,
+    task::TaskKey,
     time::Timestamp,
     version::{FailoverVersion, Topology, VersionHistoryItem},
     workflow::{MutableState, execution::Phase},
@@ -202,6 +204,8 @@ enum Event {
     Timeout(NodeId, u64),
     /// A shard hears of a namespace.
     Told(NodeId, NamespaceId),
+    /// A shard hears whether a run was archived.
+    Archived(NodeId, NamespaceId, TaskKey, bool),
     /// A write reaches the store.
     Written(usize, u64, NodeId, Box<Transaction>),
     /// A store syncs what waits.
@@ -366,6 +370,9 @@ impl World {
             }
             Event::Timeout(node, arming) => self.on_timeout(node, arming),
             Event::Told(node, namespace) => self.on_told(node, namespace),
+            Event::Archived(node, namespace, key, is_archived) => {
+                self.tell(node, |core, now| core.handle_archived(now, namespace, key, is_archived))
+            }
             Event::Written(cluster, incarnation, node, write) => self.on_written(cluster, incarnation, node, write),
             Event::Sync(cluster, incarnation) => self.on_sync(cluster, incarnation),
             Event::Decided(node, id, outcome) => self.on_decided(node, id, outcome),
@@ -408,6 +415,7 @@ impl World {
         let cluster = match event {
             Event::Timeout(node, _)
             | Event::Told(node, _)
+            | Event::Archived(node, ..)
             | Event::Decided(node, ..)
             | Event::Loaded(node, ..)
             | Event::Retire(node) => of_node(node),

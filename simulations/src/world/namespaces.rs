@@ -41,7 +41,10 @@ impl World {
         let all = (0..self.clusters.len()).map(|cluster| (home + cluster) % self.clusters.len());
         let there = all.filter(|cluster| !self.late.contains(cluster));
         let clusters: Vec<ClusterName> = there.map(|cluster| name(cluster).into()).collect();
-        let record = Namespace::global(id, tenant_name(number as u32), clusters, first_version(home), retention);
+        let mut record = Namespace::global(id, tenant_name(number as u32), clusters, first_version(home), retention);
+        if self.plan.archives {
+            record.carried.history_archival = super::archive::enabled();
+        }
         self.clusters[home].records.insert(id, record);
         self.announce(home, id);
         self.publish(home, number);

@@ -156,6 +156,7 @@ impl World {
                     self.call(cluster, to, *request, Purpose::Errand(id, call));
                 }
                 Output::Outbound(sent, request) => self.send_outbound(id, cluster, sent, *request),
+                Output::Archive(key, run) => self.archive(id, cluster, key, &run),
                 Output::Dispatch(dispatch) => self.dispatch(id, cluster, dispatch),
                 Output::Withdraw(run, scheduled) => self.clusters[cluster].matching.withdraw(&run, scheduled),
                 Output::Frame(key, frame) => self.send_frame(id, key, *frame),

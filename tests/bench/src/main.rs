@@ -5,6 +5,7 @@
 
 mod alone;
 mod applications;
+mod archival;
 mod authorization;
 mod catch_up;
 mod confirmed;
@@ -28,6 +29,7 @@ mod scaling;
 mod schedules;
 mod side;
 mod steady;
+mod stores;
 mod timetable;
 mod usage;
 mod verification;
@@ -112,6 +114,10 @@ enum Other {
     Alone(alone::Options),
     /// Whether a loud fairness key holds up others, and whether priorities overtake a backlog, as JSON.
     Fairness(fairness::Options),
+    /// What a workflow costs on each kind of database, and how soon OpenSearch lists it, as JSON.
+    Stores(stores::Options),
+    /// Whether archival to S3 keeps up with a steady load, and outlives the store, as JSON.
+    Archival(archival::Options),
     /// Drills on a schedule, of namespaces under load, as JSON.
     Drills(drills::Options),
     /// Graceful handovers to and fro under half of the load that two clusters of Meridian sustain, as JSON.
@@ -132,6 +138,8 @@ impl Other {
                 return Ok((serde_json::to_value(&figures)?, figures.check()));
             }
             Self::Replication(options) => serde_json::to_value(replication::measure(options).await?)?,
+            Self::Stores(options) => stores::measure(options).await?,
+            Self::Archival(options) => archival::measure(options).await?,
             Self::Conflict(options) => serde_json::to_value(conflict::measure(options).await?)?,
             Self::CatchUp(options) => serde_json::to_value(catch_up::measure(options).await?)?,
             Self::Isolation(options) => serde_json::to_value(isolation::measure(options).await?)?,

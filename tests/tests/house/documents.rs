@@ -184,7 +184,8 @@ fn commands(source: &str, group: &str) -> BTreeMap<String, Option<String>> {
             marks.push_str(line);
             continue;
         }
-        let (name, held) = line.trim_end_matches(',').split_once('(').unwrap_or((line.trim_end_matches(','), ""));
+        let (name, held) =
+            line.trim_end_matches(',').split_once('(').unwrap_or((line.trim_end_matches([',', ' ', '{']), ""));
         let held = held.trim_end_matches(')').rsplit("::").next().unwrap_or_default().to_owned();
         if marks.contains("command(flatten)") {
             commands.extend(self::commands(source, &held));

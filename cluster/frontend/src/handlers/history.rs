@@ -36,7 +36,7 @@ use crate::{
 pub(super) async fn forward(
     frontend: &Frontend,
     call: Call<'_>,
-    request: GetWorkflowExecutionHistoryRequest,
+    request: &GetWorkflowExecutionHistoryRequest,
 ) -> Result<HistoryPage, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
     let token = token(Direction::Forward, &request.next_page_token, run)?;
@@ -151,7 +151,7 @@ impl Reader<'_> {
             }
             None => Bytes::new(),
         };
-        Ok(HistoryPage { history, next_page_token })
+        Ok(HistoryPage { history, next_page_token, archived: false })
     }
 
     /// The event that closed the run, and no events while the run is open.
@@ -174,7 +174,7 @@ impl Reader<'_> {
         let last = decode(last)?.events.pop();
         let mut history = RawHistory::default();
         history.extend(last.as_slice());
-        Ok(HistoryPage { history, next_page_token: Bytes::new() })
+        Ok(HistoryPage { history, ..Default::default() })
     }
 
     /// Wait until the run has the state that is wanted, but not too long. Answers its state then.

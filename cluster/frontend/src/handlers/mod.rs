@@ -1,5 +1,6 @@
 //! A handler for each method, in a file for each family: check, ask, answer.
 
+mod archived;
 mod batch;
 mod cancel;
 mod delete;
@@ -113,7 +114,7 @@ async fn on_namespace(frontend: &Frontend, call: Call<'_>) -> Result<Bytes, Erro
         "DeleteWorkflowExecution" => call!(delete::delete),
         "QueryWorkflow" => call!(query::query),
         "DescribeWorkflowExecution" => call!(describe::describe),
-        "GetWorkflowExecutionHistory" => call!(history::forward),
+        "GetWorkflowExecutionHistory" => call!(archived::history),
         "GetWorkflowExecutionHistoryReverse" => call!(history::reverse),
         "PollWorkflowTaskQueue" => call!(poll_workflow_task::poll),
         "RespondWorkflowTaskCompleted" => call!(respond_workflow_task::completed),
@@ -185,7 +186,7 @@ async fn on_namespace(frontend: &Frontend, call: Call<'_>) -> Result<Bytes, Erro
         | "GetWorkerVersioningRules"
         | "UpdateWorkerVersioningRules"
         | "GetWorkerTaskReachability" => Err(Error::NotAllowed(deployment::NO_BUILD_IDS)),
-        "ListArchivedWorkflowExecutions" => Err(Error::invalid("Cluster is not configured for visibility archival.")),
+        "ListArchivedWorkflowExecutions" => call!(archived::list),
         "CreateSchedule" => call!(schedule::create),
         "DescribeSchedule" => call!(schedule::describe),
         "UpdateSchedule" => call!(schedule::update),

@@ -45,7 +45,7 @@ pub(super) async fn get_cluster_info(
         cluster_name: about.cluster.to_string(),
         history_shard_count: i32::try_from(about.shard_count).unwrap_or(i32::MAX),
         persistence_store: about.store.clone(),
-        visibility_store: about.store.clone(),
+        visibility_store: about.lists.clone(),
         initial_failover_version: about.initial_failover_version,
         failover_version_increment: about.failover_version_increment,
     })

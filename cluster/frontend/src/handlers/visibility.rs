@@ -1,9 +1,8 @@
 //! Lists and counts of runs.
 
 use bytes::Bytes;
-use prost::Message;
 use proto::temporal::api::{
-    common::v1::{Memo, Payload, SearchAttributes, WorkflowExecution, WorkflowType},
+    common::v1::Payload,
     enums::v1::WorkflowExecutionStatus as Status,
     filter::v1::{StartTimeFilter, StatusFilter, WorkflowExecutionFilter, WorkflowTypeFilter},
     workflow::v1::WorkflowExecutionInfo,
@@ -19,7 +18,7 @@ use proto::temporal::api::{
 use replicator::{
     io::{Failure, VisibilityRecord},
     search::{Names, value::shown},
-    time::{Timestamp, proto_duration},
+    time::Timestamp,
 };
 use store::visibility::{
     Count, Page, VisibilityError,
@@ -104,7 +103,7 @@ pub(super) fn names(call: Call<'_>) -> Names<'_> {
     Names::new(&call.namespace.carried.search_attribute_aliases)
 }
 
-fn parse(query: &str, call: Call<'_>) -> Result<Query, Error> {
+pub(super) fn parse(query: &str, call: Call<'_>) -> Result<Query, Error> {
     filter::parse(query, names(call)).map(filter::only_workflows).map_err(Error::invalid)
 }
 
@@ -116,31 +115,9 @@ pub(super) fn refused(error: VisibilityError) -> Error {
 }
 
 /// A run in a list.
-fn info(record: VisibilityRecord, names: Names<'_>) -> WorkflowExecutionInfo {
-    let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
-    let close_time = record.close_time;
-    WorkflowExecutionInfo {
-        execution: Some(WorkflowExecution {
-            workflow_id: record.run.workflow.workflow.to_string(),
-            run_id: record.run.run.to_string(),
-        }),
-        r#type: Some(WorkflowType { name: record.workflow_type }),
-        start_time: Some(record.start_time.into()),
-        close_time: close_time.map(Into::into),
-        status: record.status,
-        history_length: record.history_length,
-        parent_execution: record.parent,
-        execution_time: Some(record.execution_time.into()),
-        // This cluster encoded both. If one cannot be read, that is no reason to fail the whole list.
-        memo: Some(Memo::decode(record.memo).unwrap_or_default()),
-        search_attributes: Some(shown(attributes, names)),
-        task_queue: record.task_queue,
-        state_transition_count: record.state_transitions,
-        history_size_bytes: record.history_size,
-        execution_duration: close_time.map(|close| proto_duration(close.since(record.execution_time))),
-        root_execution: record.root,
-        ..Default::default()
-    }
+pub(super) fn info(record: VisibilityRecord, names: Names<'_>) -> WorkflowExecutionInfo {
+    let info = store::visibility::info(record);
+    WorkflowExecutionInfo { search_attributes: info.search_attributes.map(|all| shown(all, names)), ..info }
 }
 
 /// Counts, with the name of each group's status as a search attribute.
@@ -230,6 +207,7 @@ fn literal(value: &str) -> Result<String, Error> {
 
 #[cfg(test)]
 mod tests {
+    use proto::temporal::api::common::v1::SearchAttributes;
     use replicator::ids::{NamespaceId, RunId, RunKey, WorkflowKey};
 
     use super::*;

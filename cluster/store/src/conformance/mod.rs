@@ -29,9 +29,22 @@ pub trait Fixture: Send + Sync {
     fn survives(&self) -> bool;
 }
 
-/// A test for every case.
+/// A test for every case, or for those about lists.
 #[macro_export]
 macro_rules! suite {
+    (lists of $fixture:expr) => {
+        $crate::suite!(@ $fixture, lists:
+            filters_find_what_they_say,
+            pages_do_not_shift,
+            orders_and_pages_agree,
+            counts_come_in_groups,
+            a_deleted_run_is_not_listed,
+            wrong_queries_are_refused);
+        $crate::suite!(@ $fixture, attributes:
+            runs_are_found_by_what_was_set,
+            what_is_set_changes_with_its_run,
+            pages_by_an_attribute_do_not_shift);
+    };
     ($fixture:expr) => {
         $crate::suite!(@ $fixture, commits:
             conditions_are_checked_in_order,
@@ -54,17 +67,7 @@ macro_rules! suite {
             branches_of_one_run_are_read_and_go_together,
             a_shared_stretch_outlives_its_run,
             a_backlog_comes_with_its_events);
-        $crate::suite!(@ $fixture, lists:
-            filters_find_what_they_say,
-            pages_do_not_shift,
-            orders_and_pages_agree,
-            counts_come_in_groups,
-            a_deleted_run_is_not_listed,
-            wrong_queries_are_refused);
-        $crate::suite!(@ $fixture, attributes:
-            runs_are_found_by_what_was_set,
-            what_is_set_changes_with_its_run,
-            pages_by_an_attribute_do_not_shift);
+        $crate::suite!(lists of $fixture);
         $crate::suite!(@ $fixture, scans:
             runs_come_in_the_order_of_their_names,
             a_run_that_is_gone_is_not_scanned);

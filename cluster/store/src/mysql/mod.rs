@@ -5,7 +5,7 @@
 //! lost a shard can write nothing, whenever its write was sent. Text is stored as bytes, because these databases
 //! compare text by the rules of a language.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use sqlx::{Executor as _, mysql::MySqlPoolOptions};
 use tokio::sync::mpsc;
@@ -28,6 +28,7 @@ use self::writer::Writer;
 pub use self::{options::Options, pool::Pool};
 use crate::{
     Failed, Spawner,
+    copy::Whole,
     group::{self, Queue},
     server::{self, CONNECT_TIMEOUT, ServerStore, shared},
 };
@@ -43,16 +44,7 @@ pub type MysqlStore = ServerStore<Pool>;
 /// release does not know. Or another process has exclusive use of it. Or it could lose what it has committed.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Failed> {
     schema::known(options, schema::inspect(options).await?)?;
-    let settings = session::reading(options);
-    let pool = MySqlPoolOptions::new()
-        .max_connections(options.max_connections.saturating_sub(1).max(1))
-        .acquire_timeout(CONNECT_TIMEOUT)
-        .idle_timeout(IDLE)
-        .max_lifetime(options.max_lifetime)
-        // A broken connection fails when it is used, and is then replaced.
-        .test_before_acquire(false)
-        .after_connect(move |connection, _| Box::pin(session::prepare(connection, settings.clone())))
-        .connect_lazy_with(options.connecting());
+    let pool = connections(options);
     let (jobs, queue) = mpsc::channel(group::QUEUE);
     let mut writer = Writer::new(options.clone());
     writer.open().await?;
@@ -62,6 +54,30 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Fa
     let pool = Pool::new(pool, options.patience());
     let life = shared::life(&pool).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
     Ok(ServerStore::new(jobs, pool, life))
+}
+
+/// Open a database to read it as it is now, whoever writes to it.
+///
+/// # Errors
+///
+/// As [`open`].
+pub async fn snapshot(options: &Options) -> Result<Arc<dyn Whole>, Failed> {
+    schema::known(options, schema::inspect(options).await?)?;
+    let begin = ["COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION READ ONLY"];
+    Ok(server::whole::snapshot(Pool::new(connections(options), options.patience()), &begin).await?)
+}
+
+fn connections(options: &Options) -> sqlx::MySqlPool {
+    let settings = session::reading(options);
+    MySqlPoolOptions::new()
+        .max_connections(options.max_connections.saturating_sub(1).max(1))
+        .acquire_timeout(CONNECT_TIMEOUT)
+        .idle_timeout(IDLE)
+        .max_lifetime(options.max_lifetime)
+        // A broken connection fails when it is used, and is then replaced.
+        .test_before_acquire(false)
+        .after_connect(move |connection, _| Box::pin(session::prepare(connection, settings.clone())))
+        .connect_lazy_with(options.connecting())
 }
 
 /// How long an unused connection is kept.

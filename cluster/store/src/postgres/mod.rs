@@ -5,7 +5,7 @@
 //! shard in it still has the range under which the transactions were decided. So what the writer remembers of workflows
 //! is valid for as long as its writes succeed.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use sqlx::postgres::PgPoolOptions;
 use tokio::sync::mpsc;
@@ -27,6 +27,7 @@ use self::writer::Writer;
 pub use self::{options::Options, pool::Pool};
 use crate::{
     Failed, Spawner,
+    copy::Whole,
     group::{self, Queue},
     server::{self, CONNECT_TIMEOUT, ServerStore, shared},
 };
@@ -42,16 +43,7 @@ pub type PostgresStore = ServerStore<Pool>;
 /// release does not know. Or another process has exclusive use of it.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore, Failed> {
     schema::known(options, schema::inspect(options).await?)?;
-    let settings = session::reading(options);
-    let pool = PgPoolOptions::new()
-        .max_connections(options.max_connections.saturating_sub(1).max(1))
-        .acquire_timeout(CONNECT_TIMEOUT)
-        .idle_timeout(IDLE)
-        .max_lifetime(options.max_lifetime)
-        // A broken connection fails when it is used, and is then replaced.
-        .test_before_acquire(false)
-        .after_connect(move |connection, _| Box::pin(session::prepare(connection, settings.clone())))
-        .connect_lazy_with(options.connecting());
+    let pool = connections(options);
     let (jobs, queue) = mpsc::channel(group::QUEUE);
     let mut writer = Writer::new(options.clone());
     writer.open().await?;
@@ -59,6 +51,33 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore,
     let pool = Pool::new(pool, options.patience());
     let life = shared::life(&pool).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
     Ok(ServerStore::new(jobs, pool, life))
+}
+
+/// Open a database to read it as it is now, whoever writes to it.
+///
+/// # Errors
+///
+/// As [`open`].
+pub async fn snapshot(options: &Options) -> Result<Arc<dyn Whole>, Failed> {
+    schema::known(options, schema::inspect(options).await?)?;
+    let begin = [
+        "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
+        "SET idle_in_transaction_session_timeout = 600000",
+    ];
+    Ok(server::whole::snapshot(Pool::new(connections(options), options.patience()), &begin).await?)
+}
+
+fn connections(options: &Options) -> sqlx::PgPool {
+    let settings = session::reading(options);
+    PgPoolOptions::new()
+        .max_connections(options.max_connections.saturating_sub(1).max(1))
+        .acquire_timeout(CONNECT_TIMEOUT)
+        .idle_timeout(IDLE)
+        .max_lifetime(options.max_lifetime)
+        // A broken connection fails when it is used, and is then replaced.
+        .test_before_acquire(false)
+        .after_connect(move |connection, _| Box::pin(session::prepare(connection, settings.clone())))
+        .connect_lazy_with(options.connecting())
 }
 
 /// How long an unused connection is kept.

@@ -138,15 +138,32 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
 /// It cannot be reached or changed, is in use, or has no tables of this version.
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
-    let mut connection = connect(options).await?;
-    known(options, look(&mut connection, options).await?)?;
-    if !lock::keep_out(&mut connection).await.map_err(failed)? {
-        return Err(Failed(format!("{options} is in use by another process")));
-    }
+    let mut connection = alone(options).await?;
     let count = sqlx::query("UPDATE counter SET value = value + 1 WHERE counter = 5 RETURNING value");
     let life = count.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
     let _ = connection.close().await;
     Ok(life.unwrap_or_default())
+}
+
+/// Refuse a database that a server is using.
+///
+/// # Errors
+///
+/// It is in use, cannot be reached, or is not ours.
+pub async fn check_unused(options: &Options) -> Result<(), Failed> {
+    let _ = alone(options).await?.close().await;
+    Ok(())
+}
+
+/// A connection that keeps all servers out.
+async fn alone(options: &Options) -> Result<PgConnection, Failed> {
+    let mut connection = connect(options).await?;
+    known(options, look(&mut connection, options).await?)?;
+    match lock::keep_out(&mut connection).await {
+        Ok(true) => Ok(connection),
+        Ok(false) => Err(Failed(format!("{options} is in use by another process"))),
+        Err(error) => Err(Failed(format!("{options} cannot be locked: {}", text(&error)))),
+    }
 }
 
 /// The version of tables that this program can work with, or why it cannot.

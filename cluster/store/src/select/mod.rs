@@ -72,9 +72,7 @@ pub(crate) fn list(
     after: Option<&After>,
     first: Option<usize>,
 ) -> Result<Statement, String> {
-    if query.group_by.is_some() {
-        return Err("invalid query: operation is not supported: 'GROUP BY' clause in a list".into());
-    }
+    query.check_for_list()?;
     let columns: Vec<_> = visibility::COLUMNS.split(", ").map(|column| format!("v.{column}")).collect();
     let mut select = Select::new(dialect, format!("SELECT {} ", columns.join(", ")));
     select.source(namespace, query, first);
@@ -100,9 +98,7 @@ pub(crate) fn count(
     query: &Query,
     first: Option<usize>,
 ) -> Result<Statement, String> {
-    if !query.order_by.is_empty() {
-        return Err("invalid query: operation is not supported: 'ORDER BY' clause in a count".into());
-    }
+    query.check_for_count()?;
     let status = if query.group_by.is_some() { "v.status" } else { "CAST(0 AS BIGINT)" };
     let mut select = Select::new(dialect, format!("SELECT {status}, count(*) "));
     select.source(namespace, query, first);

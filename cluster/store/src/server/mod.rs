@@ -21,6 +21,7 @@ mod options;
 mod read;
 pub(crate) mod schema;
 pub(crate) mod shared;
+pub(crate) mod whole;
 pub(crate) mod writer;
 
 pub use self::address::{Address, Tls};

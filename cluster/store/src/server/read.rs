@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use replicator::{
     history::Branch,
-    ids::{BranchId, EventId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
+    ids::{BranchId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{BacklogTask, Loaded, StoredRun},
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
@@ -226,38 +226,11 @@ pub(crate) async fn backlog<D: Database>(
     let after = TaskKey { fire_time: Timestamp::ZERO, id: after };
     let mut backlog = Vec::new();
     for task in tasks(database, shard, Category::Replication, Some(after), limit).await? {
-        let mut found = BacklogTask { task, events: Vec::new(), new_run_events: None };
-        if let Some((batch, new_run)) = stored_task::batches(&found.task) {
-            let workflow = &found.task.run.workflow;
-            let events = batches(database, workflow, &batch.branch, batch.first, batch.next).await?;
-            let new_run = match new_run {
-                Some(batch) => {
-                    batches(database, workflow, &batch.branch, batch.first, batch.next).await?.into_iter().next()
-                }
-                None => None,
-            };
-            (found.events, found.new_run_events) = (events, new_run);
-        }
-        backlog.push(found);
+        let workflow = task.run.workflow.clone();
+        let tree = |tree| Read { database, tree: name::Key { workflow: workflow.clone(), run: Some(tree) } };
+        backlog.push(stored_task::with_events(task, tree).await?);
     }
     Ok(backlog)
-}
-
-/// Read all batches of a stretch; none when the run is gone.
-async fn batches<D: Database>(
-    database: &D,
-    workflow: &WorkflowKey,
-    branch: &Branch,
-    first: EventId,
-    end: EventId,
-) -> Result<Vec<Bytes>, Unavailable> {
-    let wanted = Wanted { first, end, max_events: usize::MAX, max_bytes: usize::MAX };
-    match history(database, workflow, branch, wanted).await {
-        Ok(page) => Ok(page.batches.into_iter().map(|batch| batch.events).collect()),
-        Err(HistoryError::NotFound) => Ok(Vec::new()),
-        Err(HistoryError::DataLoss(text)) => Err(Unavailable(text)),
-        Err(HistoryError::Unavailable(cause)) => Err(cause),
-    }
 }
 
 const NODES: &str = "SELECT n.node, n.txn, n.next, n.previous, n.events FROM name AS t JOIN node AS n ON n.tree = t.row \

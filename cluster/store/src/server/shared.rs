@@ -25,7 +25,11 @@ async fn counter<C: Connection>(connection: &mut C, counter: Counter) -> Result<
     found.first().copied().ok_or_else(missing)
 }
 
-async fn set_counter<C: Connection>(connection: &mut C, counter: Counter, value: i64) -> Result<(), Trouble> {
+pub(super) async fn set_counter<C: Connection>(
+    connection: &mut C,
+    counter: Counter,
+    value: i64,
+) -> Result<(), Trouble> {
     let mut values = Values::default();
     values.add(value).add(counter.number());
     connection.execute("UPDATE counter SET value = $1 WHERE counter = $2", values).await.map(drop)

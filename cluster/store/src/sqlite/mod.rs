@@ -36,8 +36,10 @@ mod script;
 mod statement;
 pub(crate) mod value;
 
+mod whole;
 mod writer;
 
+pub use self::whole::back_up;
 use self::{
     place::Place,
     read::{READERS, Readers},

@@ -14,7 +14,6 @@ pub(crate) enum Counter {
     /// Starts of this cluster.
     Incarnation = 3,
     /// Id of this cluster: sixteen bytes.
-    #[cfg_attr(not(test), expect(dead_code, reason = "the number stands in a statement"))]
     Cluster = 4,
     /// The life of the store, counted from 1.
     Life = 5,

@@ -51,7 +51,8 @@ const KINDS: [ItemKind; 10] = [
     ItemKind::Fate,
 ];
 
-fn kind(number: i64) -> Option<ItemKind> {
+/// The kind of a stored number.
+pub(crate) fn kind(number: i64) -> Option<ItemKind> {
     KINDS.into_iter().find(|kind| self::number(*kind) == number)
 }
 

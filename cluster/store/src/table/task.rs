@@ -39,6 +39,17 @@ pub(crate) fn number(category: Category) -> i64 {
     }
 }
 
+/// All of them.
+pub(crate) const CATEGORIES: [Category; 7] = [
+    Category::Transfer,
+    Category::Timer,
+    Category::Replication,
+    Category::Visibility,
+    Category::Quarantine,
+    Category::Divergence,
+    Category::Tombstone,
+];
+
 impl super::Key for Key {
     const TABLE: &'static str = Row::TABLE;
     const KEY: &'static str = "(shard, category, fire_time, id)";
@@ -71,15 +82,7 @@ mod tests {
 
     #[test]
     fn a_row_is_read_as_written() {
-        let all = [
-            Category::Transfer,
-            Category::Timer,
-            Category::Replication,
-            Category::Visibility,
-            Category::Quarantine,
-            Category::Divergence,
-            Category::Tombstone,
-        ];
+        let all = CATEGORIES;
         for category in all {
             assert_eq!(number(category), category as i64, "the number of the core is the stored number");
             let key = TaskKey { fire_time: Timestamp(i64::MAX), id: TaskId(8) };

@@ -35,6 +35,14 @@ pub(crate) fn entries(search_attributes: &Bytes) -> Vec<(String, Bytes)> {
     keys.collect()
 }
 
+/// The search attributes of a record, each with the values by which it is found.
+#[must_use]
+pub fn fields(record: &VisibilityRecord) -> Vec<(Field, Vec<Value>)> {
+    let attributes = decode(&record.search_attributes);
+    let known = value::each(&attributes).filter(|(name, ..)| name.len() <= Names::LONGEST);
+    known.map(|(name, kind, values)| (Field { name: name.into(), kind }, found_by(kind, values))).collect()
+}
+
 /// By which values a record is found that has this attribute.
 pub(super) fn values(record: &VisibilityRecord, field: &Field) -> Vec<Value> {
     let attributes = decode(&record.search_attributes);

@@ -1,6 +1,5 @@
 //! A list or count in a database: the statement, and the page from its rows.
 
-use bytes::Bytes;
 use replicator::ids::NamespaceId;
 
 use super::{Count, Page, VisibilityError, filter::Query, page_size, token};
@@ -33,15 +32,8 @@ impl<'q> Listing<'q> {
     }
 
     /// The page from these rows. There may be one more row, which shows that there is another page.
-    pub(crate) fn page(&self, mut rows: Vec<Row>) -> Page {
-        let more = rows.len() > self.size;
-        rows.truncate(self.size);
-        let records: Vec<_> = rows.into_iter().map(|row| *row.0).collect();
-        let next = match records.last() {
-            Some(last) if more => token::encode(last, self.query),
-            _ => Bytes::new(),
-        };
-        Page { records, next }
+    pub(crate) fn page(&self, rows: Vec<Row>) -> Page {
+        Page::of(rows.into_iter().map(|row| *row.0).collect(), self.size, self.query)
     }
 }
 

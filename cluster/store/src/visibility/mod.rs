@@ -10,7 +10,10 @@ use crate::contract::Unavailable;
 pub mod filter;
 pub(crate) mod index;
 pub(crate) mod listing;
+mod public;
 pub mod token;
+
+pub use self::{index::fields, public::info};
 
 /// The most runs on a page, and also the default.
 pub const MAX_PAGE_SIZE: usize = 1000;
@@ -22,6 +25,17 @@ pub struct Page {
     pub records: Vec<VisibilityRecord>,
     /// Where to go on; empty: this was all.
     pub next: Bytes,
+}
+
+impl Page {
+    /// The page from the first records of a list. One more than `size` shows that there is another page.
+    #[must_use]
+    pub fn of(mut records: Vec<VisibilityRecord>, size: usize, query: &filter::Query) -> Self {
+        let more = records.len() > size;
+        records.truncate(size);
+        let next = records.last().filter(|_| more).map(|last| token::encode(last, query)).unwrap_or_default();
+        Self { records, next }
+    }
 }
 
 /// An answer to a count.

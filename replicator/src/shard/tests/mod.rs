@@ -1,5 +1,6 @@
 //! Shards of several clusters that tell each other what they wrote, in any order.
 
+mod archival;
 mod children;
 mod confirmations;
 mod convergence;

@@ -2,7 +2,11 @@
 
 use std::{mem, vec, vec::Vec};
 
-use proto::temporal::api::{command::v1::{RequestCancelActivityTaskCommandAttributes, command::Attributes}, enums::v1::CommandType, workflowservice::v1::{SignalWorkflowExecutionRequest, TerminateWorkflowExecutionRequest}};
+use proto::temporal::api::{
+    command::v1::{RequestCancelActivityTaskCommandAttributes, command::Attributes},
+    enums::v1::CommandType,
+    workflowservice::v1::{SignalWorkflowExecutionRequest, TerminateWorkflowExecutionRequest},
+};
 
 use super::world::{A, B, World, activity, command, go_on, topology, workflow};
 use crate::{

@@ -82,6 +82,8 @@ pub(super) struct Cluster {
     pub(super) loses_answers: bool,
     /// Requests to Nexus handlers and to the receivers of callbacks that nobody has taken.
     pub(super) outbound: Vec<(OutboundId, Outbound)>,
+    /// Runs that it wants archived.
+    pub(super) archiving: Vec<crate::task::TaskKey>,
     loads: VecDeque<(crate::io::LoadId, Load)>,
     /// Highest watermark that it acknowledged, by peer.
     pub(super) acked: BTreeMap<usize, i64>,
@@ -135,6 +137,7 @@ impl World {
                 calls,
                 loses_answers,
                 outbound: Vec::new(),
+                archiving: Vec::new(),
                 loads,
                 acked,
                 slow,
@@ -272,6 +275,7 @@ impl World {
                 Output::Report(report) => cluster.reports.push(*report),
                 Output::Dispatch(offer) => cluster.offers.push(offer),
                 Output::Outbound(id, request) => cluster.outbound.push((id, *request)),
+                Output::Archive(key, _) => cluster.archiving.push(key),
                 Output::RefreshNamespace { from, .. } => cluster.asked.push(from),
                 Output::Withdraw(..) | Output::Notify(_) => {}
             }

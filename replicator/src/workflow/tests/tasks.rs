@@ -241,9 +241,11 @@ fn picture(cluster: &Cluster) -> String {
                     TimerTask::RunTimeout => format!("run@{at}"),
                     TimerTask::ExecutionTimeout => format!("execution@{at}"),
                     TimerTask::Retention => format!("retention@{at}"),
+                    TimerTask::Archive => format!("archive@{at}"),
                 },
                 TaskKind::Transfer(TransferTask::Reapply) => "reapply".to_string(),
                 TaskKind::Diverged => "diverged".to_string(),
+                TaskKind::Visibility(_) => "visibility".to_string(),
                 TaskKind::Transfer(TransferTask::Delete) => "delete".to_string(),
                 TaskKind::Transfer(TransferTask::Call) => "call".to_string(),
                 TaskKind::Replication(_) | TaskKind::Quarantined(_) | TaskKind::Tombstone(_) => {

@@ -24,6 +24,7 @@ struct Tree {
 
 #[derive(Clone, Debug)]
 struct Batch {
+    transaction: TaskId,
     next: EventId,
     previous: TaskId,
     events: Bytes,
@@ -48,7 +49,10 @@ impl Trees {
     pub(super) fn write(&mut self, workflow: &WorkflowKey, write: &HistoryWrite) {
         let HistoryWrite { tree, branch, node, next, transaction, previous, events } = write.clone();
         let tree = self.0.entry((workflow.clone(), tree)).or_default();
-        tree.branches.entry(branch).or_default().insert((node, transaction), Batch { next, previous, events });
+        tree.branches
+            .entry(branch)
+            .or_default()
+            .insert((node, transaction), Batch { transaction, next, previous, events });
     }
 
     /// A run is written that was not there: its tree is its own again.
@@ -206,7 +210,11 @@ impl Page {
         }
         self.room.events = self.room.events.saturating_sub(events);
         self.room.bytes = self.room.bytes.saturating_sub(batch.events.len());
-        self.batches.push(StoredBatch { node: Node { first, next: batch.next }, events: batch.events.clone() });
+        self.batches.push(StoredBatch {
+            node: Node { first, next: batch.next },
+            transaction: batch.transaction,
+            events: batch.events.clone(),
+        });
         true
     }
 

@@ -277,6 +277,7 @@ impl World {
                     self.shard.handle_called(self.now, id, Some(Answer::Refused(Why::NotFound)));
                 }
                 Output::Outbound(id, _) => self.shard.handle_delivery(self.now, id, Delivery::Accepted),
+                Output::Archive(key, run) => self.shard.handle_archived(self.now, run.workflow.namespace, key, true),
                 Output::RefreshNamespace { namespace, .. } => {
                     if let Entry::Vacant(unknown) = self.namespaces.entry(namespace) {
                         let told = unknown.insert(global(namespace)).clone();

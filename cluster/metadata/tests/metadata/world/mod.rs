@@ -180,6 +180,8 @@ pub async fn pair() -> (Node, Node) {
 
 pub fn own(name: &str, id: i64, address: impl ToString) -> Own {
     Own {
+        history_archival: Default::default(),
+        visibility_archival: Default::default(),
         name: ClusterName::from(name),
         cluster_id: Uuid::from_u128(id as u128),
         shard_count: 4,

@@ -114,7 +114,8 @@ impl Attribute {
     }
 
     /// What runs without it are sorted by.
-    pub(crate) fn lowest(&self) -> Value {
+    #[must_use]
+    pub fn lowest(&self) -> Value {
         if self.is_text() { Value::Text(String::new()) } else { Value::Number(i64::MIN) }
     }
 

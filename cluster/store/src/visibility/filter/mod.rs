@@ -46,6 +46,32 @@ pub struct Query {
     pub order_by: Vec<Order>,
 }
 
+impl Query {
+    /// Groups belong to counts.
+    ///
+    /// # Errors
+    ///
+    /// The sentence for the caller.
+    pub fn check_for_list(&self) -> Result<(), String> {
+        match self.group_by {
+            None => Ok(()),
+            Some(_) => Err("invalid query: operation is not supported: 'GROUP BY' clause in a list".into()),
+        }
+    }
+
+    /// Orders belong to lists.
+    ///
+    /// # Errors
+    ///
+    /// The sentence for the caller.
+    pub fn check_for_count(&self) -> Result<(), String> {
+        match self.order_by[..] {
+            [] => Ok(()),
+            _ => Err("invalid query: operation is not supported: 'ORDER BY' clause in a count".into()),
+        }
+    }
+}
+
 /// Part of an order.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Order {

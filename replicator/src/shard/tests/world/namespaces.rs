@@ -97,6 +97,12 @@ impl World {
         self.hear(&all);
     }
 
+    /// The namespace archives its histories from now on.
+    pub(in crate::shard::tests) fn enable_archival(&mut self) {
+        self.namespace.carried.history_archival.state = proto::temporal::api::enums::v1::ArchivalState::Enabled;
+        self.hear(&(0..self.count()).collect::<Vec<_>>());
+    }
+
     /// These clusters get the namespace's record.
     pub(in crate::shard::tests) fn hear(&mut self, clusters: &[usize]) {
         for index in clusters {

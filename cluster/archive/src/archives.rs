@@ -1,0 +1,191 @@
+//! The two archives of a cluster.
+
+use std::sync::Arc;
+
+use object_store::ObjectStoreExt as _;
+use prost::Message as _;
+use proto::temporal::api::history::v1::History;
+use replicator::{
+    ids::{EventId, RunKey, ShardId},
+    io::{Load, Loaded, VisibilityWrite},
+    namespace::{Archival, Namespace},
+    time::Timestamp,
+    workflow::MutableState,
+};
+use store::{
+    HistoryError, Store, Unavailable,
+    visibility::{self, Page, VisibilityError, filter::Query},
+};
+use tokio::sync::Semaphore;
+
+use crate::{
+    histories::{self, Events, Text, Wanted},
+    json::{self, trouble},
+    layout,
+    places::{Place, Places},
+    records,
+};
+
+/// Writes runs of a store to them, and reads them back.
+pub struct Archives {
+    store: Arc<dyn Store>,
+    history: Option<Places>,
+    visibility: Option<Places>,
+    /// Kilobytes of history that may be in memory.
+    room: Semaphore,
+}
+
+const ROOM: u32 = 128 << 10;
+
+impl Archives {
+    /// Nothing is asked yet.
+    #[must_use]
+    pub fn new(config: config::Archival, store: Arc<dyn Store>) -> Self {
+        let (history, visibility) = (config.history.map(Places::new), config.visibility.map(Places::new));
+        Self { store, history, visibility, room: Semaphore::new(ROOM as usize) }
+    }
+
+    /// Make sure that a run is in the archives that both the cluster and its namespace enable. A run that is gone or open
+    /// needs nothing. With `looks_first`, nothing is sent that is there already. Answers whether anything is new.
+    ///
+    /// # Errors
+    ///
+    /// [`Unavailable`]: try again.
+    pub async fn keep(
+        &self,
+        namespace: &Namespace,
+        shard: ShardId,
+        run: &RunKey,
+        looks_first: bool,
+    ) -> Result<bool, Unavailable> {
+        let place = |places: &Option<Places>, archival: &Archival| {
+            places.as_ref().zip(archival.place()).map(|(places, uri)| places.of(uri, &namespace.name)).transpose()
+        };
+        let state = match self.store.load(shard, Load::Run(run.clone())).await {
+            Loaded::Run(Some(stored)) => MutableState::decode(stored).map_err(trouble)?,
+            Loaded::Failed(why) => return Err(Unavailable(why)),
+            _ => return Ok(false),
+        };
+        let Some(close) = state.execution.close() else { return Ok(false) };
+        let mut is_new = false;
+        // The history comes first, so that every run of a list has one.
+        if let Some(place) = place(&self.history, &namespace.carried.history_archival)? {
+            let name = format!("{}/{}.json", layout::histories(run), state.last_write_version().0);
+            if !(looks_first && place.has(&name).await?) {
+                let _room = self
+                    .room
+                    .acquire_many(u32::try_from(state.local.history_size >> 10).unwrap_or(ROOM).min(ROOM))
+                    .await;
+                is_new |= place.add(&name, self.text(shard, &state).await?).await?;
+            }
+        }
+        if let Some(place) = place(&self.visibility, &namespace.carried.visibility_archival)? {
+            let name = layout::record(run, close.time);
+            if !(looks_first && place.has(&name).await?) {
+                let (VisibilityWrite::Put(record), mut text) = (state.visibility(), Vec::new());
+                json::write(&visibility::info(*record), &mut text)?;
+                is_new |= place.add(&name, text).await?;
+            }
+            self.remove_lost_ends(&place, shard, &state, &name).await?;
+        }
+        Ok(is_new)
+    }
+
+    async fn text(&self, shard: ShardId, state: &MutableState) -> Result<Vec<u8>, Unavailable> {
+        let (branch, end) = (&state.histories.current().branch, state.next_event_id());
+        let (mut text, mut first) = (Text::default(), EventId::FIRST);
+        while first < end {
+            let page = self.store.read_history(shard, &state.run.workflow, branch, first, end, PAGE).await;
+            for batch in page.map_err(unread)?.batches {
+                History::decode(batch.events).map_err(trouble)?.events.iter().try_for_each(|event| text.add(event))?;
+                first = batch.node.next;
+            }
+        }
+        Ok(text.finish())
+    }
+
+    /// The run may have closed on a branch that lost, and been archived so. Lists would show it twice.
+    async fn remove_lost_ends(
+        &self,
+        place: &Place,
+        shard: ShardId,
+        state: &MutableState,
+        kept: &str,
+    ) -> Result<(), Unavailable> {
+        for lost in state.histories.all().iter().filter(|history| history.branch != state.histories.current().branch) {
+            let end = lost.versions.last().event_id.next();
+            let page =
+                self.store.read_history_reverse(shard, &state.run.workflow, &lost.branch, EventId::FIRST, end, 0).await;
+            let batch = page.map_err(unread)?.batches.pop().and_then(|batch| History::decode(batch.events).ok());
+            let Some(time) = batch.and_then(|batch| batch.events.last()?.event_time) else { continue };
+            let name = layout::record(&state.run, Timestamp::from(&time));
+            if name != kept && place.has(&name).await? {
+                match place.objects.delete(&place.path(&name)).await {
+                    Err(cause @ object_store::Error::PermissionDenied { .. }) => {
+                        tracing::warn!(%cause, "the archive lists a run twice, because it keeps the end that lost");
+                    }
+                    deleted => deleted.map_err(trouble)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Events of an archived run; `None`: there is none, or none may be read.
+    ///
+    /// # Errors
+    ///
+    /// [`Unavailable`].
+    pub async fn history(
+        &self,
+        namespace: &Namespace,
+        run: &RunKey,
+        wanted: Wanted,
+    ) -> Result<Option<Events>, Unavailable> {
+        let uri = &namespace.carried.history_archival.uri;
+        match self.history.as_ref().filter(|places| places.config.is_readable && !uri.is_empty()) {
+            Some(places) => histories::read(&places.of(uri, &namespace.name)?, run, wanted).await,
+            None => Ok(None),
+        }
+    }
+
+    /// A page of archived runs.
+    ///
+    /// # Errors
+    ///
+    /// [`VisibilityError`].
+    pub async fn list(
+        &self,
+        namespace: &Namespace,
+        query: &Query,
+        size: usize,
+        token: &[u8],
+    ) -> Result<Page, VisibilityError> {
+        let invalid = |text: &str| VisibilityError::InvalidArgument(text.into());
+        let places = self.visibility.as_ref().filter(|places| places.config.is_readable);
+        let places =
+            places.ok_or_else(|| invalid("Cluster is not configured for reading archived visibility records."))?;
+        let uri = namespace.carried.visibility_archival.place();
+        let uri = uri.ok_or_else(|| invalid("Namespace is not configured for visibility archival."))?;
+        if query.group_by.is_some() || !query.order_by.is_empty() {
+            return Err(invalid("invalid query: archived runs come by close time, without ORDER BY and GROUP BY"));
+        }
+        let token = str::from_utf8(token).ok().filter(|token| token.is_empty() || token.starts_with(layout::RECORDS));
+        let token = token.ok_or_else(|| invalid("invalid page token: it belongs to no list of archived runs"))?;
+        let place = places.of(uri, &namespace.name).map_err(VisibilityError::Unavailable)?;
+        let page =
+            records::list(&place, namespace.id, query.condition.as_ref(), visibility::page_size(size), token).await;
+        page.map_err(VisibilityError::Unavailable)
+    }
+}
+
+fn unread(error: HistoryError) -> Unavailable {
+    match error {
+        HistoryError::NotFound => trouble("events of the run are gone"),
+        HistoryError::DataLoss(text) => trouble(text),
+        HistoryError::Unavailable(cause) => cause,
+    }
+}
+
+/// Events that are read from the store at a time.
+const PAGE: usize = 500;

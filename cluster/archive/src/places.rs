@@ -1,0 +1,136 @@
+//! From a URI to the folder or bucket that it names.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use config::TlsClient;
+use http_body_util::BodyExt as _;
+use object_store::{
+    ClientOptions, Error, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig,
+    aws::AmazonS3Builder,
+    client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
+    gcp::GoogleCloudStorageBuilder,
+    local::LocalFileSystem,
+    path::Path,
+};
+use store::Unavailable;
+
+use crate::{json::trouble, layout};
+
+/// The providers of one archive.
+pub(crate) struct Places {
+    pub(crate) config: config::Archive,
+    /// By scheme and bucket.
+    open: Mutex<BTreeMap<String, Arc<dyn ObjectStore>>>,
+}
+
+/// The folder of one namespace.
+pub(crate) struct Place {
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) root: String,
+}
+
+impl Places {
+    pub(crate) fn new(config: config::Archive) -> Self {
+        Self { config, open: Mutex::default() }
+    }
+
+    pub(crate) fn of(&self, uri: &str, namespace: &str) -> Result<Place, Unavailable> {
+        let (scheme, rest) = uri.split_once("://").ok_or_else(|| trouble(format!("{uri:?} is no URI")))?;
+        let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
+        // Peers send URIs, too.
+        if !bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
+            return Err(trouble(format!("{uri:?} names no bucket")));
+        }
+        let (mut open, key) =
+            (self.open.lock().unwrap_or_else(PoisonError::into_inner), format!("{scheme}://{bucket}"));
+        let objects = open.get(&key).cloned().map_or_else(|| self.connect(scheme, bucket), Ok)?;
+        open.insert(key, objects.clone());
+        Ok(Place { objects, root: format!("{folder}/{}", layout::name(namespace)) })
+    }
+
+    fn connect(&self, scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, Unavailable> {
+        // The shard tries again.
+        let retry = RetryConfig { max_retries: 2, retry_timeout: PATIENCE, ..RetryConfig::default() };
+        let web = || web::Client::new(&TlsClient::usual("archival")).map(Web).map_err(trouble);
+        Ok(match (scheme, &self.config.s3, &self.config.gs) {
+            ("file", ..) if self.config.has_files && bucket.is_empty() => {
+                Arc::new(LocalFileSystem::new().with_fsync(true))
+            }
+            ("s3", Some(s3), _) => {
+                let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_region(&s3.region);
+                let builder = match s3.endpoint.as_str() {
+                    "" => builder.with_virtual_hosted_style_request(!s3.is_path_style),
+                    endpoint => builder.with_endpoint(endpoint).with_allow_http(true),
+                };
+                let builder = builder.with_disable_bulk_delete(true).with_retry(retry);
+                Arc::new(builder.with_http_connector(web()?).build().map_err(trouble)?)
+            }
+            ("gs", _, Some(credentials)) => {
+                let mut builder = GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket);
+                if !credentials.is_empty() {
+                    builder = builder.with_service_account_path(credentials);
+                }
+                Arc::new(builder.with_retry(retry).with_http_connector(web()?).build().map_err(trouble)?)
+            }
+            _ => return Err(trouble(format!("the configuration has no provider for {scheme}://{bucket}"))),
+        })
+    }
+}
+
+impl Place {
+    pub(crate) fn path(&self, name: &str) -> Path {
+        format!("{}/{name}", self.root).into()
+    }
+
+    pub(crate) async fn has(&self, name: &str) -> Result<bool, Unavailable> {
+        match self.objects.head(&self.path(name)).await {
+            Err(Error::NotFound { .. }) => Ok(false),
+            found => found.map(|_| true).map_err(trouble),
+        }
+    }
+
+    /// Write an object, unless it is there. Answers whether it is new.
+    pub(crate) async fn add(&self, name: &str, bytes: Vec<u8>) -> Result<bool, Unavailable> {
+        match self.objects.put_opts(&self.path(name), bytes.into(), PutMode::Create.into()).await {
+            Ok(_) => Ok(true),
+            // S3 says the same while another write is under way, which may still fail.
+            Err(Error::AlreadyExists { .. }) if self.has(name).await? => Ok(false),
+            Err(error) => Err(trouble(error)),
+        }
+    }
+
+    /// What a folder has, in order: objects with their sizes, and folders without one.
+    pub(crate) async fn children(&self, folder: &str) -> Result<BTreeMap<String, Option<u64>>, Unavailable> {
+        let found = self.objects.list_with_delimiter(Some(&self.path(folder))).await.map_err(trouble)?;
+        let objects = found.objects.into_iter().map(|object| (object.location, Some(object.size)));
+        let all = objects.chain(found.common_prefixes.into_iter().map(|folder| (folder, None)));
+        Ok(all.filter_map(|(path, size)| Some((path.filename()?.to_owned(), size))).collect())
+    }
+}
+
+/// Our client of HTTP, for the library.
+#[derive(Clone, Debug)]
+struct Web(web::Client);
+
+impl HttpConnector for Web {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Web {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let request = http::Request::from_parts(head, body.collect().await?.to_bytes());
+        let response = self.0.send(request, PATIENCE).await;
+        Ok(response.map_err(|why| HttpError::new_boxed(HttpErrorKind::Request, why.into()))?.map(Into::into))
+    }
+}
+
+/// Enough for the largest history.
+const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,0 +1,138 @@
+//! `archival` and `namespaceDefaults.archival`: where closed runs may go.
+
+use crate::{report::Report, section::Section};
+
+/// The two archives of a cluster.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Archival {
+    /// For histories; `None`: it is disabled.
+    pub history: Option<Archive>,
+    /// For records of lists.
+    pub visibility: Option<Archive>,
+}
+
+/// An archive that is enabled. It has at least one provider.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Archive {
+    /// Whether calls may read from it.
+    pub is_readable: bool,
+    /// Whether `file://` is allowed.
+    pub has_files: bool,
+    /// How `s3://` is reached, if it is allowed.
+    pub s3: Option<S3>,
+    /// The file with the credentials for `gs://`, if that is allowed. Empty: those of the environment.
+    pub gs: Option<String>,
+    /// Whether new namespaces use it unless they say otherwise.
+    pub is_default: bool,
+    /// For namespaces that name no URI.
+    pub default_uri: String,
+}
+
+/// How S3 is reached. Credentials come from the environment.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct S3 {
+    /// The region.
+    pub region: String,
+    /// The URL of the server; empty: that of AWS.
+    pub endpoint: String,
+    /// Whether the bucket is part of the path also at AWS.
+    pub is_path_style: bool,
+}
+
+impl Archival {
+    pub(crate) fn read(root: &mut Section<'_>, report: &mut Report) -> Option<Self> {
+        let (mut archival, mut namespaces) =
+            root.section("archival", report).zip(root.section("namespaceDefaults", report))?;
+        let mut defaults = namespaces.section("archival", report)?;
+        let [history, visibility] = ["history", "visibility"]
+            .map(|key| Archive::read(archival.section(key, report)?, defaults.section(key, report)?, report));
+        for section in [archival, defaults, namespaces] {
+            section.finish(report);
+        }
+        Some(Self { history: history?, visibility: visibility? })
+    }
+}
+
+impl Archive {
+    /// How URIs may begin.
+    #[must_use]
+    pub fn schemes(&self) -> Vec<String> {
+        let all = [("file:///", self.has_files), ("s3://", self.s3.is_some()), ("gs://", self.gs.is_some())];
+        all.into_iter().filter(|(_, is_allowed)| *is_allowed).map(|(scheme, _)| scheme.to_owned()).collect()
+    }
+
+    fn read(mut section: Section<'_>, mut defaults: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
+        if !section.choice_in_any_case("state", &STATES, report)? {
+            return Some(None);
+        }
+        let mut archive = Self {
+            is_readable: section.boolean("enableRead", report)?,
+            is_default: defaults.choice_in_any_case("state", &STATES, report)?,
+            default_uri: defaults.text("URI", report)?,
+            ..Self::default()
+        };
+        let mut providers = section.section("provider", report)?;
+        for name in providers.names().filter(|name| ["filestore", "s3store", "gstorage"].contains(name)) {
+            let mut provider = providers.section(name, report)?;
+            match name {
+                "filestore" => {
+                    archive.has_files = true;
+                    for key in ["fileMode", "dirMode"] {
+                        provider.inert(key, "the umask of the process decides", report);
+                    }
+                }
+                "s3store" => archive.s3 = Some(S3::read(&mut provider, report)?),
+                _ => archive.gs = provider.text("credentialsPath", report),
+            }
+            provider.finish(report);
+        }
+        let (schemes, uri) = (archive.schemes(), &archive.default_uri);
+        if schemes.is_empty() {
+            report.problem(section.path("provider"), "is missing; filestore, s3store or gstorage is required");
+        } else if (archive.is_default || !uri.is_empty()) && !schemes.iter().any(|scheme| uri.starts_with(scheme)) {
+            report.problem(
+                defaults.path("URI"),
+                format!("is {uri:?}; one that begins with {} is required", schemes.join(" or ")),
+            );
+        }
+        providers.finish(report);
+        section.finish(report);
+        defaults.finish(report);
+        Some(Some(archive))
+    }
+}
+
+impl S3 {
+    fn read(section: &mut Section<'_>, report: &mut Report) -> Option<Self> {
+        let region = section.required_text("region", "the region of the buckets", report);
+        let endpoint = section.text("endpoint", report)?;
+        if !endpoint.is_empty() && !["http://", "https://"].iter().any(|scheme| endpoint.starts_with(scheme)) {
+            report.problem(section.path("endpoint"), "is no URL; one that begins with https:// or http:// is required");
+        }
+        section.inert("logLevel", "the server logs what fails", report);
+        Some(Self { is_path_style: section.boolean("s3ForcePathStyle", report)?, region: region?, endpoint })
+    }
+}
+
+const STATES: [(&str, bool); 3] = [("disabled", false), ("enabled", true), ("paused", false)];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::section::tests::read;
+
+    fn problems(history: &str, default: &str) -> String {
+        let text =
+            format!("{{archival: {{history: {history}}}, namespaceDefaults: {{archival: {{history: {default}}}}}}}");
+        read("r", &text, |mut root, report| Archival::read(&mut root, report)).1.join("\n")
+    }
+
+    #[test]
+    fn an_archive_needs_a_provider_for_its_default() {
+        let files = "{state: enabled, provider: {filestore: {}}}";
+        assert_eq!(problems(files, "{state: enabled, URI: 'file:///a'}"), "");
+        assert!(problems(files, "{URI: 's3://a'}").starts_with("! r.namespaceDefaults.archival.history.URI"));
+        assert!(problems("{state: enabled}", "{}").starts_with("! r.archival.history.provider: is missing"));
+        assert_eq!(problems("{state: disabled}", "{URI: 's3://a'}"), "");
+    }
+}

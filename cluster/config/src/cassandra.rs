@@ -1,0 +1,145 @@
+//! `persistence.datastores.NAME.cassandra`: where a keyspace is.
+
+use std::{fmt, net::Ipv6Addr, time::Duration};
+
+use crate::{address, report::Report, section::Section, tls::TlsClient};
+
+/// A keyspace of Cassandra or ScyllaDB.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Keyspace {
+    /// Some of its nodes, as `host:port`.
+    pub nodes: Vec<String>,
+    /// Its name.
+    pub name: String,
+    /// The only datacenter that is asked.
+    pub datacenter: Option<String>,
+    /// Who connects.
+    pub login: Option<Login>,
+    /// TLS to the nodes; `None`: there is none.
+    pub tls: Option<TlsClient>,
+    /// Whether reads and writes need a majority of all datacenters together.
+    pub is_quorum_global: bool,
+    /// The same of conditions.
+    pub is_serial_global: bool,
+    /// Connections to each node; `None`: the default.
+    pub connections: Option<usize>,
+    /// How long a connection may take to stand.
+    pub connect_timeout: Option<Duration>,
+    /// How long an answer may take.
+    pub timeout: Option<Duration>,
+}
+
+/// A user of a server.
+#[derive(Clone, Eq, PartialEq)]
+pub struct Login {
+    /// The name.
+    pub user: String,
+    /// Never shown.
+    pub password: String,
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
+impl Login {
+    /// The user at `key` with the `password` beside it, if there is one.
+    pub(crate) fn read<'a>(section: &mut Section<'a>, key: &'a str, report: &mut Report) -> Option<Self> {
+        let (user, password) = section.text(key, report).zip(section.text("password", report))?;
+        (!user.is_empty()).then_some(Self { user, password })
+    }
+}
+
+impl Keyspace {
+    /// Nodes from a list with commas. Those that name no port have this one, or the usual one.
+    #[must_use]
+    pub fn nodes(hosts: &str, port: Option<u16>) -> Option<Vec<String>> {
+        let port = port.unwrap_or(9042);
+        let node = |host: &str| match host {
+            _ if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]:{port}"),
+            _ if host.contains(':') && !host.ends_with(']') => host.to_owned(),
+            _ => format!("{host}:{port}"),
+        };
+        hosts.split(',').map(|host| Some(node(host.trim())).filter(|node| address::can_be_dialled(node))).collect()
+    }
+
+    pub(crate) fn read(mut section: Section<'_>, report: &mut Report) -> Option<Self> {
+        let hosts = section.required_text("hosts", "a list of hosts with commas", report);
+        let nodes = hosts.zip(section.port("port", report)).and_then(|(hosts, port)| {
+            let nodes = Self::nodes(&hosts, port);
+            if nodes.is_none() {
+                report.problem(section.path("hosts"), format!("is {hosts:?}; a list of hosts with commas is required"));
+            }
+            nodes
+        });
+        let name = section.required_text("keyspace", "the name of a keyspace", report);
+        let datacenter = section.text("datacenter", report).filter(|name| !name.is_empty());
+        let login = Login::read(&mut section, "user", report);
+        let tls = TlsClient::of_datastore(&mut section, report);
+        if tls.iter().flatten().any(|tls| tls.verify_host && tls.server_name.is_some()) {
+            report.problem(
+                section.path("tls.serverName"),
+                "does not exist yet; the certificate of a node must name its IP address",
+            );
+        }
+        let connections = section.is_set("maxConns").then(|| section.integer("maxConns", 1..=1000, report)).flatten();
+        let [connect_timeout, timeout] =
+            ["connectTimeout", "timeout"].map(|key| section.duration(key, report).filter(|time| !time.is_zero()));
+        let levels = section.section("consistency", report).and_then(|levels| read_consistency(levels, report));
+        section.inert("writeTimeout", "timeout holds for writes, too", report);
+        section.inert("allowedAuthenticators", "every authenticator gets the user and the password", report);
+        for key in ["disableInitialHostLookup", "addressTranslator"] {
+            section.refused(key, "does not exist yet; nodes are reached at the addresses that they name", report);
+        }
+        section.finish(report);
+        let (is_quorum_global, is_serial_global) = levels?;
+        let connections = connections.and_then(|count| usize::try_from(count).ok());
+        Some(Self {
+            nodes: nodes?,
+            name: name?,
+            datacenter,
+            login,
+            tls: tls?,
+            is_quorum_global,
+            is_serial_global,
+            connections,
+            connect_timeout,
+            timeout,
+        })
+    }
+}
+
+/// Weaker levels are missing on purpose: a read could miss what was acknowledged.
+fn read_consistency(mut levels: Section<'_>, report: &mut Report) -> Option<(bool, bool)> {
+    let mut default = levels.section("default", report)?;
+    let quorum = default.choice_in_any_case("consistency", &[("local_quorum", false), ("quorum", true)], report);
+    let serial = default.choice_in_any_case("serialConsistency", &[("local_serial", false), ("serial", true)], report);
+    default.finish(report);
+    levels.finish(report);
+    quorum.zip(serial)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::section::tests::read;
+
+    #[test]
+    fn a_keyspace_as_temporal_names_it() {
+        let text = "{hosts: 'a, b:1, ::1', port: 2, keyspace: k, user: me, password: hunter2, \
+                    consistency: {default: {consistency: LOCAL_QUORUM, serialConsistency: SERIAL}}}";
+        let (found, report) = read("c", text, Keyspace::read);
+        let found = found.expect("accepted");
+        assert_eq!((found.nodes.join(" ").as_str(), report.len()), ("a:2 b:1 [::1]:2", 0));
+        assert!(found.is_serial_global && !found.is_quorum_global && !format!("{found:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn what_could_lose_writes_or_leads_nowhere_is_refused() {
+        let (_, report) = read("c", "{hosts: 'a,,b', consistency: {default: {consistency: ONE}}}", Keyspace::read);
+        let keys: Vec<_> = report.iter().filter_map(|line| line.split(':').next()).collect();
+        assert_eq!(keys, ["! c.hosts", "! c.keyspace", "! c.consistency.default.consistency"]);
+    }
+}

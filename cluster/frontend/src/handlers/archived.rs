@@ -1,0 +1,69 @@
+//! Runs that only the archives still have.
+
+use archive::Wanted;
+use proto::temporal::api::{
+    enums::v1::HistoryEventFilterType as Filter,
+    workflowservice::v1::{
+        GetWorkflowExecutionHistoryRequest, ListArchivedWorkflowExecutionsRequest,
+        ListArchivedWorkflowExecutionsResponse,
+    },
+};
+use replicator::{ids::RunKey, io::Failure};
+
+use super::{Call, history, visibility};
+use crate::{answer::HistoryPage, errors::Error, frontend::Frontend, validation};
+
+/// How the tokens of archived histories begin.
+const MARK: &str = "archived ";
+
+/// A history from the store, or else from the archive.
+pub(super) async fn history(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: GetWorkflowExecutionHistoryRequest,
+) -> Result<HistoryPage, Error> {
+    let place = |token: &[u8]| {
+        let (version, byte) = str::from_utf8(token).ok()?.strip_prefix(MARK)?.split_once(' ')?;
+        version.parse().ok().zip(byte.parse().ok())
+    };
+    let from = place(&request.next_page_token);
+    let missing = match from {
+        Some(_) => Failure::NotFound("the archive has no such history".into()),
+        None => match history::forward(frontend, call, &request).await {
+            // A reader that has some pages from the store would get them again.
+            Err(Error::Refused(missing @ Failure::NotFound(_))) if request.next_page_token.is_empty() => missing,
+            answer => return answer,
+        },
+    };
+    let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
+    let (Some(archives), Some(run), false) = (&frontend.archives, run, request.skip_archival) else {
+        return Err(missing.into());
+    };
+    let wanted = match request.history_event_filter_type() {
+        Filter::CloseEvent => Wanted::Last,
+        _ => Wanted::Page(validation::page_size(request.maximum_page_size), from),
+    };
+    let found = Box::pin(archives.history(call.namespace, &RunKey { workflow, run }, wanted)).await;
+    let found = found.map_err(|cause| Failure::Unavailable(cause.0))?.ok_or(missing)?;
+    let next_page_token =
+        found.next.map(|(version, byte)| format!("{MARK}{version} {byte}")).unwrap_or_default().into();
+    let mut page = HistoryPage { next_page_token, archived: true, ..HistoryPage::default() };
+    page.history.extend(&found.events);
+    Ok(page)
+}
+
+pub(super) async fn list(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: ListArchivedWorkflowExecutionsRequest,
+) -> Result<ListArchivedWorkflowExecutionsResponse, Error> {
+    let archives = frontend
+        .archives
+        .as_ref()
+        .ok_or_else(|| Error::invalid("Cluster is not configured for visibility archival."))?;
+    let (query, size) = (visibility::parse(&request.query, call)?, usize::try_from(request.page_size).unwrap_or(0));
+    let page =
+        archives.list(call.namespace, &query, size, &request.next_page_token).await.map_err(visibility::refused)?;
+    let executions = page.records.into_iter().map(|record| visibility::info(record, visibility::names(call))).collect();
+    Ok(ListArchivedWorkflowExecutionsResponse { executions, next_page_token: page.next })
+}

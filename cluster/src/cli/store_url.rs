@@ -1,0 +1,136 @@
+//! A database or an index as commands name it. No message repeats a URL, because it may hold a password.
+
+use std::{collections::BTreeMap, convert::Infallible, fmt, path::PathBuf, str::FromStr};
+
+use config::{Keyspace, Login, Pem, PemSource, SearchIndex, TlsClient, TlsIdentity};
+use percent_encoding::percent_decode_str;
+use store::{Failed, cassandra, mysql, postgres};
+
+use crate::storage;
+
+/// What was typed.
+#[derive(Clone)]
+pub(super) struct StoreUrl(String);
+
+/// What it names.
+pub(super) enum Named {
+    File(PathBuf),
+    Postgres(postgres::Options),
+    Mysql(mysql::Options),
+    Cassandra(cassandra::Options),
+    Search(SearchIndex),
+}
+
+impl FromStr for StoreUrl {
+    type Err = Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        Ok(Self(text.to_owned()))
+    }
+}
+
+impl fmt::Debug for StoreUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoreUrl").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Display for Named {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => path.display().fmt(f),
+            Self::Postgres(options) => options.fmt(f),
+            Self::Mysql(options) => options.fmt(f),
+            Self::Cassandra(options) => options.fmt(f),
+            Self::Search(index) => write!(f, "index {} at {}", index.name, index.origin),
+        }
+    }
+}
+
+impl StoreUrl {
+    pub(super) fn read(&self) -> Result<Named, Failed> {
+        let Some((scheme, rest)) = self.0.split_once("://") else { return Ok(Named::File(self.0.as_str().into())) };
+        match scheme {
+            "postgres" | "postgresql" => postgres::Options::from_url(&self.0).map(Named::Postgres),
+            "mysql" | "mariadb" => mysql::Options::from_url(&self.0).map(Named::Mysql),
+            "cassandra" | "http" | "https" => read(scheme, rest),
+            _ => Err(wrong("it begins with none of postgres://, mysql://, cassandra://, http:// and https://")),
+        }
+    }
+}
+
+/// `USER:PASSWORD@HOSTS/NAME?KEY=VALUE`, with the keys of a configuration file.
+fn read(scheme: &str, rest: &str) -> Result<Named, Failed> {
+    let plain = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let pair =
+        |text: &str, sign| text.split_once(sign).map_or((plain(text), String::new()), |(a, b)| (plain(a), plain(b)));
+    let (login, rest) = rest.rsplit_once('@').map_or((None, rest), |(login, rest)| (Some(pair(login, ':')), rest));
+    let login = login.map(|(user, password)| Login { user, password });
+    let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
+    let (hosts, name) =
+        rest.split_once('/').filter(|(_, name)| !name.is_empty()).ok_or_else(|| wrong("no name follows the host"))?;
+    let mut settings: BTreeMap<_, _> = settings.split_terminator('&').map(|setting| pair(setting, '=')).collect();
+    let mut file =
+        |key: &str| settings.remove(key).map(|path| Pem { path: key.into(), source: PemSource::File(path.into()) });
+    let (authority, identity) = match (file("caFile"), file("certFile"), file("keyFile")) {
+        (authority, Some(certificate), Some(key)) => (authority, Some(TlsIdentity { certificate, key })),
+        (authority, None, None) => (authority, None),
+        _ => return Err(wrong("certFile and keyFile belong together")),
+    };
+    let mut switch = |key| {
+        settings
+            .remove(key)
+            .map(|value| value.parse())
+            .transpose()
+            .map_err(|_| wrong(&format!("{key} is true or false")))
+    };
+    let is_secured = switch("tls")?.unwrap_or(authority.is_some() || identity.is_some());
+    let verify_host = switch("enableHostVerification")?.unwrap_or(scheme != "http");
+    let tls = TlsClient {
+        identity,
+        authorities: authority.into_iter().collect(),
+        verify_host,
+        ..TlsClient::usual("the URL")
+    };
+    let datacenter = settings.remove("datacenter");
+    if !settings.is_empty() {
+        return Err(wrong("its keys may be datacenter, tls, caFile, certFile, keyFile and enableHostVerification"));
+    }
+    let name = name.to_owned();
+    match scheme {
+        "cassandra" => {
+            let nodes = Keyspace::nodes(hosts, None).ok_or_else(|| wrong("a host is not HOST or HOST:PORT"))?;
+            let keyspace =
+                Keyspace { nodes, name, datacenter, login, tls: is_secured.then_some(tls), ..Keyspace::default() };
+            storage::keyspace(&keyspace).map(Named::Cassandra)
+        }
+        "http" if is_secured => Err(wrong("TLS needs https://")),
+        _ if !SearchIndex::is_name(&name) => Err(wrong("the name of an index has small letters, digits and - _ .")),
+        _ => Ok(Named::Search(SearchIndex { origin: format!("{scheme}://{hosts}"), name, login, tls })),
+    }
+}
+
+fn wrong(why: &str) -> Failed {
+    Failed(format!("the URL of the store is wrong: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_names_its_store_and_never_shows_the_password() {
+        for (url, expected) in [
+            ("cassandra://me:hunter2@a,b:1/k?datacenter=east", "keyspace k at a:9042,b:1"),
+            ("http://me:hunter2/?@@es:9200/runs", "index runs at http://es:9200"),
+            ("cassandra://me:hunter2@a", "no name follows the host"),
+            ("cassandra://a/k?password=hunter2", "and enableHostVerification"),
+            ("http://me:hunter2@es/runs?tls=true", "TLS needs https://"),
+            ("https://me:hunter2@es/*", "digits and - _ ."),
+        ] {
+            let url = StoreUrl(url.into());
+            let said = url.read().map_or_else(|failed| failed.0, |named| named.to_string());
+            assert!(said.ends_with(expected) && !format!("{said}{url:?}").contains("hunter2"), "{said}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! `meridian visibility`: looks after lists that are apart from the store.
+
+use std::{
+    fmt,
+    io::{self, Write as _},
+    time::Duration,
+};
+
+use proto::meridian::visibility::v1::{
+    self as wire, DescribeRebuildRequest, RebuildVisibilityRequest, visibility_service_client::VisibilityServiceClient,
+};
+use serde::Serialize;
+
+use super::{Answer, Failed, Output, connection::Address, text::Text};
+
+/// The commands about visibility stores.
+#[derive(Debug, clap::Subcommand)]
+pub enum Visibility {
+    /// Write every run of the store to the indexes again, and remove from them what the store does not have. The servers
+    /// do the work, and go on if this command is interrupted.
+    Rebuild(Rebuild),
+}
+
+/// What is rebuilt.
+#[derive(Debug, clap::Args)]
+pub struct Rebuild {
+    /// The name of a datastore. Without it, both visibility stores are rebuilt.
+    #[arg(long, value_name = "NAME")]
+    index: Option<String>,
+    /// Begin nothing, and wait for the last rebuild.
+    #[arg(long, conflicts_with = "index")]
+    attach: bool,
+    #[command(flatten)]
+    address: Address,
+}
+
+#[derive(Debug, Serialize)]
+struct Standing {
+    indexes: Vec<Progress>,
+}
+
+#[derive(Debug, Serialize)]
+struct Progress {
+    name: Text,
+    written: i64,
+    removed: i64,
+    shards_left: usize,
+    trouble: Option<Text>,
+}
+
+impl Visibility {
+    /// Do it.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`] when the server refuses or is gone.
+    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        let Self::Rebuild(Rebuild { index, attach, address }) = self;
+        let failed = |status| address.failed("rebuild lists", &status);
+        let mut client = VisibilityServiceClient::new(address.connect().await?);
+        let mut number = None;
+        if !attach {
+            let request = RebuildVisibilityRequest { index: index.clone().unwrap_or_default() };
+            number = Some(client.rebuild_visibility(request).await.map_err(failed)?.into_inner().number);
+        }
+        let mut told = String::new();
+        loop {
+            let rebuild = client.describe_rebuild(DescribeRebuildRequest {}).await.map_err(failed)?.into_inner();
+            if rebuild.number == 0 {
+                return Err(Failed("no rebuild was begun".into()));
+            }
+            if *number.get_or_insert(rebuild.number) != rebuild.number {
+                return Err(Failed("another rebuild has taken the place of this one".into()));
+            }
+            let standing = Standing { indexes: rebuild.indexes.into_iter().map(Progress::of).collect() };
+            if standing.indexes.iter().all(|index| index.shards_left == 0) {
+                return standing.write(output);
+            }
+            if std::mem::replace(&mut told, standing.render(Output::Text)) != told {
+                let _ = io::stderr().write_all(told.as_bytes());
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+impl Progress {
+    fn of((name, progress): (String, wire::Progress)) -> Self {
+        let wire::Progress { shard_ids, written, removed, trouble } = progress;
+        Self {
+            name: name.into(),
+            written,
+            removed,
+            shards_left: shard_ids.len(),
+            trouble: (!trouble.is_empty()).then(|| trouble.into()),
+        }
+    }
+}
+
+impl fmt::Display for Standing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Progress { name, written, removed, shards_left, trouble } in &self.indexes {
+            write!(f, "{name}: {written} runs written, {removed} removed, ")?;
+            match (shards_left, trouble) {
+                (0, _) => writeln!(f, "done")?,
+                (_, None) => writeln!(f, "{shards_left} shards left")?,
+                (_, Some(trouble)) => writeln!(f, "waiting: {trouble}")?,
+            }
+        }
+        Ok(())
+    }
+}

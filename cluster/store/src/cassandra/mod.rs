@@ -1,0 +1,388 @@
+//! The store over Cassandra, and over ScyllaDB by the same protocol.
+//!
+//! A shard is one partition of `records`, and has a `writer` of its own. History is in `nodes`, and is written before the
+//! batch that makes it count. This store has no lists: they need a visibility store beside it.
+
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use bytes::Bytes;
+use replicator::{
+    history::Branch,
+    ids::{EventId, Life, NamespaceId, RangeId, RunId, ShardId, WorkflowId, WorkflowKey},
+    io::{CommitOutcome, Load, Loaded, Transaction},
+    time::Timestamp,
+};
+use tokio::sync::{mpsc, oneshot};
+use uuid::Uuid;
+
+mod options;
+mod session;
+
+mod keys;
+mod nodes;
+mod records;
+pub mod schema;
+
+mod gaps;
+mod plan;
+mod read;
+mod shared;
+mod sweep;
+mod writer;
+
+pub use self::options::{Consistency, Options, SerialConsistency};
+use self::{
+    keys::{ONLY, STATE},
+    nodes::Nodes,
+    records::{Changes, Records},
+    shared::{ACKS, CLUSTER, CLUSTERS, DOCUMENT, ENTRY, Found, MEMBERS, MESSAGE},
+    writer::Writer,
+};
+use crate::{
+    Answer, ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
+    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, Unavailable,
+    copy::{Counters, Inventory, Whole},
+    group::{self, Job, Queue},
+    page::{self, HISTORY_BYTES, Wanted},
+    reads,
+    server::{self, writer::Never},
+    table::counter::Counter,
+    visibility::{Count, Page, VisibilityError, filter::Query},
+};
+
+/// Open a keyspace whose tables are prepared ([`schema::setup`]). Its writers run on `spawner`.
+///
+/// # Errors
+///
+/// It cannot be reached. Or its tables are missing, belong to another program, or have a version that this release does
+/// not know.
+pub async fn open(options: &Options, spawner: &Spawner) -> Result<CassandraStore, Failed> {
+    let tables = Arc::new(Tables::open(options).await?);
+    let life = tables.life(false).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
+    spawner(Box::pin(sweep::run(Arc::downgrade(&tables))));
+    Ok(CassandraStore {
+        tables,
+        life: Life::counted(life),
+        spawner: spawner.clone(),
+        writers: Mutex::new(Some(BTreeMap::new())),
+    })
+}
+
+/// The tables of a keyspace.
+struct Tables {
+    records: Records,
+    nodes: Nodes,
+    /// Differs from that of a copy.
+    place: i64,
+    /// By shared partition.
+    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+impl Tables {
+    async fn open(options: &Options) -> Result<Self, Failed> {
+        let failed = |cause: Unavailable| Failed(format!("{options} cannot be opened: {cause}"));
+        let session = Arc::new(session::connect(options).await?);
+        let (found, place) = schema::look(&session, options).await?;
+        server::schema::known(options, found, schema::VERSION)?;
+        session::check_datacenters(&session, options)?;
+        session.use_keyspace(&options.keyspace, true).await.map_err(session::unavailable).map_err(failed)?;
+        let records = Records::prepare(session.clone(), options.serial_consistency).await.map_err(failed)?;
+        Ok(Self { records, nodes: Nodes::prepare(session).await.map_err(failed)?, place, turns: Mutex::default() })
+    }
+
+    fn turn(&self, part: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner).entry(part.to_owned()).or_default().clone()
+    }
+}
+
+type Jobs = mpsc::Sender<Job<Never>>;
+
+/// The store.
+pub struct CassandraStore {
+    tables: Arc<Tables>,
+    life: Life,
+    spawner: Spawner,
+    /// `None`: the store is closed.
+    writers: Mutex<Option<BTreeMap<ShardId, Jobs>>>,
+}
+
+impl CassandraStore {
+    /// Remove history that belongs to no run, and answer of how many runs. The store does so by itself twice a day.
+    ///
+    /// # Errors
+    ///
+    /// [`Unavailable`].
+    pub async fn sweep(&self) -> Result<u64, Unavailable> {
+        self.tables.sweep().await
+    }
+
+    fn writer(&self, shard: ShardId) -> Result<Jobs, Unavailable> {
+        let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
+        let jobs = writers.as_mut().ok_or_else(reads::closed)?.entry(shard).or_insert_with(|| {
+            let (jobs, queue) = mpsc::channel(group::QUEUE);
+            (self.spawner)(Box::pin(Writer::new(self.tables.clone(), shard).run(Queue::new(queue))));
+            jobs
+        });
+        Ok(jobs.clone())
+    }
+
+    fn change<'a, T: Send + 'a>(
+        &'a self,
+        part: &'a str,
+        decide: impl Fn(&Found, &mut Changes) -> T + Send + Sync + 'a,
+    ) -> Answer<'a, Result<T, Unavailable>> {
+        Box::pin(async move { Ok(self.tables.change(part, ENTRY, decide).await?) })
+    }
+}
+
+impl Store for CassandraStore {
+    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+        Box::pin(async move { reads::commit(&self.writer(transaction.shard)?, transaction).await })
+    }
+
+    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
+        let loaded = async move {
+            match load {
+                Load::AcquireShard { leaps } => reads::acquire(&self.writer(shard)?, self.life, shard, leaps).await,
+                load => self.tables.load(shard, load).await,
+            }
+        };
+        Box::pin(async { loaded.await.unwrap_or_else(|cause| Loaded::Failed(cause.0)) })
+    }
+
+    fn read_history<'a>(
+        &'a self,
+        shard: ShardId,
+        workflow: &'a WorkflowKey,
+        branch: &'a Branch,
+        first: EventId,
+        end: EventId,
+        max_events: usize,
+    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
+        let mut tree = self.tables.nodes.tree(shard, keys::run(workflow, branch.tree));
+        let wanted = Wanted { first, end, max_events, max_bytes: HISTORY_BYTES };
+        Box::pin(async move { page::forward(&mut tree, branch, wanted).await })
+    }
+
+    fn read_history_reverse<'a>(
+        &'a self,
+        shard: ShardId,
+        workflow: &'a WorkflowKey,
+        branch: &'a Branch,
+        first: EventId,
+        end: EventId,
+        max_events: usize,
+    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
+        let mut tree = self.tables.nodes.tree(shard, keys::run(workflow, branch.tree));
+        let wanted = Wanted { first, end, max_events, max_bytes: HISTORY_BYTES };
+        Box::pin(async move { page::backward(&mut tree, branch, wanted).await })
+    }
+
+    fn list<'a>(
+        &'a self,
+        _: NamespaceId,
+        _: &'a Query,
+        _: usize,
+        _: &'a [u8],
+    ) -> Answer<'a, Result<Page, VisibilityError>> {
+        Box::pin(ready(Err(no_lists())))
+    }
+
+    fn count<'a>(&'a self, _: NamespaceId, _: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+        Box::pin(ready(Err(no_lists())))
+    }
+
+    fn scan<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        after: Option<(&'a WorkflowId, RunId)>,
+        limit: usize,
+    ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>> {
+        let after = after.map(|(workflow, run)| (workflow.clone(), run));
+        Box::pin(async move { self.tables.scan(self.tables.shards().await?, namespace, after, limit).await })
+    }
+
+    fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>> {
+        Box::pin(self.tables.namespaces())
+    }
+
+    fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>> {
+        Box::pin(async move {
+            let found = self.tables.records.one(CLUSTER, ENTRY, id.as_bytes()).await?;
+            Ok(found.map(|found| NamespaceRecord { id, record: found.value, notification: found.version }))
+        })
+    }
+
+    fn write_namespaces(
+        &self,
+        expected: i64,
+        writes: Vec<NamespaceWrite>,
+        publish: Vec<Bytes>,
+    ) -> Answer<'_, Result<NamespacesWritten, Unavailable>> {
+        Box::pin(self.tables.write_namespaces(expected, writes, publish))
+    }
+
+    fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>> {
+        Box::pin(async move {
+            Ok(self.tables.count(|counters, changes| shared::append(counters, changes, &messages)).await?)
+        })
+    }
+
+    fn published(&self, after: i64, limit: usize) -> Answer<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
+        Box::pin(async move {
+            let later = keys::next(&keys::number(after))..keys::all().end;
+            let found = self.tables.records.stretch(CLUSTER, &[MESSAGE], later, limit).await?;
+            Ok(found.into_iter().map(|(.., message)| (message.version, message.value)).collect())
+        })
+    }
+
+    fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>> {
+        Box::pin(async { Ok(shared::value(&self.tables.counters().await?, Counter::LastMessage)) })
+    }
+
+    fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>> {
+        Box::pin(async {
+            Ok(self.tables.all(ACKS, ENTRY).await?.iter().map(|(key, ack)| (name(key), ack.version)).collect())
+        })
+    }
+
+    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>> {
+        self.change(ACKS, move |acks, changes| match id {
+            None => changes.delete(ENTRY, cluster),
+            Some(id) if acks.get(cluster.as_bytes()).is_some_and(|ack| id <= ack.version) => {}
+            Some(id) => changes.put(ENTRY, cluster, id, Bytes::new()),
+        })
+    }
+
+    fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>> {
+        let earlier = keys::all().start..keys::next(&keys::number(id));
+        Box::pin(
+            async move { Ok(self.tables.count(|_, changes| changes.cleared.push((MESSAGE, earlier.clone()))).await?) },
+        )
+    }
+
+    fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>> {
+        Box::pin(async {
+            let all = self.tables.all(CLUSTERS, ENTRY).await?.into_iter();
+            Ok(all
+                .map(|(key, found)| ClusterRecord { name: name(&key), version: found.version, record: found.value })
+                .collect())
+        })
+    }
+
+    fn put_cluster<'a>(
+        &'a self,
+        name: &'a str,
+        expected: Option<i64>,
+        record: Bytes,
+    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+        Box::pin(self.tables.compare_and_put(CLUSTERS, name.as_bytes(), expected, record))
+    }
+
+    fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>> {
+        self.change(CLUSTERS, move |clusters, changes| {
+            changes.delete(ENTRY, name);
+            clusters.contains_key(name.as_bytes())
+        })
+    }
+
+    fn document<'a>(&'a self, name: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
+        Box::pin(async move {
+            let found = self.tables.records.one(&format!("{DOCUMENT}{name}"), ENTRY, &ONLY).await?;
+            Ok(found.map(|found| (found.version, found.value)))
+        })
+    }
+
+    fn put_document<'a>(
+        &'a self,
+        name: &'a str,
+        expected: Option<i64>,
+        record: Bytes,
+    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+        Box::pin(
+            async move { self.tables.compare_and_put(&format!("{DOCUMENT}{name}"), &ONLY, expected, record).await },
+        )
+    }
+
+    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
+        Box::pin(async {
+            let members = self.tables.all(MEMBERS, ENTRY).await?.into_iter().map(|(id, found)| {
+                Ok(MemberRecord {
+                    id: Uuid::from_bytes(keys::fixed(&id)?),
+                    heartbeat: Timestamp(found.version),
+                    record: found.value,
+                })
+            });
+            members.collect()
+        })
+    }
+
+    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
+        self.change(MEMBERS, move |_, changes| {
+            changes.put(ENTRY, member.id.as_bytes(), member.heartbeat.0, member.record.clone())
+        })
+    }
+
+    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
+        self.change(MEMBERS, move |_, changes| ids.iter().for_each(|id| changes.delete(ENTRY, id.as_bytes())))
+    }
+
+    fn life(&self) -> Answer<'_, Result<Life, Unavailable>> {
+        Box::pin(ready(Ok(self.life)))
+    }
+
+    fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>> {
+        Box::pin(self.tables.begin_incarnation(fresh))
+    }
+
+    fn close(&self) -> Answer<'_, ()> {
+        let writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Box::pin(async {
+            for jobs in writers.unwrap_or_default().into_values() {
+                let (done, closed) = oneshot::channel();
+                if jobs.send(Job::Close(done)).await.is_ok() {
+                    let _ = closed.await;
+                }
+            }
+        })
+    }
+}
+
+impl Whole for CassandraStore {
+    fn inventory(&self) -> Answer<'_, Result<Inventory, Unavailable>> {
+        Box::pin(async {
+            let records = &self.tables.records;
+            let identity = shared::identity(&self.tables.counters().await?);
+            let mut inventory = Inventory { identity, ..Inventory::default() };
+            for part in records.parts().await? {
+                let head = records.settled_head(&part).await?;
+                inventory.writes += head.serial;
+                inventory.documents.extend(part.strip_prefix(DOCUMENT).map(str::to_owned));
+                if let Some(shard) = keys::shard_of(&part) {
+                    let state = records.one(&part, STATE, &ONLY).await?.unwrap_or_default().value;
+                    inventory.shards.insert(shard, (RangeId(head.range), state));
+                }
+            }
+            Ok(inventory)
+        })
+    }
+
+    fn set_counters(&self, counters: Counters) -> Answer<'_, Result<(), Unavailable>> {
+        let set = self
+            .tables
+            .count(move |_, changes| counters.each().for_each(|(counter, value)| shared::set(changes, counter, value)));
+        Box::pin(async { Ok(set.await?) })
+    }
+}
+
+fn name(key: &[u8]) -> String {
+    String::from_utf8_lossy(key).into_owned()
+}
+
+fn no_lists() -> VisibilityError {
+    VisibilityError::Unavailable(Unavailable("Cassandra has no lists: it needs a visibilityStore".into()))
+}

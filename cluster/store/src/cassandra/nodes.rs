@@ -1,0 +1,140 @@
+//! The table `nodes`: batches of events, in a partition for each tree.
+//!
+//! Writes have no condition. Their timestamps are not times but stamps of the shard's head. So nothing that a former owner
+//! sends late can replace or delete what a later one wrote.
+
+use std::sync::Arc;
+
+use replicator::{
+    ids::{BranchId, ShardId},
+    io::HistoryWrite,
+};
+use scylla::{
+    client::session::Session, response::PagingState, serialize::row::SerializeRow,
+    statement::prepared::PreparedStatement,
+};
+use uuid::Uuid;
+
+use super::{
+    keys::Key,
+    session::{self, limit, prepare, unavailable},
+};
+use crate::{Unavailable, page, table::node::Found};
+
+/// The table.
+pub(super) struct Nodes {
+    session: Arc<Session>,
+    trees: PreparedStatement,
+    ascending: PreparedStatement,
+    descending: PreparedStatement,
+    ends: PreparedStatement,
+    put: PreparedStatement,
+    cut: PreparedStatement,
+    fell: PreparedStatement,
+}
+
+/// One of its partitions.
+pub(super) struct Tree<'a> {
+    nodes: &'a Nodes,
+    shard: i32,
+    key: Key,
+}
+
+impl Nodes {
+    pub(super) async fn prepare(session: Arc<Session>) -> Result<Self, Unavailable> {
+        const TREE: &str = "WHERE shard = ? AND tree = ?";
+        let read = format!(
+            "SELECT node, txn, next, previous, events FROM nodes {TREE} AND branch = ? \
+             AND (node, txn) > (?, ?) AND (node, txn) < (?, ?)"
+        );
+        let put = "INSERT INTO nodes (shard, tree, branch, node, txn, next, previous, events) \
+                   VALUES (?, ?, ?, ?, ?, ?, ?, ?) USING TIMESTAMP ?";
+        Ok(Self {
+            trees: prepare(&session, "SELECT DISTINCT shard, tree FROM nodes").await?,
+            ascending: prepare(&session, &format!("{read} LIMIT ?")).await?,
+            descending: prepare(&session, &format!("{read} ORDER BY branch DESC, node DESC, txn DESC LIMIT ?")).await?,
+            ends: prepare(&session, &format!("SELECT branch, next FROM nodes {TREE}")).await?,
+            put: prepare(&session, put).await?,
+            cut: prepare(&session, &format!("DELETE FROM nodes USING TIMESTAMP ? {TREE} AND branch = ? AND node >= ?"))
+                .await?,
+            fell: prepare(&session, &format!("DELETE FROM nodes USING TIMESTAMP ? {TREE}")).await?,
+            session,
+        })
+    }
+
+    pub(super) fn tree(&self, shard: ShardId, key: Key) -> Tree<'_> {
+        Tree { nodes: self, shard: shard.0.cast_signed(), key }
+    }
+
+    /// A page of all trees.
+    pub(super) async fn trees(
+        &self,
+        state: PagingState,
+    ) -> Result<(Vec<(ShardId, Key)>, Option<PagingState>), Unavailable> {
+        let (trees, next) = session::page::<(i32, Key)>(&self.session, &self.trees, (), state).await?;
+        Ok((trees.into_iter().map(|(shard, key)| (ShardId(shard.cast_unsigned()), key)).collect(), next))
+    }
+
+    async fn change(&self, statement: &PreparedStatement, values: impl SerializeRow) -> Result<(), Unavailable> {
+        self.session.execute_unpaged(statement, values).await.map(drop).map_err(unavailable)
+    }
+}
+
+impl Tree<'_> {
+    pub(super) async fn put(self, write: &HistoryWrite, stamp: i64) -> Result<(), Unavailable> {
+        let HistoryWrite { branch, node, transaction, next, previous, events, .. } = write;
+        let values = (self.shard, self.key, branch.0, node.0, transaction.0, next.0, previous.0, &events[..], stamp);
+        self.nodes.change(&self.nodes.put, values).await
+    }
+
+    /// Delete a branch from a node on, or the whole tree, as far as it was written up to `stamp`.
+    pub(super) async fn cut(self, from: Option<(BranchId, i64)>, stamp: i64) -> Result<(), Unavailable> {
+        match from {
+            Some((branch, node)) => {
+                self.nodes.change(&self.nodes.cut, (stamp, self.shard, self.key, branch.0, node)).await
+            }
+            None => self.nodes.change(&self.nodes.fell, (stamp, self.shard, self.key)).await,
+        }
+    }
+
+    /// Where its batches end.
+    pub(super) async fn ends(self) -> Result<Vec<(Uuid, i64)>, Unavailable> {
+        session::rows(&self.nodes.session, &self.nodes.ends, (self.shard, self.key)).await
+    }
+
+    async fn between(
+        &self,
+        statement: &PreparedStatement,
+        branch: BranchId,
+        after: (i64, i64),
+        before: (i64, i64),
+        most: usize,
+    ) -> Result<Vec<Found>, Unavailable> {
+        let values = (self.shard, &self.key, branch.0, after.0, after.1, before.0, before.1, limit(most));
+        let rows = session::rows(&self.nodes.session, statement, values).await?;
+        let found = |(node, transaction, next, previous, events)| Found { node, transaction, next, previous, events };
+        Ok(rows.into_iter().map(found).collect())
+    }
+}
+
+impl page::Tree for Tree<'_> {
+    async fn ascending(
+        &mut self,
+        branch: BranchId,
+        after: (i64, i64),
+        end: i64,
+        most: usize,
+    ) -> Result<Vec<Found>, Unavailable> {
+        self.between(&self.nodes.ascending, branch, after, (end, i64::MIN), most).await
+    }
+
+    async fn descending(
+        &mut self,
+        branch: BranchId,
+        first: i64,
+        before: (i64, i64),
+        most: usize,
+    ) -> Result<Vec<Found>, Unavailable> {
+        self.between(&self.nodes.descending, branch, (first, i64::MIN), before, most).await
+    }
+}

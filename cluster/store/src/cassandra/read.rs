@@ -1,0 +1,173 @@
+//! Reads of what shards have written.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use replicator::{
+    ids::{NamespaceId, RecordVersion, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
+    io::{Load, Loaded, StoredRun},
+    task::{Category, HistoryTask, TaskKey},
+    time::Timestamp,
+};
+
+use super::{
+    Tables,
+    keys::{self, ITEM, Key, RUN},
+    session::each,
+};
+use crate::{
+    ScannedRun, Unavailable,
+    page::{self, HISTORY_BYTES, Wanted},
+    stored_task,
+};
+
+impl Tables {
+    /// Answer what a shard wants to know.
+    pub(super) async fn load(&self, shard: ShardId, load: Load) -> Result<Loaded, Unavailable> {
+        let part = keys::part(shard);
+        match load {
+            Load::Current(workflow) => self.current(&part, workflow).await,
+            Load::Run(run) => self.run(&part, run).await.map(Loaded::Run),
+            Load::Tasks { category, after, limit } => {
+                self.tasks(&part, category, after, limit).await.map(Loaded::Tasks)
+            }
+            Load::Backlog { after, limit } => {
+                let after = Some(TaskKey { fire_time: Timestamp::ZERO, id: after });
+                let tasks = self.tasks(&part, Category::Replication, after, limit).await?.into_iter().map(|task| {
+                    let workflow = task.run.workflow.clone();
+                    stored_task::with_events(task, move |tree| self.nodes.tree(shard, keys::run(&workflow, tree)))
+                });
+                each(Vec::from_iter(tasks)).await.map(Loaded::Backlog)
+            }
+            // The shard would pass over the runs of the others.
+            Load::Runs { namespace, after, limit } => {
+                let runs = self.scan(vec![shard], namespace, after, limit).await?;
+                let key = |run: ScannedRun| RunKey {
+                    workflow: WorkflowKey { namespace, workflow: run.workflow },
+                    run: run.run,
+                };
+                Ok(Loaded::Runs(runs.into_iter().map(key).collect()))
+            }
+            Load::Branch { workflow, branch, first, end } => {
+                let wanted = Wanted { first, end, max_events: usize::MAX, max_bytes: HISTORY_BYTES };
+                let mut tree = self.nodes.tree(shard, keys::run(&workflow, branch.tree));
+                page::loaded(page::forward(&mut tree, &branch, wanted).await)
+            }
+            Load::AcquireShard { .. } | Load::PeerHistory { .. } => {
+                Err(Unavailable("that is no read of a store".into()))
+            }
+        }
+    }
+
+    async fn current(&self, part: &str, workflow: WorkflowKey) -> Result<Loaded, Unavailable> {
+        let pointer = keys::workflow(&workflow);
+        match self.records.stretch(part, &[RUN], keys::below(&pointer), 1).await?.pop() {
+            None => Ok(Loaded::NoRuns),
+            Some((_, key, _)) if key != pointer => Ok(Loaded::Current(None)),
+            Some((.., record)) => {
+                let run = RunId::from_bytes(keys::fixed(&record.value)?);
+                self.run(part, RunKey { workflow, run }).await.map(Loaded::Current)
+            }
+        }
+    }
+
+    async fn run(&self, part: &str, run: RunKey) -> Result<Option<StoredRun>, Unavailable> {
+        let key = keys::run(&run.workflow, run.run);
+        let mut records = self.records.stretch(part, &[RUN, ITEM], keys::below(&key), usize::MAX).await?.into_iter();
+        let Some((RUN, _, record)) = records.next() else { return Ok(None) };
+        let items = records.map(|(_, item, record)| Ok((keys::read_item(&item[key.len()..])?, record.value)));
+        let items = items.collect::<Result<_, Unavailable>>()?;
+        Ok(Some(StoredRun { run, record: RecordVersion(record.version), state: record.value, items }))
+    }
+
+    async fn tasks(
+        &self,
+        part: &str,
+        category: Category,
+        after: Option<TaskKey>,
+        limit: usize,
+    ) -> Result<Vec<HistoryTask>, Unavailable> {
+        let start = after.map_or(keys::all().start, |after| keys::next(&keys::task(after)));
+        let records = self.records.stretch(part, &[keys::queue(category)], start..keys::all().end, limit).await?;
+        let tasks = records.into_iter().map(|(_, key, record)| {
+            stored_task::decode(category, keys::read_task(&key)?, record.value).ok_or_else(keys::malformed)
+        });
+        tasks.collect()
+    }
+
+    /// The shards that were ever taken.
+    pub(super) async fn shards(&self) -> Result<Vec<ShardId>, Unavailable> {
+        Ok(self.records.parts().await?.iter().filter_map(|part| keys::shard_of(part)).collect())
+    }
+
+    /// Runs of a namespace in these shards, merged into one order. Each shard is asked for about its share.
+    pub(super) async fn scan(
+        &self,
+        shards: Vec<ShardId>,
+        namespace: NamespaceId,
+        after: Option<(WorkflowId, RunId)>,
+        limit: usize,
+    ) -> Result<Vec<ScannedRun>, Unavailable> {
+        let all = keys::below(namespace.as_bytes());
+        let start = after
+            .map_or(all.start, |(workflow, run)| keys::next(&keys::run(&WorkflowKey { namespace, workflow }, run)));
+        // Most runs have a pointer.
+        let stride = (limit / shards.len().max(1)).saturating_add(2).saturating_mul(2);
+        let cursors = shards.into_iter().map(|shard| {
+            let (next, end) = (Some(start.clone()), all.end.clone());
+            Cursor { part: keys::part(shard), next, end, pointer: None, runs: VecDeque::new() }.filled(self, stride)
+        });
+        let mut cursors: BTreeMap<_, _> = each(Vec::from_iter(cursors)).await?.into_iter().flatten().collect();
+        let mut runs = Vec::new();
+        while runs.len() < limit
+            && let Some((_, mut cursor)) = cursors.pop_first()
+        {
+            runs.extend(cursor.runs.pop_front());
+            cursors.extend(cursor.filled(self, stride).await?);
+        }
+        Ok(runs)
+    }
+}
+
+/// How far the runs of one shard were read.
+struct Cursor {
+    part: String,
+    /// `None`: everything was read.
+    next: Option<Key>,
+    end: Key,
+    /// The workflow that was met last, and the id of its current run.
+    pointer: Option<(WorkflowKey, bytes::Bytes)>,
+    runs: VecDeque<ScannedRun>,
+}
+
+impl Cursor {
+    /// The cursor with the place of its next run, if it has one.
+    async fn filled(
+        mut self,
+        tables: &Tables,
+        stride: usize,
+    ) -> Result<Option<((WorkflowId, RunId), Self)>, Unavailable> {
+        while self.runs.is_empty()
+            && let Some(start) = self.next.take()
+        {
+            let records = tables.records.stretch(&self.part, &[RUN], start..self.end.clone(), stride).await?;
+            self.next = records.get(stride - 1).map(|(_, key, _)| keys::next(key));
+            for (_, key, record) in records {
+                let (workflow, run) = keys::read_run(&key)?;
+                let Some(run) = run else {
+                    self.pointer = Some((workflow, record.value));
+                    continue;
+                };
+                // The scan may have begun behind the pointer.
+                if self.pointer.is_none() {
+                    let pointer = tables.records.one(&self.part, RUN, &keys::workflow(&workflow)).await?;
+                    self.pointer = Some((workflow.clone(), pointer.unwrap_or_default().value));
+                }
+                let is_current =
+                    self.pointer.as_ref().is_some_and(|(of, id)| *of == workflow && id[..] == *run.as_bytes());
+                let (state, record) = (record.value, RecordVersion(record.version));
+                self.runs.push_back(ScannedRun { workflow: workflow.workflow, run, record, state, is_current });
+            }
+        }
+        Ok(self.runs.front().map(|run| (run.workflow.clone(), run.run)).map(|place| (place, self)))
+    }
+}

@@ -1,0 +1,260 @@
+//! The table `records`: partitions of ordered records. Only conditional batches change it.
+//!
+//! Each partition has a [`Head`]. A batch names the head that it expects and sets another one. So one condition covers any
+//! number of records, and the head tells afterwards whether a batch was written.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use scylla::{
+    client::session::Session,
+    errors::{DbError, ExecutionError, RequestAttemptError},
+    policies::retry::FallthroughRetryPolicy,
+    response::query_result::QueryResult,
+    serialize::row::SerializeRow,
+    statement::{
+        Consistency, SerialConsistency,
+        batch::{Batch, BatchType},
+        prepared::PreparedStatement,
+    },
+    value::{CqlValue, Row},
+};
+
+use super::{
+    keys::{self, Key, Kind},
+    session::{self, limit, prepare, unavailable},
+};
+use crate::{
+    Unavailable,
+    group::{Trouble, TroubleKind},
+};
+
+/// What every write of a partition changes. Both are 0 before the first one.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Head {
+    /// The range id of a shard.
+    pub(super) range: i64,
+    /// Names the last write under that range.
+    pub(super) serial: i64,
+}
+
+impl Head {
+    /// A timestamp for history that grows with every write of the shard, whatever clocks do.
+    pub(super) fn stamp(self) -> i64 {
+        (self.range << 32) + self.serial
+    }
+
+    fn of((range, serial): (Option<i64>, Option<i64>)) -> Self {
+        Self { range: range.unwrap_or(0), serial: serial.unwrap_or(0) }
+    }
+}
+
+/// A column of a head that was never written is null.
+fn expected(head: Head, column: i64) -> Option<i64> {
+    (head != Head::default()).then_some(column)
+}
+
+/// What is at a key. Its kind says what the parts mean.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Record {
+    pub(super) version: i64,
+    pub(super) value: Bytes,
+}
+
+/// What a batch does. All of it has one timestamp, so a stretch that is cleared takes what is put there, too.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    /// `None` deletes.
+    pub(super) records: BTreeMap<(Kind, Key), Option<Record>>,
+    pub(super) cleared: Vec<(Kind, Range<Key>)>,
+}
+
+impl Changes {
+    pub(super) fn put(&mut self, kind: Kind, key: impl Into<Key>, version: i64, value: Bytes) {
+        self.records.insert((kind, key.into()), Some(Record { version, value }));
+    }
+
+    pub(super) fn delete(&mut self, kind: Kind, key: impl Into<Key>) {
+        self.records.insert((kind, key.into()), None);
+    }
+}
+
+/// The table.
+pub(super) struct Records {
+    session: Arc<Session>,
+    parts: PreparedStatement,
+    head: PreparedStatement,
+    settled_head: PreparedStatement,
+    get: PreparedStatement,
+    stretch: PreparedStatement,
+    keys: PreparedStatement,
+    last_key: PreparedStatement,
+    take: PreparedStatement,
+    advance: PreparedStatement,
+    put: PreparedStatement,
+    delete: PreparedStatement,
+    clear: PreparedStatement,
+}
+
+impl Records {
+    pub(super) async fn prepare(session: Arc<Session>, serial: SerialConsistency) -> Result<Self, Unavailable> {
+        const STRETCH: &str = "FROM records WHERE part = ? AND kind = ? AND key >= ? AND key < ?";
+        const SET: &str = "UPDATE records SET range_id = ?, serial = ? WHERE part = ? IF range_id = ?";
+        let head = prepare(&session, "SELECT DISTINCT range_id, serial FROM records WHERE part = ?").await?;
+        let mut settled_head = head.clone();
+        settled_head.set_consistency(match serial {
+            SerialConsistency::Serial => Consistency::Serial,
+            SerialConsistency::LocalSerial => Consistency::LocalSerial,
+        });
+        let stretch = "SELECT kind, key, version, value FROM records WHERE part = ? AND kind IN ? AND key >= ? AND key < ? LIMIT ?";
+        Ok(Self {
+            parts: prepare(&session, "SELECT DISTINCT part FROM records").await?,
+            get: prepare(&session, "SELECT key, version, value FROM records WHERE part = ? AND kind = ? AND key IN ?")
+                .await?,
+            stretch: prepare(&session, stretch).await?,
+            keys: prepare(&session, &format!("SELECT key {STRETCH} LIMIT ?")).await?,
+            last_key: prepare(&session, &format!("SELECT key {STRETCH} ORDER BY kind DESC, key DESC LIMIT 1")).await?,
+            take: prepare(&session, SET).await?,
+            advance: prepare(&session, &format!("{SET} AND serial = ?")).await?,
+            put: prepare(&session, "INSERT INTO records (part, kind, key, version, value) VALUES (?, ?, ?, ?, ?)")
+                .await?,
+            delete: prepare(&session, "DELETE FROM records WHERE part = ? AND kind = ? AND key = ?").await?,
+            clear: prepare(&session, &format!("DELETE {STRETCH}")).await?,
+            head,
+            settled_head,
+            session,
+        })
+    }
+
+    /// The names of all partitions.
+    pub(super) async fn parts(&self) -> Result<Vec<String>, Unavailable> {
+        Ok(session::rows(&self.session, &self.parts, ()).await?.into_iter().map(|(part,)| part).collect())
+    }
+
+    /// A head that is good for a condition: if a write is under way, the condition may fail.
+    pub(super) async fn head(&self, part: &str) -> Result<Head, Unavailable> {
+        Ok(Head::of(session::rows(&self.session, &self.head, (part,)).await?.pop().unwrap_or_default()))
+    }
+
+    /// A head whose write every later read sees. This finishes a write that was left half-way.
+    pub(super) async fn settled_head(&self, part: &str) -> Result<Head, Unavailable> {
+        Ok(Head::of(session::rows(&self.session, &self.settled_head, (part,)).await?.pop().unwrap_or_default()))
+    }
+
+    /// Those of these records that exist.
+    pub(super) async fn get(&self, part: &str, kind: Kind, keys: &[Key]) -> Result<Vec<(Key, Record)>, Unavailable> {
+        let mut found = Vec::new();
+        for keys in keys.chunks(KEYS_AT_ONCE) {
+            let rows = session::rows(&self.session, &self.get, (part, kind, keys)).await?;
+            found.extend(rows.into_iter().map(|(key, version, value)| (key, record(version, value))));
+        }
+        Ok(found)
+    }
+
+    /// One record.
+    pub(super) async fn one(&self, part: &str, kind: Kind, key: &[u8]) -> Result<Option<Record>, Unavailable> {
+        Ok(self.get(part, kind, &[key.to_vec()]).await?.pop().map(|(_, record)| record))
+    }
+
+    /// The first records of some kinds within a stretch of keys. Each page of them is of one moment.
+    pub(super) async fn stretch(
+        &self,
+        part: &str,
+        kinds: &[Kind],
+        keys: Range<Key>,
+        most: usize,
+    ) -> Result<Vec<(Kind, Key, Record)>, Unavailable> {
+        let rows =
+            session::rows(&self.session, &self.stretch, (part, kinds, keys.start, keys.end, limit(most))).await?;
+        Ok(rows.into_iter().take(most).map(|(kind, key, version, value)| (kind, key, record(version, value))).collect())
+    }
+
+    /// The first keys within a stretch.
+    pub(super) async fn keys(
+        &self,
+        part: &str,
+        kind: Kind,
+        keys: Range<Key>,
+        most: usize,
+    ) -> Result<Vec<Key>, Unavailable> {
+        let rows = session::rows(&self.session, &self.keys, (part, kind, keys.start, keys.end, limit(most))).await?;
+        Ok(rows.into_iter().map(|(key,)| key).collect())
+    }
+
+    /// The keys right before and after one, as far as there are any.
+    pub(super) async fn neighbours(&self, part: &str, kind: Kind, key: &[u8]) -> Result<Vec<Key>, Unavailable> {
+        let all = keys::all();
+        let before = session::rows(&self.session, &self.last_key, (part, kind, all.start, key)).await?;
+        let after = self.keys(part, kind, keys::next(key)..all.end, 1).await?;
+        Ok(before.into_iter().map(|(key,)| key).chain(after).collect())
+    }
+
+    /// Begin another range, however many writes the present one makes meanwhile. Answers whether this call began it.
+    pub(super) async fn take(&self, part: &str, from: Head, to: Head) -> Result<bool, Unavailable> {
+        let values = (to.range, to.serial, part, expected(from, from.range));
+        let answer = self.session.execute_unpaged(&self.take, values).await.map_err(unavailable)?;
+        Ok(refusal(answer)?.is_none())
+    }
+
+    /// Change a partition if its head is `from`. Otherwise answers the head that it has.
+    pub(super) async fn write(
+        &self,
+        part: &str,
+        from: Head,
+        to: Head,
+        changes: &Changes,
+    ) -> Result<Option<Head>, Trouble> {
+        // Within one partition a batch is atomic without the log of batches.
+        let mut batch = Batch::new(BatchType::Unlogged);
+        batch.set_retry_policy(Some(Arc::new(FallthroughRetryPolicy)));
+        batch.append_statement(self.advance.clone());
+        let condition = (to.range, to.serial, part, expected(from, from.range), expected(from, from.serial));
+        let mut values: Vec<Box<dyn SerializeRow + Send + Sync + '_>> = vec![Box::new(condition)];
+        for ((kind, key), record) in &changes.records {
+            batch.append_statement(if record.is_some() { &self.put } else { &self.delete }.clone());
+            values.push(match record {
+                Some(record) => Box::new((part, kind, key, record.version, &record.value[..])),
+                None => Box::new((part, kind, key)),
+            });
+        }
+        for (kind, keys) in &changes.cleared {
+            batch.append_statement(self.clear.clone());
+            values.push(Box::new((part, kind, &keys.start, &keys.end)));
+        }
+        let trouble = |kind, cause: Unavailable| Trouble { text: cause.0, kind, reconnect: false };
+        let answer =
+            self.session.batch(&batch, values).await.map_err(|error| trouble(certainty(&error), unavailable(error)))?;
+        refusal(answer).map_err(|cause| trouble(TroubleKind::Unknown, cause))
+    }
+}
+
+/// The value is copied, so that a small one does not keep a whole page in memory.
+fn record(version: i64, value: Vec<u8>) -> Record {
+    Record { version, value: value.into() }
+}
+
+/// What is certain about a batch that failed. Even "not enough replicas" may come after they have accepted it.
+fn certainty(error: &ExecutionError) -> TroubleKind {
+    match error {
+        ExecutionError::BadQuery(_) => TroubleKind::Rows,
+        ExecutionError::ConnectionPoolError(_)
+        | ExecutionError::EmptyPlan
+        | ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Unauthorized, _)) => {
+            TroubleKind::World
+        }
+        _ => TroubleKind::Unknown,
+    }
+}
+
+/// The head that stood in the way of a conditional write. Cassandra and ScyllaDB answer with different columns.
+fn refusal(answer: QueryResult) -> Result<Option<Head>, Unavailable> {
+    let answer = answer.into_rows_result().map_err(unavailable)?;
+    let row: Row = answer.first_row().map_err(unavailable)?;
+    let column = |name| row.columns.get(answer.column_specs().get_by_name(name)?.0)?.as_ref();
+    let number = |name| column(name).and_then(CqlValue::as_bigint);
+    let is_applied = column("[applied]").and_then(CqlValue::as_boolean).ok_or_else(|| unavailable("no outcome"))?;
+    Ok((!is_applied).then(|| Head::of((number("range_id"), number("serial")))))
+}
+
+/// ScyllaDB takes no more in one `IN`.
+const KEYS_AT_ONCE: usize = 100;

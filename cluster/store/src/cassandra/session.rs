@@ -1,0 +1,110 @@
+//! The connections to the nodes.
+
+use std::{collections::BTreeSet, fmt::Display, num::NonZeroUsize, time::Duration};
+
+use futures_util::TryStreamExt as _;
+use scylla::{
+    client::{PoolSize, execution_profile::ExecutionProfile, session::Session, session_builder::SessionBuilder},
+    deserialize::row::DeserializeRow,
+    response::PagingState,
+    serialize::row::SerializeRow,
+    statement::prepared::PreparedStatement,
+};
+
+use super::Options;
+use crate::{Failed, Unavailable};
+
+/// Connect, without choosing a keyspace.
+pub(super) async fn connect(options: &Options) -> Result<Session, Failed> {
+    let profile = ExecutionProfile::builder()
+        .consistency(options.consistency)
+        .serial_consistency(Some(options.serial_consistency))
+        .request_timeout(Some(options.timeout));
+    let mut builder = SessionBuilder::new()
+        .known_nodes(&options.nodes)
+        .default_execution_profile_handle(profile.build().into_handle())
+        .pool_size(PoolSize::PerHost(NonZeroUsize::new(options.connections).unwrap_or(NonZeroUsize::MIN)))
+        .connection_timeout(options.connect_timeout)
+        .keepalive_interval(KEEP_ALIVE)
+        .keepalive_timeout(KEEP_ALIVE.max(options.timeout))
+        .keyspaces_to_fetch([&options.keyspace])
+        .fetch_schema_metadata(false)
+        .tls_context(options.tls.clone());
+    if let Some((user, password)) = &options.login {
+        builder = builder.user(user, password);
+    }
+    if let Some(datacenter) = &options.datacenter {
+        builder = builder.prefer_datacenter(datacenter.clone());
+    }
+    builder.build().await.map_err(|error| Failed(format!("{options} cannot be reached: {error}")))
+}
+
+/// Local quorums of two datacenters have no replica in common. Each could let another process have a shard.
+pub(super) fn check_datacenters(session: &Session, options: &Options) -> Result<(), Failed> {
+    let cluster = session.get_cluster_state();
+    let all: BTreeSet<_> = cluster.get_nodes_info().iter().filter_map(|node| node.datacenter.as_deref()).collect();
+    if options.datacenter.is_none() && all.len() > 1 {
+        return Err(Failed(format!("{options} has the datacenters {all:?}: name one in datacenter")));
+    }
+    Ok(())
+}
+
+/// Prepare a statement that may be sent to another node if one fails.
+pub(super) async fn prepare(session: &Session, text: &str) -> Result<PreparedStatement, Unavailable> {
+    let mut statement = session.prepare(text).await.map_err(unavailable)?;
+    statement.set_is_idempotent(true);
+    statement.set_page_size(PAGE);
+    Ok(statement)
+}
+
+/// All rows of an answer, page by page.
+pub(super) async fn rows<R>(
+    session: &Session,
+    statement: &PreparedStatement,
+    values: impl SerializeRow,
+) -> Result<Vec<R>, Unavailable>
+where
+    R: for<'frame> DeserializeRow<'frame, 'frame>,
+{
+    let (mut rows, mut next) = (Vec::new(), Some(PagingState::start()));
+    while let Some(state) = next {
+        let (some, state) = page(session, statement, &values, state).await?;
+        rows.extend(some);
+        next = state;
+    }
+    Ok(rows)
+}
+
+/// One page of an answer, and where the next one begins.
+pub(super) async fn page<R>(
+    session: &Session,
+    statement: &PreparedStatement,
+    values: impl SerializeRow,
+    state: PagingState,
+) -> Result<(Vec<R>, Option<PagingState>), Unavailable>
+where
+    R: for<'frame> DeserializeRow<'frame, 'frame>,
+{
+    let (answer, next) = session.execute_single_page(statement, values, state).await.map_err(unavailable)?;
+    let answer = answer.into_rows_result().map_err(unavailable)?;
+    let rows = answer.rows().map_err(unavailable)?.collect::<Result<_, _>>().map_err(unavailable)?;
+    Ok((rows, next.into_paging_control_flow().continue_value()))
+}
+
+/// Wait for many calls, a limited number at a time. The answers are in their order.
+pub(super) async fn each<T>(calls: Vec<impl Future<Output = Result<T, Unavailable>>>) -> Result<Vec<T>, Unavailable> {
+    futures_util::StreamExt::buffered(futures_util::stream::iter(calls), AT_ONCE).try_collect().await
+}
+
+pub(super) fn unavailable(error: impl Display) -> Unavailable {
+    Unavailable(format!("Cassandra: {error}"))
+}
+
+/// A limit as statements take it.
+pub(super) fn limit(rows: usize) -> i32 {
+    i32::try_from(rows).unwrap_or(i32::MAX).max(1)
+}
+
+const PAGE: i32 = 1000;
+const AT_ONCE: usize = 64;
+const KEEP_ALIVE: Duration = Duration::from_secs(10);

@@ -1,0 +1,215 @@
+//! What all shards share. Any process writes it: it reads a partition, and writes on condition that the head is unchanged.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use replicator::ids::NamespaceId;
+use uuid::Uuid;
+
+use super::{
+    Tables,
+    keys::{self, Key, Kind, ONLY},
+    records::{Changes, Head, Record},
+};
+use crate::{
+    Identity, NamespaceRecord, NamespaceTable, NamespaceWrite, NamespacesWritten, Unavailable,
+    group::{Trouble, TroubleKind},
+    table::counter::Counter,
+};
+
+/// Partitions. The first has namespaces, their queue, and all counters.
+pub(super) const CLUSTER: &str = "cluster";
+pub(super) const ACKS: &str = "acknowledgements";
+pub(super) const CLUSTERS: &str = "clusters";
+pub(super) const MEMBERS: &str = "members";
+const SWEEPS: &str = "sweeps";
+/// How the partition of a document begins.
+pub(super) const DOCUMENT: &str = "document ";
+
+/// Kinds: counters, what the partition is about, and messages.
+const COUNTER: Kind = 0;
+pub(super) const ENTRY: Kind = 1;
+pub(super) const MESSAGE: Kind = 2;
+
+/// The records of one kind.
+pub(super) type Found = BTreeMap<Key, Record>;
+
+impl Tables {
+    pub(super) async fn all(&self, part: &str, kind: Kind) -> Result<Found, Unavailable> {
+        let records = self.records.stretch(part, &[kind], keys::all(), usize::MAX).await?;
+        Ok(records.into_iter().map(|(_, key, record)| (key, record)).collect())
+    }
+
+    /// Change a partition, given its records of one kind. `decide` is asked again if somebody else wrote meanwhile.
+    pub(super) async fn change<T>(
+        &self,
+        part: &str,
+        kind: Kind,
+        decide: impl Fn(&Found, &mut Changes) -> T,
+    ) -> Result<T, Trouble> {
+        let unread = |cause: Unavailable| Trouble { text: cause.0, kind: TroubleKind::World, reconnect: false };
+        // Conditional writes that meet slow each other down, so those of one process take turns.
+        let turn = self.turn(part);
+        let _turn = turn.lock().await;
+        for attempt in 0..ATTEMPTS {
+            let head = self.records.head(part).await.map_err(unread)?;
+            let mut changes = Changes::default();
+            let answer = decide(&self.all(part, kind).await.map_err(unread)?, &mut changes);
+            if changes.records.is_empty() && changes.cleared.is_empty() {
+                return Ok(answer);
+            }
+            match self.records.write(part, head, Head { serial: head.serial + 1, ..head }, &changes).await {
+                Ok(None) => return Ok(answer),
+                Ok(Some(_)) => tokio::time::sleep(PAUSE * attempt).await,
+                Err(trouble) => {
+                    // Then whoever reads again sees what became of it.
+                    let _ = self.records.settled_head(part).await;
+                    return Err(trouble);
+                }
+            }
+        }
+        Err(unread(Unavailable(format!("other processes keep changing the partition {part:?}"))))
+    }
+
+    pub(super) async fn counters(&self) -> Result<Found, Unavailable> {
+        self.all(CLUSTER, COUNTER).await
+    }
+
+    /// Change counters, and what they order.
+    pub(super) async fn count<T>(&self, decide: impl Fn(&Found, &mut Changes) -> T) -> Result<T, Trouble> {
+        self.change(CLUSTER, COUNTER, decide).await
+    }
+
+    pub(super) async fn namespaces(&self) -> Result<NamespaceTable, Unavailable> {
+        // The number comes first. If a namespace is newer, the next write conflicts, and its caller reads again.
+        let notification = value(&self.counters().await?, Counter::Notification);
+        let namespaces = self.all(CLUSTER, ENTRY).await?.into_iter().map(|(id, record)| {
+            Ok(NamespaceRecord {
+                id: NamespaceId::from_bytes(keys::fixed(&id)?),
+                record: record.value,
+                notification: record.version,
+            })
+        });
+        Ok(NamespaceTable { notification, namespaces: namespaces.collect::<Result<_, Unavailable>>()? })
+    }
+
+    pub(super) async fn write_namespaces(
+        &self,
+        expected: i64,
+        writes: Vec<NamespaceWrite>,
+        publish: Vec<Bytes>,
+    ) -> Result<NamespacesWritten, Unavailable> {
+        let written = self.count(|counters, changes| {
+            if value(counters, Counter::Notification) != expected {
+                return NamespacesWritten::Conflict;
+            }
+            let notification = expected + 1;
+            set(changes, Counter::Notification, notification);
+            for write in &writes {
+                match write {
+                    NamespaceWrite::Put(id, record) => changes.put(ENTRY, id.as_bytes(), notification, record.clone()),
+                    NamespaceWrite::Delete(id) => changes.delete(ENTRY, id.as_bytes()),
+                }
+            }
+            append(counters, changes, &publish);
+            NamespacesWritten::Committed { notification }
+        });
+        match written.await {
+            Err(trouble) if trouble.kind == TroubleKind::Unknown => Ok(NamespacesWritten::Unknown),
+            written => Ok(written?),
+        }
+    }
+
+    /// Write an entry if its version is the expected one. Answers its version from now on.
+    pub(super) async fn compare_and_put(
+        &self,
+        part: &str,
+        key: &[u8],
+        expected: Option<i64>,
+        record: Bytes,
+    ) -> Result<Option<i64>, Unavailable> {
+        let written = self.change(part, ENTRY, |found, changes| {
+            let version = (found.get(key).map(|found| found.version) == expected).then(|| expected.unwrap_or(0) + 1)?;
+            changes.put(ENTRY, key, version, record.clone());
+            Some(version)
+        });
+        Ok(written.await?)
+    }
+
+    pub(super) async fn begin_incarnation(&self, fresh: Uuid) -> Result<Identity, Unavailable> {
+        let begun = self.count(|counters, changes| {
+            let id = identity(counters).map_or(fresh, |identity| identity.id);
+            let incarnation = value(counters, Counter::Incarnation) + 1;
+            changes.put(COUNTER, key(Counter::Cluster), 0, Bytes::copy_from_slice(id.as_bytes()));
+            set(changes, Counter::Incarnation, incarnation);
+            Identity { id, incarnation }
+        });
+        Ok(begun.await?)
+    }
+
+    /// The number of the life. Another one begins if the rows are in another table than before: they are a copy.
+    pub(super) async fn life(&self, is_restored: bool) -> Result<i64, Unavailable> {
+        let life = self.count(|counters, changes| {
+            let before = value(counters, Counter::Place);
+            let life = value(counters, Counter::Life) + i64::from(is_restored || ![0, self.place].contains(&before));
+            if is_restored || before != self.place {
+                set(changes, Counter::Life, life);
+                set(changes, Counter::Place, self.place);
+            }
+            life
+        });
+        Ok(life.await?)
+    }
+
+    /// Whether this process is to sweep: nobody began to since it last looked.
+    pub(super) async fn claim_sweep(&self, seen: &mut Option<i64>) -> Result<bool, Unavailable> {
+        let before = *seen;
+        let claim = self.change(SWEEPS, ENTRY, |found, changes| {
+            let sweeps = found.get(&ONLY[..]).map_or(0, |found| found.version);
+            let is_ours = before == Some(sweeps);
+            if is_ours {
+                changes.put(ENTRY, ONLY, sweeps + 1, Bytes::new());
+            }
+            (sweeps + i64::from(is_ours), is_ours)
+        });
+        let (sweeps, is_ours) = claim.await?;
+        *seen = Some(sweeps);
+        Ok(is_ours)
+    }
+}
+
+fn key(counter: Counter) -> Key {
+    keys::number(counter.number())
+}
+
+pub(super) fn value(counters: &Found, counter: Counter) -> i64 {
+    let fresh = match counter {
+        Counter::LastMessage => -1,
+        Counter::Life => 1,
+        _ => 0,
+    };
+    counters.get(&key(counter)).map_or(fresh, |found| found.version)
+}
+
+pub(super) fn set(changes: &mut Changes, counter: Counter, value: i64) {
+    changes.put(COUNTER, key(counter), value, Bytes::new());
+}
+
+pub(super) fn identity(counters: &Found) -> Option<Identity> {
+    let id = Uuid::from_slice(&counters.get(&key(Counter::Cluster))?.value).ok()?;
+    Some(Identity { id, incarnation: value(counters, Counter::Incarnation) })
+}
+
+/// Append messages. Answers the id of the last one that there is.
+pub(super) fn append(counters: &Found, changes: &mut Changes, messages: &[Bytes]) -> i64 {
+    let mut last = value(counters, Counter::LastMessage);
+    for message in messages {
+        last += 1;
+        changes.put(MESSAGE, keys::number(last), last, message.clone());
+        set(changes, Counter::LastMessage, last);
+    }
+    last
+}
+
+const ATTEMPTS: u32 = 20;
+const PAUSE: Duration = Duration::from_millis(5);

@@ -1,0 +1,237 @@
+//! The writer of one shard. All transactions that wait for it share its next conditional batch.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
+    sync::Arc,
+};
+
+use replicator::{
+    ids::{RangeId, ShardId},
+    io::{CommitOutcome, RunChange, Transaction},
+    task::Category,
+};
+
+use super::{
+    Tables, gaps,
+    keys::{self, Key, Kind, ONLY, RUN, STATE},
+    plan::{self, Cut, Known, Plan},
+    records::{Changes, Head},
+    session::each,
+};
+use crate::{
+    Unavailable,
+    group::{Member, Outcome, Queue, Taken, Trouble, TroubleKind, Turn},
+    server::writer::Never,
+};
+
+pub(super) struct Writer {
+    tables: Arc<Tables>,
+    shard: ShardId,
+    part: String,
+    /// As this writer left it; `None`: the shard is not ours.
+    head: Option<Head>,
+    /// The last serial that was tried. None is used twice.
+    serial: i64,
+    /// Whether the outcome of the last batch is unknown.
+    doubts: bool,
+    known: Known,
+    /// Keys of the stored tasks, for [`gaps`]. A queue is read when it is first changed.
+    queues: BTreeMap<Kind, BTreeSet<Key>>,
+}
+
+impl Writer {
+    pub(super) fn new(tables: Arc<Tables>, shard: ShardId) -> Self {
+        let (known, queues) = Default::default();
+        Self { tables, shard, part: keys::part(shard), head: None, serial: 0, doubts: false, known, queues }
+    }
+
+    /// Write until the store is closed.
+    pub(super) async fn run(mut self, mut queue: Queue<Never>) {
+        while let Some(Turn::Group(group)) = queue.next().await {
+            let mut batches = batches(group);
+            while let Some(batch) = batches.pop_front() {
+                let done = match &batch[0] {
+                    Member::Acquire(_, leaps, _) => {
+                        self.acquire(*leaps).await.map(|taken| vec![Outcome::Acquired(taken)]).map_err(unwritten)
+                    }
+                    Member::Commit(..) => self.commit(&batch).await,
+                };
+                match done {
+                    Ok(outcomes) => {
+                        batch.into_iter().zip(outcomes).for_each(|(member, outcome)| member.answer(outcome))
+                    }
+                    Err(trouble) => {
+                        tracing::warn!(error = trouble.text, shard = self.shard.0, "a write was not carried out");
+                        self.known = Known::default();
+                        batch.into_iter().for_each(|member| member.refuse(&trouble));
+                    }
+                }
+            }
+        }
+        queue.closed();
+    }
+
+    async fn acquire(&mut self, leaps: bool) -> Result<Taken, Unavailable> {
+        self.let_go();
+        let records = &self.tables.records;
+        for _ in 0..ATTEMPTS {
+            let before = records.head(&self.part).await?;
+            let range = RangeId(before.range).next(leaps);
+            let head = Head { range: range.0, serial: 0 };
+            if records.take(&self.part, before, head).await? {
+                let state = records.one(&self.part, STATE, &ONLY).await?.unwrap_or_default();
+                self.head = Some(head);
+                return Ok((range, state.value));
+            }
+        }
+        Err(Unavailable("other processes are taking the shard".into()))
+    }
+
+    fn let_go(&mut self) {
+        *self = Self::new(self.tables.clone(), self.shard);
+    }
+
+    /// The head of the next attempt. The stamp before its own is free for clearing leftovers.
+    fn next(&mut self, head: Head) -> Head {
+        self.serial += 2;
+        Head { serial: self.serial, ..head }
+    }
+
+    async fn commit(&mut self, members: &[Member]) -> Result<Vec<Outcome>, Trouble> {
+        self.read_back().await.map_err(unwritten)?;
+        let all: Vec<&Transaction> = members.iter().filter_map(Member::transaction).collect();
+        let lost = || Ok(all.iter().map(|_| Outcome::Commit(CommitOutcome::ShardOwnershipLost)).collect());
+        // Stamps have no room for more writes under one range. The shard takes another one.
+        let Some(head) = self.head.filter(|_| self.serial < i32::MAX.into()) else { return lost() };
+        self.known.look_up(&self.tables, &self.part, &all).await.map_err(unwritten)?;
+        let mut trees = plan::trees(&self.tables, self.shard, &all).await.map_err(unwritten)?;
+        let mut plan = Plan::default();
+        let mut outcomes = Vec::new();
+        for transaction in &all {
+            outcomes.push(Outcome::Commit(match transaction.range.0 == head.range {
+                true => plan.admit(&mut self.known, &mut trees, transaction),
+                false => CommitOutcome::ShardOwnershipLost,
+            }));
+        }
+
+        let next = self.next(head);
+        self.cut(&plan.leftovers, next.stamp() - 1).await.map_err(unwritten)?;
+        let nodes = plan
+            .nodes
+            .iter()
+            .map(|(tree, write)| self.tables.nodes.tree(self.shard, tree.clone()).put(write, next.stamp()));
+        each(Vec::from_iter(nodes)).await.map_err(unwritten)?;
+        self.widen(&mut plan.changes).await.map_err(unwritten)?;
+        match self.write(head, next, &plan.changes).await {
+            Ok(true) => {}
+            Ok(false) => return lost(),
+            Err(trouble) => {
+                self.queues.clear();
+                return Err(trouble);
+            }
+        }
+        if let Err(cause) = self.cut(&plan.cuts, next.stamp()).await {
+            tracing::warn!(%cause, "history of deleted runs stays until it is swept");
+        }
+        Ok(outcomes)
+    }
+
+    /// Send the batch. Answers whether the shard was still ours.
+    async fn write(&mut self, head: Head, next: Head, changes: &Changes) -> Result<bool, Trouble> {
+        match self.tables.records.write(&self.part, head, next, changes).await {
+            // A reader may have finished our own write before its coordinator did.
+            Ok(found) if found.is_none_or(|found| found == next) => self.head = Some(next),
+            Ok(_) => self.let_go(),
+            Err(trouble) if trouble.kind == TroubleKind::Unknown => {
+                self.doubts = true;
+                if self.read_back().await.is_err() || self.head.is_none() {
+                    return Err(trouble);
+                }
+                if self.head != Some(next) {
+                    return Err(Trouble { kind: TroubleKind::World, ..trouble });
+                }
+            }
+            Err(trouble) => return Err(trouble),
+        }
+        Ok(self.head.is_some())
+    }
+
+    /// Learn what became of a batch without an answer. A read would not do: the batch may still be on its way. So an empty
+    /// one with the same condition competes with it. Exactly one of the two is written.
+    async fn read_back(&mut self) -> Result<(), Unavailable> {
+        let Some(head) = self.head.filter(|_| self.doubts) else { return Ok(()) };
+        let fence = self.next(head);
+        let found = self.tables.records.write(&self.part, head, fence, &Changes::default()).await?.unwrap_or(fence);
+        (self.head, self.doubts) = (Some(found), false);
+        if found.range != head.range {
+            self.let_go();
+        }
+        Ok(())
+    }
+
+    /// Turn deletions of runs and tasks into gaps. The replication queue is cleared from its beginning, and needs none.
+    async fn widen(&mut self, changes: &mut Changes) -> Result<(), Unavailable> {
+        let records = &self.tables.records;
+        let runs = changes.records.iter().filter(|((kind, _), record)| *kind == RUN && record.is_none());
+        let neighbours = Vec::from_iter(runs.map(|((_, key), _)| records.neighbours(&self.part, RUN, key)));
+        let mut neighbours = each(neighbours).await?.into_iter().flatten().collect();
+        let is_queue =
+            |kind: &Kind| *kind >= keys::queue(Category::Transfer) && *kind != keys::queue(Category::Replication);
+        let queues: BTreeSet<Kind> = changes.records.keys().map(|(kind, _)| *kind).filter(is_queue).collect();
+        for &kind in &queues {
+            if let Entry::Vacant(queue) = self.queues.entry(kind) {
+                queue.insert(records.keys(&self.part, kind, keys::all(), usize::MAX).await?.into_iter().collect());
+            }
+        }
+        gaps::widen(changes, RUN, &mut neighbours);
+        self.queues.iter_mut().for_each(|(kind, stored)| gaps::widen(changes, *kind, stored));
+        Ok(())
+    }
+
+    async fn cut(&self, cuts: &[Cut], stamp: i64) -> Result<(), Unavailable> {
+        let cuts = cuts.iter().map(|(tree, from)| self.tables.nodes.tree(self.shard, tree.clone()).cut(*from, stamp));
+        each(Vec::from_iter(cuts)).await.map(drop)
+    }
+}
+
+fn unwritten(cause: Unavailable) -> Trouble {
+    Trouble { text: cause.0, kind: TroubleKind::World, reconnect: false }
+}
+
+/// Members in their order, in batches that Cassandra takes. A shard is taken on its own.
+fn batches(group: Vec<Member>) -> VecDeque<Vec<Member>> {
+    let (mut batches, mut room) = (VecDeque::<Vec<Member>>::new(), 0);
+    for member in group {
+        let bytes = member.transaction().map_or(BATCH_BYTES, weight);
+        match batches.back_mut() {
+            Some(batch) if bytes < room => batch.push(member),
+            _ => {
+                batches.push_back(vec![member]);
+                room = BATCH_BYTES;
+            }
+        }
+        room = room.saturating_sub(bytes);
+    }
+    batches
+}
+
+/// About how many bytes a transaction adds to a batch.
+fn weight(transaction: &Transaction) -> usize {
+    let runs = transaction.runs.iter().map(|write| match &write.change {
+        RunChange::Put { state, upserts, deletes, .. } => {
+            state.len()
+                + upserts.iter().map(|(_, value)| value.len() + ROW_BYTES).sum::<usize>()
+                + deletes.len() * ROW_BYTES
+        }
+        RunChange::Delete { .. } => ROW_BYTES,
+    });
+    let tasks = transaction.tasks.iter().map(|task| task.encode().len() + ROW_BYTES);
+    runs.chain(tasks).sum::<usize>() + transaction.completed.len() * ROW_BYTES
+}
+
+/// By default Cassandra takes 16 MiB. A single transaction may be larger than this.
+const BATCH_BYTES: usize = 2 << 20;
+const ROW_BYTES: usize = 200;
+
+/// How often a shard is taken while others take it, too.
+const ATTEMPTS: usize = 5;

@@ -1,0 +1,319 @@
+//! Copies everything of a cluster from one store to another, of any kind.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use prost::Message as _;
+use proto::temporal::server::api::persistence::v1::ClusterMetadata;
+use replicator::{
+    history::Branch,
+    ids::{
+        BranchId, EventId, NamespaceId, RangeId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowKey, shard_of,
+    },
+    io::{CommitOutcome, CurrentWrite, HistoryWrite, Load, Loaded, RunChange, RunWrite, Transaction, TransactionId},
+    workflow::MutableState,
+};
+
+use crate::{
+    Answer, Failed, Identity, NamespaceWrite, NamespacesWritten, ScannedRun, Store, Unavailable,
+    table::{Columns, Malformed, bytes, column, counter::Counter, task},
+};
+
+/// What a copy needs of a store, and a server does not.
+pub trait Whole: Store {
+    /// What it has.
+    fn inventory(&self) -> Answer<'_, Result<Inventory, Unavailable>>;
+
+    /// Go on counting where another store stopped.
+    fn set_counters(&self, counters: Counters) -> Answer<'_, Result<(), Unavailable>>;
+}
+
+/// What a store has.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Inventory {
+    /// `None`: no cluster has started on it.
+    pub identity: Option<Identity>,
+    /// The range and the record of each shard.
+    pub shards: BTreeMap<ShardId, (RangeId, Bytes)>,
+    /// The names of its documents.
+    pub documents: BTreeSet<String>,
+    /// Changes with every write, in a store that cannot keep servers out.
+    pub writes: i64,
+}
+
+/// Numbers that peers know of, so that they must not begin anew.
+#[derive(Clone, Copy, Debug)]
+pub struct Counters {
+    last_message: i64,
+    incarnation: i64,
+    life: i64,
+}
+
+impl Counters {
+    pub(crate) fn each(self) -> impl Iterator<Item = (Counter, i64)> + Send {
+        [
+            (Counter::LastMessage, self.last_message),
+            (Counter::Incarnation, self.incarnation),
+            (Counter::Life, self.life),
+        ]
+        .into_iter()
+    }
+}
+
+/// Selects what [`shard`] reads.
+pub(crate) const SHARDS: &str = "SELECT s.id, s.range, s.state FROM shard AS s";
+
+/// Read a row of [`SHARDS`].
+pub(crate) fn shard(row: &impl Columns) -> Result<(ShardId, (RangeId, Bytes)), Malformed> {
+    Ok((ShardId(column(row, 0)?), (RangeId(column(row, 1)?), bytes(row, 2)?)))
+}
+
+/// A document that is not empty while a store is a part of a copy.
+const UNFINISHED: &str = "unfinished copy";
+
+/// Refuse a store to which a copy was begun and not finished.
+///
+/// # Errors
+///
+/// It is one, or cannot be read.
+pub async fn check_finished(store: &dyn Store) -> Result<(), Failed> {
+    match store.document(UNFINISHED).await? {
+        Some((_, mark)) if !mark.is_empty() => {
+            Err(Failed("the database holds a copy that was not finished: remove it, and copy again".into()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Copy a store that does not change to an empty one. `progress` hears how many runs are copied. Answers the same.
+///
+/// # Errors
+///
+/// [`Failed`]. The source is unchanged, and no server starts on a part of a copy.
+pub async fn copy(from: &dyn Whole, to: &dyn Whole, mut progress: impl FnMut(u64)) -> Result<u64, Failed> {
+    check_finished(from).await?;
+    let inventory = from.inventory().await?;
+    let identity = inventory.identity.ok_or_else(|| Failed("no cluster has started on the source".into()))?;
+    let shards = shard_count(from, identity).await?;
+    check_finished(to).await?;
+    let there = to.inventory().await?;
+    let is_used = there.identity.is_some() || !there.shards.is_empty();
+    if is_used || to.put_document(UNFINISHED, None, Bytes::from_static(b"yes")).await?.is_none() {
+        return Err(Failed("the target is not empty".into()));
+    }
+    let mut copy = Copy { from, to, shards, ranges: BTreeMap::new() };
+    for (shard, (range, state)) in &inventory.shards {
+        copy.shard(*shard, *range, state.clone()).await?;
+    }
+    let mut runs = 0;
+    for namespace in copy.shared(identity, &inventory.documents).await? {
+        copy.namespace(namespace, |more| {
+            runs += more as u64;
+            progress(runs);
+        })
+        .await?;
+    }
+    if from.inventory().await? != inventory {
+        return Err(Failed("the source has changed meanwhile: stop every server on it".into()));
+    }
+    to.put_document(UNFINISHED, Some(1), Bytes::new()).await?;
+    Ok(runs)
+}
+
+async fn shard_count(store: &dyn Store, identity: Identity) -> Result<u32, Failed> {
+    let mut records =
+        store.clusters().await?.into_iter().filter_map(|cluster| ClusterMetadata::decode(cluster.record).ok());
+    let own = records.find(|record| record.cluster_id == identity.id.to_string());
+    let count = own.and_then(|own| u32::try_from(own.history_shard_count).ok()).filter(|count| *count > 0);
+    count.ok_or_else(|| Failed("the source has no record of its own cluster".into()))
+}
+
+struct Copy<'a> {
+    from: &'a dyn Whole,
+    to: &'a dyn Whole,
+    shards: u32,
+    /// In the target.
+    ranges: BTreeMap<ShardId, RangeId>,
+}
+
+/// The branches of a workflow that were met so far, by tree.
+#[derive(Default)]
+struct Branches {
+    /// Where the copy of each ends.
+    ends: BTreeMap<(RunId, BranchId), EventId>,
+    /// Those that belong to a run.
+    owned: BTreeSet<(RunId, BranchId)>,
+}
+
+impl Copy<'_> {
+    async fn shard(&mut self, shard: ShardId, range: RangeId, state: Bytes) -> Result<(), Failed> {
+        // Ids of tasks follow from the range, and must go on growing.
+        let mut taken = RangeId(0);
+        while taken < range {
+            match self.to.load(shard, Load::AcquireShard { leaps: range.0 - taken.0 > STEPS }).await {
+                Loaded::Shard { range, .. } => taken = range,
+                other => return Err(unread(other)),
+            }
+        }
+        self.ranges.insert(shard, taken);
+        self.commit(Transaction { shard_state: Some(state), ..self.nothing(shard) }).await?;
+        for category in task::CATEGORIES {
+            let mut after = None;
+            loop {
+                let tasks = match self.from.load(shard, Load::Tasks { category, after, limit: PAGE }).await {
+                    Loaded::Tasks(tasks) => tasks,
+                    other => return Err(unread(other)),
+                };
+                let Some(last) = tasks.last() else { break };
+                after = Some(last.key);
+                let one = |task| self.commit(Transaction { tasks: vec![task], ..self.nothing(shard) });
+                try_join_all(tasks.into_iter().map(one)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copy what shards share, but for the list of processes. Answers the namespaces.
+    async fn shared(&self, identity: Identity, documents: &BTreeSet<String>) -> Result<Vec<NamespaceId>, Failed> {
+        let Self { from, to, .. } = self;
+        to.begin_incarnation(identity.id).await?;
+        let messages = from.published(-1, usize::MAX).await?;
+        let last_message = messages.first().map_or(from.last_published().await?, |(first, _)| first - 1);
+        let life = from.life().await?.number().cast_signed();
+        to.set_counters(Counters { last_message, incarnation: identity.incarnation, life }).await?;
+        for some in messages.chunks(PAGE) {
+            to.publish(some.iter().map(|(_, message)| message.clone()).collect()).await?;
+        }
+        for (cluster, id) in from.published_acks().await? {
+            to.ack_published(&cluster, Some(id)).await?;
+        }
+        for cluster in from.clusters().await? {
+            to.put_cluster(&cluster.name, None, cluster.record).await?;
+        }
+        for name in documents.iter().filter(|name| *name != UNFINISHED) {
+            to.put_document(name, None, from.document(name).await?.unwrap_or_default().1).await?;
+        }
+        let namespaces = from.namespaces().await?.namespaces;
+        for (some, number) in namespaces.chunks(PAGE).zip(0..) {
+            let writes = some.iter().map(|namespace| NamespaceWrite::Put(namespace.id, namespace.record.clone()));
+            let written = to.write_namespaces(number, writes.collect(), Vec::new()).await?;
+            if !matches!(written, NamespacesWritten::Committed { .. }) {
+                return Err(Failed(format!("the target did not take the namespaces: {written:?}")));
+            }
+        }
+        Ok(namespaces.iter().map(|namespace| namespace.id).collect())
+    }
+
+    async fn namespace(&self, namespace: NamespaceId, mut copied: impl FnMut(usize)) -> Result<(), Failed> {
+        let mut runs: Vec<ScannedRun> = Vec::new();
+        loop {
+            let page = self.from.scan(namespace, runs.last().map(|run| (&run.workflow, run.run)), PAGE).await?;
+            // The last workflow of a page may have more runs on the next one.
+            let open = page.get(PAGE - 1).map(|run| run.workflow.clone());
+            runs.extend(page.into_iter().map(|run| ScannedRun { state: Bytes::new(), ..run }));
+            let whole = runs.partition_point(|run| Some(&run.workflow) != open.as_ref());
+            let workflows = runs[..whole].chunk_by(|a, b| a.workflow == b.workflow);
+            try_join_all(workflows.map(|runs| self.workflow(namespace, runs))).await?;
+            copied(runs.drain(..whole).len());
+            if open.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn workflow(&self, namespace: NamespaceId, runs: &[ScannedRun]) -> Result<(), Failed> {
+        let workflow = WorkflowKey { namespace, workflow: runs[0].workflow.clone() };
+        let shard = shard_of(namespace, &workflow.workflow, self.shards);
+        let mut branches = Branches::default();
+        for run in runs {
+            let key = RunKey { workflow: workflow.clone(), run: run.run };
+            let copied = self.run(shard, key, run.is_current, &mut branches).await;
+            copied.map_err(|why| Failed(format!("run {} of {:?}: {why}", run.run, run.workflow.as_str())))?;
+        }
+        // Runs still read from these, though their own runs are gone. A store learns that from the deletion of a run.
+        let orphans = branches.ends.keys().filter(|branch| !branches.owned.contains(branch));
+        let branches: Vec<_> = orphans.map(|&(tree, id)| Branch { tree, id, ancestors: Vec::new() }).collect();
+        if !branches.is_empty() {
+            let (run, record) = (RunKey { workflow, run: RunId::from_bytes([0; 16]) }, RecordVersion(1));
+            for (expected, change) in
+                [(None, put(record, Bytes::new())), (Some(record), RunChange::Delete { branches })]
+            {
+                let runs = vec![RunWrite { run: run.clone(), expected, change }];
+                self.commit(Transaction { runs, ..self.nothing(shard) }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn run(&self, shard: ShardId, run: RunKey, is_current: bool, branches: &mut Branches) -> Result<(), Failed> {
+        let stored = match self.from.load(shard, Load::Run(run.clone())).await {
+            Loaded::Run(Some(stored)) => stored,
+            other => return Err(unread(other)),
+        };
+        let state = MutableState::decode(stored.clone()).map_err(|malformed| Failed(malformed.to_string()))?;
+        let write = |expected, upserts| {
+            let change =
+                RunChange::Put { record: stored.record, state: stored.state.clone(), upserts, deletes: Vec::new() };
+            Transaction { runs: vec![RunWrite { run: run.clone(), expected, change }], ..self.nothing(shard) }
+        };
+        let current =
+            is_current.then(|| CurrentWrite { workflow: run.workflow.clone(), expected: None, next: Some(run.run) });
+        self.commit(Transaction { current, visibility: vec![state.visibility()], ..write(None, stored.items.clone()) })
+            .await?;
+        for history in state.histories.all() {
+            let (branch, tree) = (&history.branch, history.branch.tree);
+            branches.owned.insert((tree, branch.id));
+            for range in branch.ranges(EventId::FIRST, history.versions.last().event_id.next()) {
+                let end = branches.ends.entry((tree, range.branch)).or_insert(range.begin);
+                while *end < range.end {
+                    let page = self.from.read_history(shard, &run.workflow, branch, *end, range.end, usize::MAX).await;
+                    let page =
+                        page.map_err(|error| Failed(format!("its events from {end} on cannot be read: {error:?}")))?;
+                    *end = page.batches.last().map_or(range.end, |batch| batch.node.next);
+                    // Batches that lost are left out, so none needs to name the one before it.
+                    let history = page.batches.into_iter().map(|batch| HistoryWrite {
+                        tree,
+                        branch: range.branch,
+                        node: batch.node.first,
+                        next: batch.node.next,
+                        transaction: batch.transaction,
+                        previous: TaskId(0),
+                        events: batch.events,
+                    });
+                    self.commit(Transaction { history: history.collect(), ..write(Some(stored.record), Vec::new()) })
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn nothing(&self, shard: ShardId) -> Transaction {
+        Transaction::of(TransactionId(0), shard, self.ranges.get(&shard).copied().unwrap_or_default())
+    }
+
+    async fn commit(&self, transaction: Transaction) -> Result<(), Failed> {
+        match self.to.commit(transaction).await? {
+            CommitOutcome::Committed => Ok(()),
+            other => Err(Failed(format!("the target did not take a write: {other:?}"))),
+        }
+    }
+}
+
+fn put(record: RecordVersion, state: Bytes) -> RunChange {
+    RunChange::Put { record, state, upserts: Vec::new(), deletes: Vec::new() }
+}
+
+fn unread(loaded: Loaded) -> Failed {
+    match loaded {
+        Loaded::Failed(why) => Failed(why),
+        _ => Failed("it is gone: stop every server on the source".into()),
+    }
+}
+
+/// Rows that are read and written together.
+const PAGE: usize = 128;
+
+/// A range that is further behind leaps.
+const STEPS: i64 = 64;

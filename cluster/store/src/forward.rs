@@ -1,0 +1,55 @@
+//! For stores that stand before another one.
+
+/// The methods of [`Store`](crate::Store) that a field of `self` answers unchanged: all but `commit`, `load`, `list`,
+/// `count` and `close`.
+#[macro_export]
+macro_rules! forward {
+    ($to:ident) => {
+        $crate::forward!(@history $to: read_history read_history_reverse);
+        $crate::forward!(@ $to<'a>:
+            scan(
+                namespace: replicator::ids::NamespaceId,
+                after: Option<(&'a replicator::ids::WorkflowId, replicator::ids::RunId)>,
+                limit: usize
+            ) -> Vec<$crate::ScannedRun>;
+            namespaces() -> $crate::NamespaceTable;
+            namespace(id: replicator::ids::NamespaceId) -> Option<$crate::NamespaceRecord>;
+            write_namespaces(expected: i64, writes: Vec<$crate::NamespaceWrite>, publish: Vec<bytes::Bytes>)
+                -> $crate::NamespacesWritten;
+            publish(messages: Vec<bytes::Bytes>) -> i64;
+            published(after: i64, limit: usize) -> Vec<(i64, bytes::Bytes)>;
+            last_published() -> i64;
+            published_acks() -> std::collections::BTreeMap<String, i64>;
+            ack_published(cluster: &'a str, id: Option<i64>) -> ();
+            forget_published(id: i64) -> ();
+            clusters() -> Vec<$crate::ClusterRecord>;
+            put_cluster(name: &'a str, expected: Option<i64>, record: bytes::Bytes) -> Option<i64>;
+            delete_cluster(name: &'a str) -> bool;
+            document(name: &'a str) -> Option<(i64, bytes::Bytes)>;
+            put_document(name: &'a str, expected: Option<i64>, record: bytes::Bytes) -> Option<i64>;
+            members() -> Vec<$crate::MemberRecord>;
+            put_member(member: $crate::MemberRecord) -> ();
+            remove_members(ids: Vec<uuid::Uuid>) -> ();
+            life() -> replicator::ids::Life;
+            begin_incarnation(fresh: uuid::Uuid) -> $crate::Identity;
+        );
+    };
+    (@history $to:ident: $($name:ident)*) => {$(
+        fn $name<'a>(
+            &'a self,
+            shard: replicator::ids::ShardId,
+            workflow: &'a replicator::ids::WorkflowKey,
+            branch: &'a replicator::history::Branch,
+            first: replicator::ids::EventId,
+            end: replicator::ids::EventId,
+            max_events: usize,
+        ) -> $crate::Answer<'a, Result<$crate::HistoryPage, $crate::HistoryError>> {
+            self.$to.$name(shard, workflow, branch, first, end, max_events)
+        }
+    )*};
+    (@ $to:ident<$a:lifetime>: $($name:ident($($argument:ident: $type:ty),*) -> $answer:ty;)*) => {$(
+        fn $name<$a>(&$a self, $($argument: $type),*) -> $crate::Answer<$a, Result<$answer, $crate::Unavailable>> {
+            self.$to.$name($($argument),*)
+        }
+    )*};
+}

@@ -1,0 +1,103 @@
+//! A database as a whole: what copies need of it, and a view of one moment while servers use it.
+
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, mpsc};
+use uuid::Uuid;
+
+use super::{Connection, Database, ServerStore, shared};
+use crate::{
+    Answer, Identity, Unavailable,
+    copy::{self, Counters, Inventory, Whole},
+    group::{Trouble, TroubleKind},
+    select::{Dialect, Statement},
+    table::{Malformed, Values, column, counter::Counter, sixteen},
+};
+
+impl<D: Database> Whole for ServerStore<D> {
+    fn inventory(&self) -> Answer<'_, Result<Inventory, Unavailable>> {
+        Box::pin(async {
+            let text = "SELECT i.id, c.value FROM identity AS i, counter AS c WHERE c.counter = 3";
+            let identity = self.database.ask(text, Values::default(), |row| {
+                Ok(Identity { id: Uuid::from_bytes(sixteen(row, 0)?), incarnation: column(row, 1)? })
+            });
+            let identity = identity.await?.pop();
+            let shards = self.database.ask(copy::SHARDS, Values::default(), copy::shard).await?;
+            let names = self.database.ask("SELECT name FROM document", Values::default(), |row| column(row, 0)).await?;
+            Ok(Inventory {
+                identity,
+                shards: shards.into_iter().collect(),
+                documents: names.into_iter().collect(),
+                writes: 0,
+            })
+        })
+    }
+
+    fn set_counters(&self, counters: Counters) -> Answer<'_, Result<(), Unavailable>> {
+        Box::pin(async move {
+            let mut connection = self.database.begin().await?;
+            for (counter, value) in counters.each() {
+                shared::set_counter(&mut connection, counter, value).await?;
+            }
+            Ok(connection.commit().await?)
+        })
+    }
+}
+
+/// A store that reads a database as it is now, and writes nothing. `begin` turns a transaction into such a view.
+pub(crate) async fn snapshot<D: Database>(database: D, begin: &[&'static str]) -> Result<Arc<dyn Whole>, Unavailable> {
+    let life = shared::life(&database).await?;
+    let mut connection = database.begin().await?;
+    for text in begin {
+        connection.execute(text, Values::default()).await?;
+    }
+    let snapshot = Snapshot { database, connection: Arc::new(Mutex::new(Some(connection))) };
+    Ok(Arc::new(ServerStore::new(mpsc::channel(1).0, snapshot, life)))
+}
+
+/// All reads go through one transaction.
+struct Snapshot<D: Database> {
+    database: D,
+    connection: Arc<Mutex<Option<D::Connection>>>,
+}
+
+impl<D: Database> Clone for Snapshot<D> {
+    fn clone(&self) -> Self {
+        Self { database: self.database.clone(), connection: self.connection.clone() }
+    }
+}
+
+impl<D: Database> Database for Snapshot<D> {
+    type Connection = D::Connection;
+    type Row = <D::Connection as Connection>::Row;
+
+    const DIALECT: &'static Dialect = D::DIALECT;
+    const PLACES: &'static [(Counter, &'static str)] = D::PLACES;
+
+    async fn ask<T: Send>(
+        &self,
+        text: &'static str,
+        values: Values,
+        read: impl Fn(&Self::Row) -> Result<T, Malformed> + Send,
+    ) -> Result<Vec<T>, Unavailable> {
+        let mut connection = self.connection.lock().await;
+        Ok(connection.as_mut().ok_or_else(crate::reads::closed)?.ask(text, values, read).await?)
+    }
+
+    async fn filtered<T: Send>(
+        &self,
+        _: Statement,
+        _: impl Fn(&Self::Row) -> Result<T, Malformed> + Send,
+    ) -> Result<Vec<T>, Unavailable> {
+        Err(Unavailable("a snapshot has no lists".into()))
+    }
+
+    async fn begin(&self) -> Result<D::Connection, Trouble> {
+        Err(Trouble { text: "a snapshot cannot be changed".into(), kind: TroubleKind::World, reconnect: false })
+    }
+
+    async fn close(&self) {
+        drop(self.connection.lock().await.take());
+        self.database.close().await;
+    }
+}

@@ -1,0 +1,61 @@
+//! A file as a whole: what copies need of it, and a backup while a server uses it.
+
+use std::path::Path;
+
+use sqlx::{ConnectOptions as _, Connection as _, sqlite::SqliteConnectOptions};
+use uuid::Uuid;
+
+use super::{BUSY, SqliteStore, put_counter, read, schema, statement::Script, writer};
+use crate::{
+    Answer, Failed, Identity, Unavailable,
+    copy::{self, Counters, Inventory, Whole},
+    table::{Values, column, sixteen},
+};
+
+impl Whole for SqliteStore {
+    fn inventory(&self) -> Answer<'_, Result<Inventory, Unavailable>> {
+        Box::pin(async {
+            let text = "SELECT i.value, c.value FROM counter AS i, counter AS c WHERE i.counter = 4 AND c.counter = 3";
+            let identity = read::table(&self.readers, text, Values::default(), |row| {
+                Ok(Identity { id: Uuid::from_bytes(sixteen(row, 0)?), incarnation: column(row, 1)? })
+            });
+            let identity = identity.await?.pop();
+            let shards = read::table(&self.readers, copy::SHARDS, Values::default(), copy::shard).await?;
+            let names =
+                read::table(&self.readers, "SELECT name FROM document", Values::default(), |row| column(row, 0))
+                    .await?;
+            Ok(Inventory {
+                identity,
+                shards: shards.into_iter().collect(),
+                documents: names.into_iter().collect(),
+                writes: 0,
+            })
+        })
+    }
+
+    fn set_counters(&self, counters: Counters) -> Answer<'_, Result<(), Unavailable>> {
+        Box::pin(self.repeatable(move |connection, runner| {
+            let mut script = Script::default();
+            counters.each().for_each(|(counter, value)| put_counter(&mut script, counter, value));
+            Box::pin(writer::write(connection, runner, script))
+        }))
+    }
+}
+
+/// Write what a file holds at this moment to a new one. A server may be using it.
+///
+/// # Errors
+///
+/// The file is not ours, or the new one cannot be written.
+pub async fn back_up(from: &Path, to: &Path) -> Result<(), Failed> {
+    let failed = |error: sqlx::Error| Failed(format!("{} cannot be backed up: {error}", from.display()));
+    let options = SqliteConnectOptions::new().filename(from).busy_timeout(BUSY).disable_statement_logging();
+    let mut connection = options.connect().await.map_err(failed)?;
+    schema::inspect(&mut connection, from).await?;
+    sqlx::query("VACUUM INTO ?")
+        .bind(to.to_string_lossy().into_owned())
+        .execute(&mut connection)
+        .await
+        .map_err(failed)?;
+    connection.close().await.map_err(failed)
+}

@@ -1,0 +1,26 @@
+//! Lists that are kept apart from the store.
+//!
+//! [`Queued`] stands before a store. It turns what a transaction says about lists into tasks of the same transaction. A
+//! `pump` for each [`Index`] reads these tasks and writes them there, in order. No write of a workflow waits for an index.
+//!
+//! The modules are in reading order.
+
+mod change;
+mod index;
+
+pub mod search;
+mod sql;
+
+mod queue;
+
+mod pump;
+pub mod rebuild;
+
+mod queued;
+
+pub use crate::{
+    index::{Entry, Index, Version},
+    pump::Health,
+    queued::{Parts, Queued},
+    sql::{Opener, SqlIndex},
+};

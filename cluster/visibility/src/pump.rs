@@ -1,0 +1,118 @@
+//! Brings the queues of this process to one index. It is the only writer of their runs there, and writes one round at a time.
+
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use futures_util::future::join_all;
+use prost::Message as _;
+use proto::meridian::visibility::v1::Change;
+use replicator::{
+    io::{Load, Loaded},
+    task::{Category, TaskKind},
+    time::Timestamp,
+};
+use store::Unavailable;
+
+use crate::{
+    change,
+    index::{Entry, Index, Version},
+    queue::{self, Queues},
+    sql::unread,
+};
+
+/// How an index is doing.
+#[derive(Clone, Debug, Default)]
+pub struct Health {
+    /// When the oldest change was written that is on its way there.
+    pub behind_since: Option<Timestamp>,
+    /// Rounds that failed.
+    pub failures: u64,
+    /// Entries that it took.
+    pub written: u64,
+}
+
+pub(crate) struct Pump {
+    /// Of the datastore.
+    pub(crate) name: String,
+    pub(crate) index: Arc<dyn Index>,
+    pub(crate) queues: Arc<Queues>,
+    /// Its number among the readers of the queues; `None`: transactions write the index themselves.
+    pub(crate) reader: Option<usize>,
+    pub(crate) health: Mutex<Health>,
+}
+
+/// Tasks that were read from one queue.
+struct Read {
+    version: Version,
+    /// Each with its id and the time when it was written.
+    entries: Vec<(i64, Timestamp, Entry)>,
+    /// They are all that the reader lacks below this id.
+    end: i64,
+    has_more: bool,
+}
+
+impl Pump {
+    /// One round. Answers whether more waits.
+    pub(crate) async fn push(&self) -> Result<bool, Unavailable> {
+        let Some(reader) = self.reader else { return Ok(false) };
+        let unread = self.queues.unread(reader);
+        let limit = (ROUND / unread.len().max(1)).max(4);
+        let (mut reads, mut trouble) = (Vec::new(), None);
+        for read in join_all(unread.into_iter().map(|(version, ids)| self.read(version, ids, limit))).await {
+            // A shard that cannot be read holds up no other.
+            reads.extend(read.map_err(|cause| trouble = Some(cause)));
+        }
+        let all: Vec<_> = reads.iter().flat_map(|read| &read.entries).collect();
+        self.health().behind_since = all.iter().map(|(_, written, _)| *written).min();
+        let newest: BTreeMap<_, _> = all.into_iter().map(|(.., entry)| (&entry.run, entry)).collect();
+        self.write(newest.into_values().cloned().collect()).await?;
+        let has_more = reads.iter().any(|read| read.has_more);
+        for Read { version, entries, end, .. } in reads {
+            self.queues.advance(reader, version, entries.into_iter().map(|(id, ..)| id).collect(), end);
+        }
+        trouble.filter(|_| !has_more).map_or(Ok(has_more), Err)
+    }
+
+    async fn read(&self, version: Version, ids: Range<i64>, limit: usize) -> Result<Read, Unavailable> {
+        let load = Load::Tasks { category: Category::Visibility, after: Some(queue::key(ids.start - 1)), limit };
+        let tasks = match self.queues.store.load(version.shard, load).await {
+            Loaded::Tasks(tasks) => tasks,
+            other => return Err(unread(other)),
+        };
+        let end = tasks.get(limit - 1).map_or(ids.end, |last| ids.end.min(last.key.id.0 + 1));
+        let mut entries = Vec::new();
+        for task in tasks.into_iter().filter(|task| task.key.id.0 < end) {
+            let TaskKind::Visibility(bytes) = task.kind else { continue };
+            let change =
+                Change::decode(bytes).map_err(|error| Unavailable(format!("task {}: {error}", task.key.id)))?;
+            let record = change.record.map(|record| change::from_wire(task.run.clone(), record));
+            entries.push((task.key.id.0, Timestamp(change.written), Entry { run: task.run, record, version }));
+        }
+        Ok(Read { version, entries, end, has_more: end < ids.end })
+    }
+
+    pub(crate) async fn write(&self, entries: Vec<Entry>) -> Result<(), Unavailable> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let written = self.index.write(&entries).await;
+        if written.is_ok() {
+            self.health().written += entries.len() as u64;
+        } else {
+            // Perhaps another process has taken a shard, and written newer entries.
+            let shards: BTreeMap<_, _> = entries.iter().map(|entry| (entry.version.shard, entry.version)).collect();
+            self.queues.confirm(shards.into_values().collect()).await;
+        }
+        written
+    }
+
+    pub(crate) fn health(&self) -> MutexGuard<'_, Health> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Tasks of one round.
+const ROUND: usize = 1000;

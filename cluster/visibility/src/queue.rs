@@ -1,0 +1,164 @@
+//! How far the visibility queue of each shard is written, and how far each index has it. The tasks are in the store.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use futures_util::future::join_all;
+use replicator::{
+    ids::{RangeId, ShardId, TaskId},
+    io::{CommitOutcome, Transaction},
+    task::{Category, TaskKey},
+    time::Timestamp,
+};
+use store::Store;
+
+use crate::{index::Version, sql::nothing};
+
+/// The queues of the shards that this process has taken.
+pub(crate) struct Queues {
+    pub(crate) store: Arc<dyn Store>,
+    /// How many indexes read them.
+    readers: usize,
+    shards: Mutex<BTreeMap<ShardId, Queue>>,
+}
+
+/// Ids and versions begin with the range, so they grow from one owner to the next.
+struct Queue {
+    range: RangeId,
+    next_id: i64,
+    version: i64,
+    /// First ids of transactions under way. Readers stay below them, so they pass over none that commits late.
+    writing: BTreeSet<i64>,
+    /// For each reader: it has all tasks below this id.
+    cursors: Vec<i64>,
+    /// Tasks that all readers have. They are deleted in this order, so whoever reads the rest again ends at the newest.
+    done: Vec<i64>,
+}
+
+impl Queue {
+    fn version(&mut self, shard: ShardId) -> Version {
+        self.version += 1;
+        Version { shard, range: self.range, number: self.version }
+    }
+}
+
+/// Ids of a transaction under way.
+pub(crate) struct Writing<'a> {
+    queues: &'a Queues,
+    shard: ShardId,
+    pub(crate) first: i64,
+}
+
+impl Drop for Writing<'_> {
+    fn drop(&mut self) {
+        self.queues.lock().entry(self.shard).and_modify(|queue| _ = queue.writing.remove(&self.first));
+    }
+}
+
+pub(crate) fn key(id: i64) -> TaskKey {
+    TaskKey { fire_time: Timestamp::ZERO, id: TaskId(id) }
+}
+
+impl Queues {
+    pub(crate) fn new(store: Arc<dyn Store>, readers: usize) -> Self {
+        Self { store, readers, shards: Mutex::default() }
+    }
+
+    /// A shard was taken. Its queue is read from the beginning.
+    pub(crate) fn taken(&self, shard: ShardId, range: RangeId) {
+        let mut shards = self.lock();
+        if shards.get(&shard).is_none_or(|queue| queue.range < range) {
+            let (first, cursors) = (range.0 << 32, vec![0; self.readers]);
+            shards.insert(
+                shard,
+                Queue { range, next_id: first, version: first, writing: BTreeSet::new(), cursors, done: Vec::new() },
+            );
+        }
+    }
+
+    /// Draw ids for tasks. `None`: the shard is not ours under this range.
+    pub(crate) fn draw(&self, shard: ShardId, range: RangeId, count: usize) -> Option<Writing<'_>> {
+        self.with(shard, range, |queue| {
+            let first = queue.next_id;
+            queue.next_id += count as i64;
+            queue.writing.insert(first);
+            Writing { queues: self, shard, first }
+        })
+    }
+
+    /// A new version of each shard.
+    pub(crate) fn versions(&self) -> BTreeMap<ShardId, Version> {
+        self.lock().iter_mut().map(|(shard, queue)| (*shard, queue.version(*shard))).collect()
+    }
+
+    /// The ids that a reader lacks and may read, each with a new version of their shard.
+    pub(crate) fn unread(&self, reader: usize) -> Vec<(Version, Range<i64>)> {
+        let unread = |(shard, queue): (&ShardId, &mut Queue)| {
+            let ids = queue.cursors[reader]..queue.writing.first().copied().unwrap_or(queue.next_id);
+            (!ids.is_empty()).then(|| (queue.version(*shard), ids))
+        };
+        self.lock().iter_mut().filter_map(unread).collect()
+    }
+
+    /// A reader has these tasks now, and with them all below `end`.
+    pub(crate) fn advance(&self, reader: usize, of: Version, ids: Vec<i64>, end: i64) {
+        self.with(of.shard, of.range, |queue| {
+            queue.cursors[reader] = end;
+            queue.done.extend(ids.into_iter().filter(|id| queue.cursors.iter().all(|cursor| id < cursor)));
+        });
+    }
+
+    /// Whether every reader has every task.
+    pub(crate) fn is_read(&self) -> bool {
+        self.lock().values().all(|queue| queue.cursors.iter().all(|cursor| *cursor == queue.next_id))
+    }
+
+    /// Delete tasks that all readers have. Answers whether more wait.
+    pub(crate) async fn clean(&self) -> bool {
+        let done = |(shard, queue): (&ShardId, &Queue)| {
+            (*shard, queue.range, queue.done.iter().copied().take(TOGETHER).collect())
+        };
+        let all: Vec<(_, _, Vec<i64>)> =
+            self.lock().iter().filter(|(_, queue)| !queue.done.is_empty()).map(done).collect();
+        let cleaned = all.into_iter().map(|(shard, range, ids)| async move {
+            let is_deleted = self.delete(shard, range, &ids).await;
+            is_deleted && self.with(shard, range, |queue| queue.done.drain(..ids.len()).len()) == Some(TOGETHER)
+        });
+        join_all(cleaned).await.contains(&true)
+    }
+
+    /// Those of these shards that are still ours for certain.
+    pub(crate) async fn confirm(&self, versions: Vec<Version>) -> BTreeSet<ShardId> {
+        let ours = versions
+            .into_iter()
+            .map(|Version { shard, range, .. }| async move { self.delete(shard, range, &[]).await.then_some(shard) });
+        join_all(ours).await.into_iter().flatten().collect()
+    }
+
+    /// Answers whether the tasks are gone. If another process has the shard, its queue is forgotten.
+    async fn delete(&self, shard: ShardId, range: RangeId, ids: &[i64]) -> bool {
+        let completed = ids.iter().map(|id| (Category::Visibility, key(*id))).collect();
+        let outcome = self.store.commit(Transaction { completed, ..nothing(shard, range) }).await;
+        let mut shards = self.lock();
+        if outcome == Ok(CommitOutcome::ShardOwnershipLost)
+            && shards.get(&shard).is_some_and(|queue| queue.range == range)
+        {
+            shards.remove(&shard);
+        }
+        outcome == Ok(CommitOutcome::Committed)
+    }
+
+    fn with<T>(&self, shard: ShardId, range: RangeId, change: impl FnOnce(&mut Queue) -> T) -> Option<T> {
+        self.lock().get_mut(&shard).filter(|queue| queue.range == range).map(change)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ShardId, Queue>> {
+        self.shards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Tasks that one transaction deletes.
+const TOGETHER: usize = 2000;

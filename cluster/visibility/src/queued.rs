@@ -1,0 +1,184 @@
+//! A store whose lists are in indexes.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::{AbortHandle, abortable, join, join_all};
+use prost::Message as _;
+use proto::meridian::visibility::v1::Change;
+use replicator::{
+    ids::{NamespaceId, ShardId},
+    io::{CommitOutcome, Load, Loaded, Transaction, VisibilityWrite},
+    task::{HistoryTask, TaskKind},
+    time::Timestamp,
+    version::FailoverVersion,
+};
+use store::{
+    Answer, Spawner, Store, Unavailable,
+    visibility::{Count, Page, VisibilityError, filter::Query},
+};
+use tokio::time::sleep;
+
+use crate::{
+    change,
+    index::Index,
+    pump::{Health, Pump},
+    queue::{self, Queues},
+    rebuild::Rebuilder,
+    sql::Beside,
+};
+
+/// What it is made of.
+pub struct Parts {
+    /// The cluster's store.
+    pub store: Arc<dyn Store>,
+    /// By name. All are written, and the first is read. `None` stands for the lists of the store itself.
+    pub indexes: Vec<(String, Option<Arc<dyn Index>>)>,
+    /// How many shards the cluster has.
+    pub shards: u32,
+    /// Tells the time.
+    pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+}
+
+/// It keeps the contract of a store, but its lists show a write a moment later.
+pub struct Queued {
+    store: Arc<dyn Store>,
+    queues: Arc<Queues>,
+    pumps: Vec<Arc<Pump>>,
+    clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+    work: AbortHandle,
+}
+
+impl Queued {
+    /// Begin to pump, on `spawner`.
+    ///
+    /// # Panics
+    ///
+    /// Without an index that is apart from the store.
+    #[must_use]
+    pub fn start(Parts { store, indexes, shards, clock }: Parts, spawner: &Spawner) -> Self {
+        let mut readers = 0..indexes.iter().filter(|(_, index)| index.is_some()).count();
+        assert!(!readers.is_empty(), "somebody reads the queues");
+        let queues = Arc::new(Queues::new(store.clone(), readers.len()));
+        let pumps = indexes.into_iter().map(|(name, index)| {
+            let reader = index.as_ref().and_then(|_| readers.next());
+            let index = index.unwrap_or_else(|| Arc::new(Beside(store.clone())));
+            Arc::new(Pump { name, index, queues: queues.clone(), reader, health: Mutex::default() })
+        });
+        let pumps: Vec<_> = pumps.collect();
+        let pumping = join_all(pumps.iter().map(|pump| drive(pump.clone(), Rebuilder::new(shards))));
+        let (running, work) = abortable(join(pumping, clean(queues.clone())));
+        spawner(Box::pin(async { drop(running.await) }));
+        Self { store, queues, pumps, clock, work }
+    }
+
+    /// How each index is doing, by its name.
+    pub fn health(&self) -> impl Iterator<Item = (&str, Health)> {
+        self.pumps.iter().map(|pump| (pump.name.as_str(), pump.health().clone()))
+    }
+
+    /// Whether every index has taken all that was written.
+    #[must_use]
+    pub fn is_caught_up(&self) -> bool {
+        self.queues.is_read()
+    }
+}
+
+async fn drive(pump: Arc<Pump>, mut rebuilder: Rebuilder) {
+    let mut rest = LINGER;
+    loop {
+        let (pushed, rebuilt) = (pump.push().await, rebuilder.step(&pump).await);
+        match pushed.and_then(|has_more| Ok(rebuilt? || has_more)) {
+            Ok(true) => continue,
+            Ok(false) => rest = LINGER,
+            Err(cause) => {
+                tracing::warn!(index = pump.name, %cause, "lists fall behind");
+                pump.health().failures += 1;
+                rest = LONGEST_REST.min(rest * 2);
+            }
+        }
+        sleep(rest).await;
+    }
+}
+
+async fn clean(queues: Arc<Queues>) {
+    loop {
+        sleep(CLEAN).await;
+        while queues.clean().await {}
+    }
+}
+
+/// Between two rounds. A short workflow begins and ends within it, and is written once.
+const LINGER: Duration = Duration::from_millis(100);
+
+/// Between two attempts at an index that fails.
+const LONGEST_REST: Duration = Duration::from_secs(3);
+
+/// How often tasks are deleted.
+const CLEAN: Duration = Duration::from_secs(1);
+
+impl Store for Queued {
+    store::forward!(store);
+
+    fn commit(&self, mut transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+        let shown = transaction
+            .visibility
+            .iter()
+            .map(|VisibilityWrite::Put(record)| (record.run.clone(), Some(change::to_wire(*record.clone()))));
+        let changes: Vec<_> = shown.chain(transaction.removed().map(|run| (run.clone(), None))).collect();
+        if changes.is_empty() {
+            return self.store.commit(transaction);
+        }
+        // The store checks that a record has its run. That is plain for the runs that the transaction writes.
+        if self.pumps.iter().all(|pump| pump.reader.is_some()) {
+            transaction
+                .visibility
+                .retain(|VisibilityWrite::Put(record)| transaction.runs.iter().all(|write| write.run != record.run));
+        }
+        Box::pin(async move {
+            let Some(writing) = self.queues.draw(transaction.shard, transaction.range, changes.len()) else {
+                return Ok(CommitOutcome::ShardOwnershipLost);
+            };
+            for ((run, record), id) in changes.into_iter().zip(writing.first..) {
+                let kind = TaskKind::Visibility(Change { written: (self.clock)().0, record }.encode_to_vec().into());
+                transaction.tasks.push(HistoryTask { key: queue::key(id), run, version: FailoverVersion::EMPTY, kind });
+            }
+            // After an unknown outcome the shard is taken again, and its queue is read from the beginning.
+            self.store.commit(transaction).await
+        })
+    }
+
+    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
+        Box::pin(async move {
+            let loaded = self.store.load(shard, load).await;
+            if let Loaded::Shard { range, .. } = loaded {
+                self.queues.taken(shard, range);
+            }
+            loaded
+        })
+    }
+
+    fn list<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+        size: usize,
+        token: &'a [u8],
+    ) -> Answer<'a, Result<Page, VisibilityError>> {
+        self.pumps[0].index.list(namespace, query, size, token)
+    }
+
+    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+        self.pumps[0].index.count(namespace, query)
+    }
+
+    fn close(&self) -> Answer<'_, ()> {
+        self.work.abort();
+        Box::pin(async {
+            self.store.close().await;
+            join_all(self.pumps.iter().map(|pump| pump.index.close())).await;
+        })
+    }
+}

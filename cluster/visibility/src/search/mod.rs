@@ -1,0 +1,234 @@
+//! Lists in OpenSearch or Elasticsearch. Both get the same calls.
+
+use std::{
+    fmt,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::{Method, Request, StatusCode, header};
+use replicator::ids::NamespaceId;
+use serde_json::{Value as Json, json};
+use store::{
+    Answer, Failed, Unavailable,
+    visibility::{Count, Page, VisibilityError, filter::Query, page_size, token},
+};
+
+mod document;
+mod query;
+
+pub use self::document::VERSION;
+use crate::index::{Entry, Index};
+
+/// An index of a search engine. Its name is an alias, so that no write makes a new index when ours was deleted.
+#[derive(Debug)]
+pub struct SearchIndex {
+    config: config::SearchIndex,
+    client: web::Client,
+    /// Whether the mapping was found to be ours, and no write has failed since.
+    is_checked: AtomicBool,
+}
+
+impl fmt::Display for SearchIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "index {} at {}", self.config.name, self.config.origin)
+    }
+}
+
+impl SearchIndex {
+    /// Nothing is asked yet, so a cluster starts while the server is away.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong with the certificates.
+    pub fn new(config: config::SearchIndex) -> Result<Self, Failed> {
+        Ok(Self { client: web::Client::new(&config.tls).map_err(Failed)?, config, is_checked: AtomicBool::new(false) })
+    }
+
+    /// The version of its mapping; `None`: there is no such index.
+    ///
+    /// # Errors
+    ///
+    /// It cannot be asked, or belongs to another program.
+    pub async fn version(&self) -> Result<Option<i64>, Unavailable> {
+        let answer = self.ask(Method::GET, "/_mapping", String::new()).await?;
+        if answer.0 == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        let indexes = self.accepted(answer)?;
+        let only = indexes.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
+        let version = only.and_then(|index| index["mappings"]["_meta"]["meridian"].as_i64());
+        version.map(Some).ok_or_else(|| self.trouble("it has the mapping of another program"))
+    }
+
+    /// Make the index with so many copies of each document, unless it is there.
+    ///
+    /// # Errors
+    ///
+    /// The server refuses, or the index is not ours.
+    pub async fn setup(&self, replicas: Option<u32>) -> Result<(), Unavailable> {
+        if self.version().await?.is_none() {
+            // For ten minutes the index knows the version of a deleted run, and refuses older entries.
+            let mut settings = json!({"gc_deletes": "10m"});
+            match replicas {
+                Some(replicas) => settings["number_of_replicas"] = replicas.saturating_sub(1).into(),
+                None => settings["auto_expand_replicas"] = "0-2".into(),
+            }
+            let body =
+                json!({"aliases": {&self.config.name: {}}, "settings": settings, "mappings": document::mapping()});
+            self.accepted(self.ask(Method::PUT, &format!("-v{VERSION}"), body.to_string()).await?)?;
+        }
+        self.check().await
+    }
+
+    /// Make sure that the index is there, with the mapping of this program.
+    ///
+    /// # Errors
+    ///
+    /// What is there instead.
+    pub async fn check(&self) -> Result<(), Unavailable> {
+        if !self.is_checked.load(Relaxed) {
+            match self.version().await? {
+                Some(VERSION) => self.is_checked.store(true, Relaxed),
+                Some(other) => {
+                    return Err(self.trouble(format!("it has version {other}, and this program knows {VERSION}")));
+                }
+                None => return Err(self.trouble("it does not exist: run meridian schema setup --store URL")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Send actions. Those that the server refuses are sent again, for as long as it takes some.
+    async fn bulk(&self, mut actions: Vec<String>) -> Result<(), Unavailable> {
+        const PATH: &str = "/_bulk?require_alias=true&filter_path=error,items.*.status,items.*.error";
+        while !actions.is_empty() {
+            let answer = self.accepted(self.ask(Method::POST, PATH, actions.concat()).await?)?;
+            let sent = actions.len();
+            let items = answer["items"].as_array().filter(|items| items.len() == sent);
+            let items = items.ok_or_else(|| self.trouble("it answers a part of a bulk"))?;
+            let outcome = |at: usize| items[at].get("index").unwrap_or(&items[at]["delete"]);
+            // Not to find what is to be deleted is no error.
+            let is_done =
+                |at| outcome(at)["error"].is_null() && matches!(outcome(at)["status"].as_u64(), Some(200 | 201 | 404));
+            actions =
+                actions.into_iter().enumerate().filter(|(at, _)| !is_done(*at)).map(|(_, action)| action).collect();
+            if actions.len() == sent {
+                return Err(self.trouble(reason(outcome(0))));
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_all(&self, entries: &[Entry]) -> Result<(), Unavailable> {
+        // A deletion with a version makes a missing index, though an alias is required.
+        if entries.iter().any(|entry| entry.record.is_none()) {
+            self.is_checked.store(false, Relaxed);
+        }
+        self.check().await?;
+        let (mut actions, mut bytes) = (Vec::new(), 0);
+        for Entry { run, record, version } in entries {
+            let which = json!({"_id": document::id(run), "version": version.number, "version_type": "external_gte"});
+            let action = match record {
+                Some(record) => format!("{{\"index\":{which}}}\n{}\n", document::write(record)),
+                None => format!("{{\"delete\":{which}}}\n"),
+            };
+            bytes += action.len();
+            actions.push(action);
+            if bytes > BULK_BYTES {
+                self.bulk(std::mem::take(&mut actions)).await?;
+                bytes = 0;
+            }
+        }
+        self.bulk(actions).await
+    }
+
+    async fn search(&self, body: Json) -> Result<Json, VisibilityError> {
+        self.check().await.map_err(VisibilityError::Unavailable)?;
+        let answer = self.ask(Method::POST, "/_search?allow_partial_search_results=false", body.to_string()).await;
+        match answer.map_err(VisibilityError::Unavailable)? {
+            (StatusCode::BAD_REQUEST, why) => {
+                Err(VisibilityError::InvalidArgument(format!("invalid query: {}", reason(&why))))
+            }
+            answer => self.accepted(answer).map_err(VisibilityError::Unavailable),
+        }
+    }
+
+    /// `rest` follows the name of the index in the URL.
+    async fn ask(&self, method: Method, rest: &str, body: String) -> Result<(StatusCode, Json), Unavailable> {
+        let config::SearchIndex { origin, name, login, .. } = &self.config;
+        let mut request = Request::builder().method(method).uri(format!("{origin}/{name}{rest}"));
+        if let Some(config::Login { user, password }) = login {
+            request = request
+                .header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
+        }
+        let request = request.header(header::CONTENT_TYPE, "application/json").body(body.into());
+        let response = self.client.send(request.map_err(|why| self.trouble(why))?, PATIENCE).await;
+        let response = response.map_err(|why| self.trouble(why))?;
+        Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
+    }
+
+    fn accepted(&self, (status, body): (StatusCode, Json)) -> Result<Json, Unavailable> {
+        if status.is_success() { Ok(body) } else { Err(self.trouble(format!("{status}: {}", reason(&body)))) }
+    }
+
+    fn trouble(&self, why: impl fmt::Display) -> Unavailable {
+        Unavailable(format!("{self}: {why}"))
+    }
+
+    fn understood<T>(&self, answer: Option<T>) -> Result<T, VisibilityError> {
+        answer.ok_or_else(|| VisibilityError::Unavailable(self.trouble("its answer cannot be read")))
+    }
+}
+
+fn reason(answer: &Json) -> &str {
+    let error = &answer["error"];
+    [&error["root_cause"][0]["reason"], &error["reason"], error]
+        .into_iter()
+        .find_map(Json::as_str)
+        .unwrap_or("no reason")
+}
+
+impl Index for SearchIndex {
+    fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>> {
+        Box::pin(async { self.write_all(entries).await.inspect_err(|_| self.is_checked.store(false, Relaxed)) })
+    }
+
+    fn list<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+        size: usize,
+        token: &'a [u8],
+    ) -> Answer<'a, Result<Page, VisibilityError>> {
+        Box::pin(async move {
+            let after =
+                query.check_for_list().and(token::decode(token, query)).map_err(VisibilityError::InvalidArgument)?;
+            let size = page_size(size);
+            let answer = self.search(query::list(namespace, query, size, after)).await?;
+            let hits = self.understood(answer["hits"]["hits"].as_array())?;
+            let records =
+                self.understood(hits.iter().map(|hit| document::read(namespace, &hit["_source"])).collect())?;
+            Ok(Page::of(records, size, query))
+        })
+    }
+
+    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+        Box::pin(async move {
+            query.check_for_count().map_err(VisibilityError::InvalidArgument)?;
+            let answer = self.search(query::count(namespace, query)).await?;
+            let group =
+                |group: &Json| Some((i32::try_from(group["key"].as_i64()?).ok()?, group["doc_count"].as_i64()?));
+            let groups =
+                answer["aggregations"]["groups"]["buckets"].as_array().and_then(|all| all.iter().map(group).collect());
+            let groups = query.group_by.as_ref().map(|_| self.understood(groups)).transpose()?;
+            Ok(Count { total: self.understood(answer["hits"]["total"]["value"].as_i64())?, groups })
+        })
+    }
+}
+
+/// A bulk is sent when it has so many bytes.
+const BULK_BYTES: usize = 4 << 20;
+
+const PATIENCE: Duration = Duration::from_secs(30);

@@ -1,0 +1,132 @@
+//! Filters in the language of search engines.
+
+use replicator::{ids::NamespaceId, time::Timestamp};
+use serde_json::{Value as Json, json};
+use store::visibility::{
+    filter::{Attribute, Column, Comparison, Condition, Order, Query, Value},
+    token::After,
+};
+
+use super::document::{NAMESPACE, SOURCE, TERMS, name, value};
+
+/// The body of a search for one run more than a page has.
+pub(super) fn list(namespace: NamespaceId, query: &Query, size: usize, after: Option<After>) -> Json {
+    let usual = [Column::CloseTime, Column::StartTime, Column::RunId]
+        .map(|column| Order { attribute: Attribute::Column(column), descending: true });
+    let orders = || query.order_by.iter().chain(&usual);
+    let mut body =
+        json!({"query": runs(namespace, query), "size": size + 1, "track_total_hits": false, "_source": SOURCE});
+    body["sort"] = orders().map(sort).collect();
+    if let Some(After { closed, started, run, keys }) = after {
+        let keys =
+            keys.into_iter().chain([Value::Number(closed), Value::Number(started), Value::Text(run.to_string())]);
+        body["search_after"] = orders().zip(keys).map(|(order, key)| value(&order.attribute, &key)).collect();
+    }
+    body
+}
+
+/// The body of a search that counts.
+pub(super) fn count(namespace: NamespaceId, query: &Query) -> Json {
+    let mut body = json!({"query": runs(namespace, query), "size": 0, "track_total_hits": true});
+    if query.group_by.is_some() {
+        body["aggs"] =
+            json!({"groups": {"terms": {"field": "ExecutionStatus", "size": 100, "order": {"_key": "asc"}}}});
+    }
+    body
+}
+
+fn sort(order: &Order) -> Json {
+    let attribute = &order.attribute;
+    let direction = if order.descending { "desc" } else { "asc" };
+    let mut how = json!({"order": direction, "missing": value(attribute, &attribute.lowest())});
+    match attribute {
+        Attribute::Column(Column::CloseTime) => how["missing"] = Timestamp::MAX.0.into(),
+        Attribute::Column(_) => {}
+        Attribute::Field(field) => {
+            how["nested"] = json!({"path": "Sorted", "filter": {"term": {"Sorted.Name": name(field)}}});
+            return json!({"Sorted.Term": how});
+        }
+    }
+    json!({attribute.name(): how})
+}
+
+fn runs(namespace: NamespaceId, query: &Query) -> Json {
+    let condition = query.condition.iter().map(|condition| those(condition, true));
+    all(condition.chain([json!({"term": {NAMESPACE: namespace.to_string()}})]))
+}
+
+/// Runs for which a condition is true, or those for which it is false. Where it is null, a run is in neither.
+fn those(condition: &Condition, truth: bool) -> Json {
+    let (attribute, matches, truth) = match condition {
+        Condition::All(parts) | Condition::Any(parts) => {
+            let each = parts.iter().map(|part| those(part, truth));
+            return if matches!(condition, Condition::All(_)) == truth { all(each) } else { any(each) };
+        }
+        Condition::Not(part) => return those(part, !truth),
+        Condition::IsNull(attribute) => return if truth { not(has(attribute)) } else { has(attribute) },
+        Condition::Compare(attribute, comparison, to) => {
+            let matches = match comparison {
+                Comparison::Equal | Comparison::NotEqual => json!({"term": {place(attribute): value(attribute, to)}}),
+                Comparison::Less => range(attribute, &[("lt", to)]),
+                Comparison::LessOrEqual => range(attribute, &[("lte", to)]),
+                Comparison::Greater => range(attribute, &[("gt", to)]),
+                Comparison::GreaterOrEqual => range(attribute, &[("gte", to)]),
+            };
+            (attribute, matches, truth != (*comparison == Comparison::NotEqual))
+        }
+        Condition::Between(attribute, low, high) => {
+            (attribute, range(attribute, &[("gte", low), ("lte", high)]), truth)
+        }
+        Condition::In(attribute, values) => {
+            let values: Json = values.iter().map(|one| value(attribute, one)).collect();
+            (attribute, json!({"terms": {place(attribute): values}}), truth)
+        }
+        Condition::StartsWith(attribute, prefix) => {
+            (attribute, json!({"prefix": {place(attribute): value(attribute, &Value::Text(prefix.clone()))}}), truth)
+        }
+    };
+    match truth {
+        true => matches,
+        false if attribute.is_plural() => not(matches),
+        false => all([has(attribute), not(matches)]),
+    }
+}
+
+fn place(attribute: &Attribute) -> &str {
+    if matches!(attribute, Attribute::Field(_)) { TERMS } else { attribute.name() }
+}
+
+fn has(attribute: &Attribute) -> Json {
+    match attribute {
+        Attribute::Column(column) => json!({"exists": {"field": column.name()}}),
+        Attribute::Field(field) => json!({"term": {TERMS: name(field)}}),
+    }
+}
+
+fn range(attribute: &Attribute, ends: &[(&str, &Value)]) -> Json {
+    let mut bounds: Json = ends.iter().map(|(how, end)| (*how, value(attribute, end))).collect();
+    // An open end stops where the terms of the attribute do. `>` is the sign after `=`.
+    match (attribute, ends) {
+        (Attribute::Field(field), [("lt" | "lte", _)]) => bounds["gte"] = (name(field) + "=").into(),
+        (Attribute::Field(field), [_]) => bounds["lt"] = (name(field) + ">").into(),
+        _ => {}
+    }
+    json!({"range": {place(attribute): bounds}})
+}
+
+fn all(parts: impl IntoIterator<Item = Json>) -> Json {
+    json!({"bool": {"filter": Json::from_iter(parts)}})
+}
+
+fn any(parts: impl IntoIterator<Item = Json>) -> Json {
+    let parts = Vec::from_iter(parts);
+    if parts.is_empty() {
+        json!({"match_none": {}})
+    } else {
+        json!({"bool": {"should": parts, "minimum_should_match": 1}})
+    }
+}
+
+fn not(part: Json) -> Json {
+    json!({"bool": {"must_not": part}})
+}

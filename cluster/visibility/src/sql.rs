@@ -1,0 +1,212 @@
+//! Lists in SQL: in a database of their own, or beside the runs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use replicator::{
+    ids::{NamespaceId, RangeId, RecordVersion, RunKey, ShardId},
+    io::{
+        CommitOutcome, Load, Loaded, RunChange, RunWrite, StoredRun, Transaction, TransactionId, VisibilityRecord,
+        VisibilityWrite,
+    },
+    workflow::MutableState,
+};
+use store::{
+    Answer, Failed, Store, Unavailable,
+    visibility::{Count, Page, VisibilityError, filter::Query},
+};
+use tokio::sync::{Mutex, OnceCell};
+
+use crate::index::{Entry, Index};
+
+/// Opens a database.
+pub type Opener = Box<dyn Fn() -> Answer<'static, Result<Arc<dyn Store>, Failed>> + Send + Sync>;
+
+/// A database of its own. It has the tables of a store, and an empty run for each record. So filters are the same SQL, and
+/// ranges of its own keep former owners out.
+pub struct SqlIndex {
+    open: Opener,
+    store: OnceCell<Arc<dyn Store>>,
+    /// By a shard and its range in the cluster's store: its range here.
+    ranges: Mutex<BTreeMap<(ShardId, RangeId), RangeId>>,
+}
+
+impl SqlIndex {
+    /// It is opened when it is first needed, so a cluster starts while it is away.
+    #[must_use]
+    pub fn new(open: Opener) -> Self {
+        Self { open, store: OnceCell::new(), ranges: Mutex::default() }
+    }
+
+    async fn store(&self) -> Result<&dyn Store, Unavailable> {
+        let store = self.store.get_or_try_init(|| async {
+            let store = (self.open)().await.map_err(|failed| Unavailable(failed.0))?;
+            if store.clusters().await?.is_empty() {
+                return Ok(store);
+            }
+            store.close().await;
+            Err(Unavailable("the database for lists is the store of a cluster".into()))
+        });
+        Ok(&**store.await?)
+    }
+}
+
+impl Index for SqlIndex {
+    fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>> {
+        Box::pin(async move {
+            let store = self.store().await?;
+            let mut kept = self.ranges.lock().await;
+            // After a failure the shards are taken again. That fences writes whose outcome is unknown.
+            let mut ranges = std::mem::take(&mut *kept);
+            let owner = |entry: &Entry| (entry.version.shard, entry.version.range);
+            let new: BTreeSet<_> = entries.iter().map(owner).filter(|owner| !ranges.contains_key(owner)).collect();
+            let taken = try_join_all(new.iter().map(|(shard, range)| take(store, *shard, *range))).await?;
+            ranges.extend(new.into_iter().zip(taken));
+            try_join_all(entries.iter().map(|entry| put(store, ranges[&owner(entry)], entry))).await?;
+            *kept = ranges;
+            Ok(())
+        })
+    }
+
+    fn list<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+        size: usize,
+        token: &'a [u8],
+    ) -> Answer<'a, Result<Page, VisibilityError>> {
+        Box::pin(async move {
+            self.store().await.map_err(VisibilityError::Unavailable)?.list(namespace, query, size, token).await
+        })
+    }
+
+    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+        Box::pin(async move { self.store().await.map_err(VisibilityError::Unavailable)?.count(namespace, query).await })
+    }
+
+    fn close(&self) -> Answer<'_, ()> {
+        Box::pin(async {
+            if let Some(store) = self.store.get() {
+                store.close().await;
+            }
+        })
+    }
+}
+
+/// Take a shard of the index. Its record is the range that its last writer had in the cluster's store.
+async fn take(store: &dyn Store, shard: ShardId, owned: RangeId) -> Result<RangeId, Unavailable> {
+    let (range, last) = match store.load(shard, Load::AcquireShard { leaps: false }).await {
+        Loaded::Shard { range, state, .. } => (range, state),
+        other => return Err(unread(other)),
+    };
+    let ours = Bytes::copy_from_slice(&owned.0.to_be_bytes());
+    if ours < last {
+        return Err(Unavailable(format!("a later owner of shard {shard} has written the lists, or another cluster")));
+    }
+    committed(store.commit(Transaction { shard_state: Some(ours), ..nothing(shard, range) }).await?)?;
+    Ok(range)
+}
+
+/// The run is there or it is not. The likelier of the two is tried first.
+async fn put(store: &dyn Store, range: RangeId, entry: &Entry) -> Result<(), Unavailable> {
+    const ONE: RecordVersion = RecordVersion(1);
+    let attempt = |is_there: bool| {
+        let change = match entry.record {
+            Some(_) => unchanged(ONE, Bytes::new()),
+            None => RunChange::Delete { branches: Vec::new() },
+        };
+        let runs = vec![RunWrite { run: entry.run.clone(), expected: is_there.then_some(ONE), change }];
+        let visibility = entry.record.iter().map(|record| VisibilityWrite::Put(record.clone().into())).collect();
+        store.commit(Transaction { runs, visibility, ..nothing(entry.version.shard, range) })
+    };
+    let is_there = entry.record.as_ref().is_none_or(|record| record.close_time.is_some());
+    match attempt(is_there).await? {
+        CommitOutcome::ConditionFailed => committed(attempt(!is_there).await?),
+        outcome => committed(outcome),
+    }
+}
+
+/// The lists of the cluster's own store. Transactions write them, so only a rebuild comes here.
+pub(crate) struct Beside(pub(crate) Arc<dyn Store>);
+
+impl Beside {
+    /// Write the record of a run as it is now, on condition that the run stays so.
+    async fn renew(&self, entry: &Entry) -> Result<(), Unavailable> {
+        let Entry { run, version, .. } = entry;
+        while let Some((stored, record)) = read(&*self.0, version.shard, run).await? {
+            let runs = vec![RunWrite {
+                run: run.clone(),
+                expected: Some(stored.record),
+                change: unchanged(stored.record, stored.state),
+            }];
+            let visibility = vec![VisibilityWrite::Put(record.into())];
+            match self.0.commit(Transaction { runs, visibility, ..nothing(version.shard, version.range) }).await? {
+                CommitOutcome::ConditionFailed => {}
+                outcome => return committed(outcome),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Index for Beside {
+    fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>> {
+        Box::pin(async { try_join_all(entries.iter().map(|entry| self.renew(entry))).await.map(drop) })
+    }
+
+    fn list<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+        size: usize,
+        token: &'a [u8],
+    ) -> Answer<'a, Result<Page, VisibilityError>> {
+        self.0.list(namespace, query, size, token)
+    }
+
+    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+        self.0.count(namespace, query)
+    }
+}
+
+/// A run of the cluster's store, and what lists are to show of it.
+pub(crate) async fn read(
+    store: &dyn Store,
+    shard: ShardId,
+    run: &RunKey,
+) -> Result<Option<(StoredRun, VisibilityRecord)>, Unavailable> {
+    let stored = match store.load(shard, Load::Run(run.clone())).await {
+        Loaded::Run(Some(stored)) => stored,
+        Loaded::Run(None) => return Ok(None),
+        other => return Err(unread(other)),
+    };
+    let state = MutableState::decode(stored.clone()).map_err(|why| Unavailable(format!("run {}: {why}", run.run)))?;
+    let VisibilityWrite::Put(record) = state.visibility();
+    Ok(Some((stored, *record)))
+}
+
+pub(crate) fn nothing(shard: ShardId, range: RangeId) -> Transaction {
+    Transaction::of(TransactionId(0), shard, range)
+}
+
+pub(crate) fn unread(loaded: Loaded) -> Unavailable {
+    match loaded {
+        Loaded::Failed(why) => Unavailable(why),
+        _ => Unavailable("the store answered another question".into()),
+    }
+}
+
+fn unchanged(record: RecordVersion, state: Bytes) -> RunChange {
+    RunChange::Put { record, state, upserts: Vec::new(), deletes: Vec::new() }
+}
+
+fn committed(outcome: CommitOutcome) -> Result<(), Unavailable> {
+    match outcome {
+        CommitOutcome::Committed => Ok(()),
+        other => Err(Unavailable(format!("the database for lists did not take a write: {other:?}"))),
+    }
+}

@@ -1,0 +1,70 @@
+//! A client for the web servers that hold a cluster's data: search engines and buckets. It keeps its connections. It
+//! follows no redirect and repeats no request that a server may have got.
+
+use std::{error::Error, time::Duration};
+
+use bytes::Bytes;
+use config::TlsClient;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{self, connect::HttpConnector},
+    rt::{TokioExecutor, TokioTimer},
+};
+use rustls::pki_types::ServerName;
+
+/// Clones share their connections.
+#[derive(Clone, Debug)]
+pub struct Client(legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+
+impl Client {
+    /// A client that uses `tls` for `https`.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong with the certificates.
+    pub fn new(tls: &TlsClient) -> Result<Self, String> {
+        let mut plain = HttpConnector::new();
+        plain.enforce_http(false);
+        plain.set_nodelay(true);
+        plain.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let mut connector = HttpsConnectorBuilder::new().with_tls_config(tls::Client::settings(tls)?).https_or_http();
+        if let Some(name) = &tls.server_name {
+            let name = ServerName::try_from(name.clone()).map_err(|error| error.to_string())?;
+            connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
+        }
+        let mut builder = legacy::Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
+        Ok(Self(builder.build(connector.enable_http1().wrap_connector(plain))))
+    }
+
+    /// Send a request, and read the whole response.
+    ///
+    /// # Errors
+    ///
+    /// Why there is no response. The server may have acted on the request.
+    pub async fn send(&self, request: Request<Bytes>, patience: Duration) -> Result<Response<Bytes>, String> {
+        let answer = async {
+            let (head, body) =
+                self.0.request(request.map(Full::new)).await.map_err(|error| cause(&error))?.into_parts();
+            let body = Limited::new(body, LARGEST).collect().await.map_err(|error| cause(&*error))?;
+            Ok(Response::from_parts(head, body.to_bytes()))
+        };
+        let late = |_| Err(format!("no answer within {} s", patience.as_secs()));
+        tokio::time::timeout(patience, answer).await.unwrap_or_else(late)
+    }
+}
+
+/// The innermost error says what happened.
+fn cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), cause)
+}
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// S3 closes idle connections after 20 seconds.
+const IDLE: Duration = Duration::from_secs(15);
+
+/// Bytes of a response.
+const LARGEST: usize = 128 << 20;

@@ -1,0 +1,133 @@
+//! Whether a namespace archives its closed runs, where, and when.
+
+use alloc::{format, string::String, vec::Vec};
+use core::time::Duration;
+
+use proto::temporal::api::enums::v1::ArchivalState;
+
+use super::{
+    record::{Archival, Namespace},
+    refusal::{Refusal, invalid},
+};
+use crate::{ids::WorkflowId, time::Timestamp, version::ClusterName};
+
+/// What the configuration of a cluster allows for one of the two archives.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Offer {
+    /// How URIs may begin, as `s3://`. None: the cluster has no such archive.
+    pub schemes: Vec<String>,
+    /// For namespaces that say nothing.
+    pub default: Archival,
+}
+
+impl Offer {
+    /// The archive of a new namespace. The names of the request's fields begin with `field`.
+    pub(super) fn begin(&self, field: &str, state: ArchivalState, uri: &str) -> Result<Archival, Refusal> {
+        let is_default = state == ArchivalState::Unspecified && !self.schemes.is_empty();
+        let mut archival = Archival::default();
+        self.change(field, &mut archival, if is_default { self.default.state } else { state }, uri)?;
+        Ok(archival)
+    }
+
+    /// Change an archive as a request says. Answers whether it is different now.
+    pub(super) fn change(
+        &self,
+        field: &str,
+        archival: &mut Archival,
+        state: ArchivalState,
+        uri: &str,
+    ) -> Result<bool, Refusal> {
+        let state = if state == ArchivalState::Unspecified { archival.state } else { state };
+        let is_on = state == ArchivalState::Enabled;
+        if self.schemes.is_empty() {
+            // Whoever relied on the archive would lose histories.
+            if is_on && archival.place().is_none() {
+                let text = format!("{field}_state: the configuration of this cluster enables no such archive");
+                return Err(Refusal::FailedPrecondition(text));
+            }
+            return Ok(core::mem::replace(&mut archival.state, state) != state);
+        }
+        let uri = match (uri, archival.uri.as_str()) {
+            ("", "") if is_on => &self.default.uri,
+            ("", uri) | (uri, "") => uri,
+            (new, old) if new == old => old,
+            _ => return invalid(format!("{field}_uri: Cannot update existing archival URI")),
+        };
+        if (is_on || uri != archival.uri) && !self.allows(uri) {
+            let schemes = self.schemes.join(" or ");
+            return invalid(format!(
+                "{field}_uri: is {uri:?}; a folder or a bucket that begins with {schemes} is required"
+            ));
+        }
+        let new = Archival { state, uri: uri.into() };
+        Ok(core::mem::replace(archival, new) != *archival)
+    }
+
+    fn allows(&self, uri: &str) -> bool {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.=".contains(c);
+        let is_name = |name: &str| !["", ".", ".."].contains(&name) && name.chars().all(is_plain);
+        let mut rests = self.schemes.iter().filter_map(|scheme| uri.strip_prefix(scheme.as_str()));
+        rests.any(|rest| rest.len() <= LONGEST && rest.strip_suffix('/').unwrap_or(rest).split('/').all(is_name))
+    }
+}
+
+impl Archival {
+    /// Its URI, if it is on.
+    #[must_use]
+    pub fn place(&self) -> Option<&str> {
+        (self.state == ArchivalState::Enabled).then_some(&self.uri)
+    }
+}
+
+/// When a cluster archives a run that closes there now; `None`: never. The active cluster does so at once. The others look
+/// later whether it did, and so finish its work if it was lost.
+#[must_use]
+pub fn due(namespace: &Namespace, here: &ClusterName, workflow: &WorkflowId, now: Timestamp) -> Option<Timestamp> {
+    namespace.carried.history_archival.place().or(namespace.carried.visibility_archival.place())?;
+    let wait = if namespace.is_active_in(here) { Duration::ZERO } else { STANDBY_WAITS.min(namespace.retention / 2) };
+    (!workflow.as_str().starts_with(SERVERS_OWN)).then(|| now + wait)
+}
+
+/// How ids of schedules, batch jobs and the like begin. They are not archived.
+const SERVERS_OWN: &str = "temporal-sys-";
+
+const STANDBY_WAITS: Duration = Duration::from_secs(60);
+
+/// Bytes of a URI after its scheme. The key of an object has 1,024 at most.
+const LONGEST: usize = 400;
+
+#[cfg(test)]
+mod tests {
+    use ArchivalState::{Disabled, Enabled, Unspecified};
+
+    use super::*;
+
+    fn offer() -> Offer {
+        let default = Archival { state: Enabled, uri: "s3://usual".into() };
+        Offer { schemes: ["file:///".into(), "s3://".into()].into(), default }
+    }
+
+    #[test]
+    fn a_namespace_that_says_nothing_gets_the_default() {
+        assert_eq!(offer().begin("f", Unspecified, ""), Ok(offer().default));
+        assert_eq!(offer().begin("f", Disabled, ""), Ok(Archival::default()));
+        assert_eq!(Offer::default().begin("f", Unspecified, "s3://own"), Ok(Archival::default()));
+    }
+
+    #[test]
+    fn a_uri_stays_once_it_is_set() {
+        let mut archival = offer().begin("f", Enabled, "s3://own/a").unwrap();
+        assert_eq!(offer().change("f", &mut archival, Disabled, ""), Ok(true));
+        assert!(offer().change("f", &mut archival, Enabled, "s3://other").is_err());
+        assert_eq!(offer().change("f", &mut archival, Enabled, ""), Ok(true));
+        assert_eq!(archival.place(), Some("s3://own/a"));
+    }
+
+    #[test]
+    fn a_uri_names_a_plain_place_of_a_provider() {
+        for uri in ["gs://b", "s3://", "file://a", "file:///a/../b", "s3://b?x", "s3://u@b", "s3://b//c"] {
+            assert!(offer().begin("f", Enabled, uri).is_err(), "{uri}");
+        }
+        assert!(offer().begin("f", Enabled, "file:///a/b/").is_ok());
+    }
+}

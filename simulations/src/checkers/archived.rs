@@ -1,0 +1,66 @@
+//! A run is in the archive before retention removes it. A cluster stops waiting only when the end that it has is there.
+
+use std::collections::BTreeSet;
+
+use replicator::{
+    ids::{NamespaceId, RunKey, WorkflowKey},
+    version::FailoverVersion,
+};
+
+use super::{Checker, Finding, Seen};
+use crate::plan::Plan;
+
+#[derive(Default)]
+pub(super) struct Archived {
+    is_wanted: bool,
+    runs: BTreeSet<RunKey>,
+    ends: BTreeSet<(RunKey, FailoverVersion)>,
+    /// What people remove need not be archived.
+    deleted: BTreeSet<WorkflowKey>,
+    removed: BTreeSet<NamespaceId>,
+}
+
+impl Archived {
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { is_wanted: plan.archives, ..Self::default() }
+    }
+
+    fn concerns(&self, workflow: &WorkflowKey) -> bool {
+        !workflow.workflow.as_str().starts_with("temporal-sys-")
+            && !self.deleted.contains(workflow)
+            && !self.removed.contains(&workflow.namespace)
+    }
+}
+
+impl Checker for Archived {
+    fn promise(&self) -> &'static str {
+        "a run is archived before retention removes it"
+    }
+
+    fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
+        match seen {
+            _ if !self.is_wanted => {}
+            Seen::Deleting { workflow } => _ = self.deleted.insert((*workflow).clone()),
+            Seen::Removed { namespace } => _ = self.removed.insert(*namespace),
+            Seen::Archived { state } => {
+                self.runs.insert(state.run.clone());
+                self.ends.insert((state.run.clone(), state.last_write_version()));
+            }
+            Seen::Committed { cluster, transaction, runs, .. } => {
+                if let Some(run) =
+                    transaction.removed().find(|run| self.concerns(&run.workflow) && !self.runs.contains(run))
+                {
+                    return Err(Finding::of(run, format!("cluster {cluster} removes it, and the archive lacks it")));
+                }
+                for state in runs.iter().filter(|state| !state.is_open() && self.concerns(&state.run.workflow)) {
+                    let is_there = self.ends.contains(&(state.run.clone(), state.last_write_version()));
+                    if !is_there && state.local.outstanding.archive.is_none() {
+                        return Err(Finding::of(&state.run, format!("cluster {cluster} will never archive its end")));
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! Workflows of one activity on each kind of database: how many a second, and what each costs there.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use scratch_servers::cql::Link;
+use serde_json::{Map, Value, json};
+use tests::{
+    pages::{self, Metrics},
+    pair,
+    raw::Client,
+    request,
+    server::Server,
+    stores::Datastore,
+};
+use tokio::{task::JoinSet, time::sleep};
+
+use crate::{
+    load::{Load, percentile},
+    side::milliseconds,
+    usage::Usage,
+    worker::Place,
+};
+
+/// Measures one cluster on each kind of database.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Workflows at each concurrency.
+    #[arg(long, default_value_t = 2_000)]
+    workflows: usize,
+    /// Measure one kind only.
+    #[arg(long)]
+    only: Option<Kind>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+enum Kind {
+    Sqlite,
+    Postgres,
+    Mariadb,
+    /// With lists in OpenSearch.
+    Cassandra,
+}
+
+/// What a database has counted so far.
+type Counters = anyhow::Result<Vec<(&'static str, f64)>>;
+
+pub(crate) async fn measure(options: &Options) -> anyhow::Result<Value> {
+    let mut figures = Map::new();
+    for kind in Kind::value_variants().iter().filter(|kind| options.only.is_none_or(|only| only == **kind)) {
+        figures.insert(format!("{kind:?}").to_lowercase(), of_kind(*kind, options).await?);
+    }
+    Ok(figures.into())
+}
+
+async fn of_kind(kind: Kind, options: &Options) -> anyhow::Result<Value> {
+    match kind {
+        Kind::Sqlite => {
+            let server = start(&[&Datastore::sqlite()], "").await?;
+            levels(&server, options, || Ok(vec![("disk_bytes", Usage::of(server.process().id())?.bytes_written)])).await
+        }
+        Kind::Postgres => {
+            let database = scratch_postgres::Server::start(&[]);
+            let number = |query| database.ask("postgres", query).parse();
+            levels(&start(&[&Datastore::postgres(&database)], "").await?, options, || {
+                // A connection tells what it did within ten seconds. Each statement is a transaction.
+                std::thread::sleep(Duration::from_secs(11));
+                let statements = number("SELECT sum(xact_commit) FROM pg_stat_database")?;
+                Ok(vec![("statements", statements), ("log_bytes", number("SELECT wal_bytes FROM pg_stat_wal")?)])
+            })
+            .await
+        }
+        Kind::Mariadb => {
+            let database = scratch_mariadb::Server::start(&[]);
+            let status = "SELECT variable_value FROM information_schema.global_status WHERE variable_name";
+            let number = |name| database.ask("mysql", &format!("{status} = '{name}'")).parse();
+            let counters =
+                || Ok(vec![("statements", number("QUESTIONS")?), ("log_bytes", number("INNODB_OS_LOG_WRITTEN")?)]);
+            levels(&start(&[&Datastore::mariadb(&database)], "").await?, options, counters).await
+        }
+        Kind::Cassandra => {
+            let [cassandra, search] = ["cassandra", "opensearch"].map(|name| scratch_servers::Server::start(name, &[]));
+            let link = Link::to(cassandra.address());
+            let server = start(&[&Datastore::cassandra(&link.address, ""), &Datastore::search(&search)], "").await?;
+            let counters = || {
+                let (counts, bytes) = (link.counts(), Usage::of(cassandra.process())?.bytes_written);
+                Ok(vec![
+                    ("requests", counts.requests.into()),
+                    ("conditional_batches", counts.batches.into()),
+                    ("disk_bytes", bytes),
+                ])
+            };
+            let mut figures = levels(&server, options, counters).await?;
+            figures["listed_after"] = listed_after(&server).await?;
+            Ok(figures)
+        }
+    }
+}
+
+/// A cluster with the namespace `default`.
+pub(crate) async fn start(stores: &[&Datastore], more: &str) -> anyhow::Result<Server> {
+    let server = pair::on_stores("stores", "a", stores, more);
+    let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
+    Client::connect(server.address(0)).await?.call("RegisterNamespace", request).await.map_err(anyhow::Error::msg)?;
+    Ok(server)
+}
+
+fn load(queue: &str, workflows: usize, concurrency: usize) -> Load {
+    Load { place: Place { namespace: "default".into(), queue: queue.into() }, workflows, concurrency }
+}
+
+async fn levels(server: &Server, options: &Options, counters: impl Fn() -> Counters) -> anyhow::Result<Value> {
+    let (address, workflows) = (server.address(0), options.workflows as f64);
+    let calls = || ("calls_of_the_store", Metrics::read(&pages::metrics(address)).sum("persistence_requests", &[]));
+    let counted = || counters().map(|counters| [counters, vec![calls()]].concat());
+    load("warm-up", options.workflows / 2, 50).run(address).await?;
+    let (mut levels, mut before) = (json!({}), counted()?);
+    for concurrency in [10, 50] {
+        let name = format!("at_{concurrency}");
+        let outcome = load(&name, options.workflows, concurrency).run(address).await?;
+        let after = counted()?;
+        let each: Value = after
+            .iter()
+            .zip(&before)
+            .map(|((name, after), (_, before))| (*name, (after - before) / workflows))
+            .collect();
+        levels[name] = json!({"workflows_per_second": workflows / outcome.elapsed.as_secs_f64(), "per_workflow": each});
+        before = after;
+    }
+    Ok(levels)
+}
+
+/// From the answer to a start until a list has the run, beside ten workflows at a time.
+async fn listed_after(server: &Server) -> anyhow::Result<Value> {
+    let client = Client::connect(server.address(0)).await?;
+    let probing = async {
+        let mut probes = JoinSet::new();
+        for number in 0..200 {
+            probes.spawn(probe(client.clone(), format!("probe-{number}")));
+            sleep(Duration::from_millis(170)).await;
+        }
+        probes.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()
+    };
+    // The first search loads half of the search engine.
+    probe(client.clone(), "first".into()).await?;
+    let beside = load("beside", 1_000_000, 10);
+    let mut times = tokio::select! {
+        times = probing => times?,
+        ended = beside.run(server.address(0)) => anyhow::bail!("the load ended: {ended:?}"),
+    };
+    times.sort_unstable();
+    Ok(json!({"p50_ms": milliseconds(percentile(&times, 50)), "p99_ms": milliseconds(percentile(&times, 99))}))
+}
+
+async fn probe(client: Client, id: String) -> anyhow::Result<Duration> {
+    client.call("StartWorkflowExecution", request::start(&id, "probes")).await.map_err(anyhow::Error::msg)?;
+    let (started, list) = (Instant::now(), json!({"namespace": "default", "query": format!("WorkflowId = '{id}'")}));
+    while client.call("ListWorkflowExecutions", list.clone()).await.map_err(anyhow::Error::msg)?["executions"].is_null()
+    {
+        sleep(Duration::from_millis(50)).await;
+    }
+    Ok(started.elapsed())
+}

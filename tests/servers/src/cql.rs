@@ -1,0 +1,165 @@
+//! A way to Cassandra that counts requests, and loses or delays the batches of shards.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, BufReader, Read, Write as _},
+    net::{Shutdown, TcpListener, TcpStream},
+    sync::{Arc, Mutex, MutexGuard},
+    thread,
+};
+
+/// What the way does.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Fault {
+    /// Nothing.
+    #[default]
+    None,
+    /// A batch that changes a shard is written, and its client hears of a timeout.
+    AnswerIsLost,
+    /// Its client hears of a timeout, and it is sent when [`Link::release`] says so.
+    BatchIsLate,
+    /// It is written. From its answer on there is [`Self::NoQuorum`].
+    QuorumGoes,
+    /// Every statement is told that too few replicas are alive.
+    NoQuorum,
+}
+
+/// What clients have sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    /// Requests of all kinds.
+    pub requests: u32,
+    /// Batches. Meridian sends only conditional ones.
+    pub batches: u32,
+}
+
+/// A way to a node, at a port of its own.
+#[derive(Clone, Debug)]
+pub struct Link {
+    /// As `host:port`.
+    pub address: String,
+    node: String,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    fault: Fault,
+    counts: Counts,
+    /// The request that begins a connection.
+    startup: Vec<u8>,
+    late: Vec<Vec<u8>>,
+}
+
+/// The side of a client, and the streams whose answers it is not to get.
+type Client = Mutex<(TcpStream, BTreeSet<[u8; 2]>)>;
+
+const STARTUP: u8 = 0x01;
+const RESULT: u8 = 0x08;
+const EXECUTE: u8 = 0x0a;
+const BATCH: u8 = 0x0d;
+
+/// Errors: a code, an empty message, a consistency level, two numbers of replicas, and for a timeout the kind of write.
+const TIMEOUT: &[u8] = b"\0\0\x11\0\0\0\0\x06\0\0\0\x01\0\0\0\x02\0\x03CAS";
+const UNAVAILABLE: &[u8] = b"\0\0\x10\0\0\0\0\x06\0\0\0\x02\0\0\0\x01";
+
+impl Link {
+    /// A way to the node at `host:port`.
+    #[must_use]
+    pub fn to(node: String) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let link =
+            Self { address: listener.local_addr().expect("an address").to_string(), node, state: Arc::default() };
+        let passing = link.clone();
+        thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(passing.pass(client))));
+        link
+    }
+
+    /// From now on.
+    pub fn set(&self, fault: Fault) {
+        self.state().fault = fault;
+    }
+
+    /// So far.
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        self.state().counts
+    }
+
+    /// Send the late batches, and wait until the node has decided them. Answers how many they were.
+    pub fn release(&self) -> usize {
+        let (mut state, mut node) = (self.state(), TcpStream::connect(&self.node).expect("the node listens"));
+        let mut ask = |request: &[u8]| node.write_all(request).and_then(|()| frame(&mut node)).expect("an answer")[4];
+        ask(&state.startup);
+        state.late.drain(..).filter(|batch| ask(batch) == RESULT).count()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no panic here")
+    }
+
+    fn pass(&self, from: TcpStream) -> io::Result<()> {
+        let node = TcpStream::connect(&self.node)?;
+        node.set_nodelay(true).and(from.set_nodelay(true))?;
+        let client = Arc::new(Mutex::new((from.try_clone()?, BTreeSet::new())));
+        let (link, answers, answered) = (self.clone(), node.try_clone()?, client.clone());
+        thread::spawn(move || link.ask(from, &node, &client).or_else(|_| node.shutdown(Shutdown::Both)));
+        thread::spawn(move || answer(answers, &answered));
+        Ok(())
+    }
+
+    fn ask(&self, from: TcpStream, mut node: &TcpStream, client: &Client) -> io::Result<()> {
+        let mut from = BufReader::new(from);
+        loop {
+            let request = frame(&mut from)?;
+            let (mut state, mut client) = (self.state(), client.lock().expect("no panic here"));
+            let (stream, kind) = ([request[2], request[3]], request[4]);
+            state.counts.requests += 1;
+            state.counts.batches += u32::from(kind == BATCH);
+            let changes_shard =
+                || kind == BATCH && request[10..12] != [0, 1] && request.windows(6).any(|text| text == b"shard ");
+            match state.fault {
+                _ if kind == STARTUP => state.startup.clone_from(&request),
+                Fault::NoQuorum if [EXECUTE, BATCH].contains(&kind) => {
+                    client.0.write_all(&error(stream, UNAVAILABLE))?;
+                    continue;
+                }
+                Fault::BatchIsLate if changes_shard() => {
+                    state.late.push(request);
+                    client.0.write_all(&error(stream, TIMEOUT))?;
+                    continue;
+                }
+                Fault::AnswerIsLost if changes_shard() => _ = client.1.insert(stream),
+                Fault::QuorumGoes if changes_shard() => {
+                    client.1.insert(stream);
+                    state.fault = Fault::NoQuorum;
+                }
+                _ => {}
+            }
+            drop((state, client));
+            node.write_all(&request)?;
+        }
+    }
+}
+
+fn answer(node: TcpStream, client: &Client) -> io::Result<()> {
+    let mut node = BufReader::new(node);
+    loop {
+        let answer = frame(&mut node)?;
+        let (stream, mut client) = ([answer[2], answer[3]], client.lock().expect("no panic here"));
+        let is_lost = client.1.remove(&stream) && answer[4] == RESULT;
+        client.0.write_all(&if is_lost { error(stream, TIMEOUT) } else { answer })?;
+    }
+}
+
+/// A frame of version 4: version, flags, stream (2), kind, length (4), body.
+fn frame(from: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut frame = vec![0; 9];
+    from.read_exact(&mut frame)?;
+    frame.resize(9 + u32::from_be_bytes([frame[5], frame[6], frame[7], frame[8]]) as usize, 0);
+    from.read_exact(&mut frame[9..]).map(|()| frame)
+}
+
+fn error(stream: [u8; 2], body: &[u8]) -> Vec<u8> {
+    [&[0x84, 0, stream[0], stream[1], 0, 0, 0, 0, body.len() as u8], body].concat()
+}

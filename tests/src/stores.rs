@@ -1,0 +1,113 @@
+//! Fresh databases and indexes of every kind, as commands and configuration files name them.
+
+use scratch_servers::fresh_name;
+
+use crate::{cli, provision, wait};
+
+/// One that is prepared.
+#[derive(Clone, Debug)]
+pub struct Datastore {
+    /// Of the database, keyspace or index.
+    pub name: String,
+    /// For commands.
+    pub url: String,
+    /// For `datastores`.
+    pub yaml: String,
+}
+
+impl Datastore {
+    /// A file that is not there yet.
+    #[must_use]
+    pub fn sqlite() -> Self {
+        let name = fresh_name();
+        let url =
+            provision::scratch(&format!("store-{}-{name}", std::process::id())).join("store.db").display().to_string();
+        Self { name, yaml: format!("sql: {{pluginName: sqlite, databaseName: '{url}'}}"), url }
+    }
+
+    /// In PostgreSQL.
+    #[must_use]
+    pub fn postgres(server: &scratch_postgres::Server) -> Self {
+        let (name, socket) = (server.create(), server.folder().display());
+        let place = format!("connectProtocol: unix, connectAddr: '{socket}', user: meridian");
+        let yaml = format!("sql: {{pluginName: postgres12, databaseName: {name}, {place}}}");
+        Self { url: server.url(&name), name, yaml }.prepared()
+    }
+
+    /// In MariaDB.
+    #[must_use]
+    pub fn mariadb(server: &scratch_mariadb::Server) -> Self {
+        let name = server.create();
+        let place = format!("connectProtocol: unix, connectAddr: '{}', user: root", server.socket().display());
+        let yaml = format!("sql: {{pluginName: mysql8, databaseName: {name}, {place}}}");
+        Self { url: server.url(&name), name, yaml }.prepared()
+    }
+
+    /// In the Cassandra at `host:port`, with more keys.
+    #[must_use]
+    pub fn cassandra(address: &str, more: &str) -> Self {
+        let name = fresh_name();
+        let yaml = format!(
+            "cassandra: {{hosts: '{address}', keyspace: {name}, user: cassandra, password: cassandra, {more}}}"
+        );
+        Self { url: format!("cassandra://cassandra:cassandra@{address}/{name}"), name, yaml }.prepared()
+    }
+
+    /// In OpenSearch.
+    #[must_use]
+    pub fn search(server: &scratch_servers::Server) -> Self {
+        let (name, address) = (fresh_name(), server.address());
+        let yaml =
+            format!("elasticsearch: {{url: {{scheme: http, host: '{address}'}}, indices: {{visibility: {name}}}}}");
+        Self { url: format!("http://{address}/{name}"), name, yaml }.prepared()
+    }
+
+    /// Make its tables.
+    #[must_use]
+    pub fn prepared(self) -> Self {
+        // A server that has just begun to listen may not know its users yet.
+        wait::until("the tables", || {
+            let done = cli::meridian(&["schema", "setup", "--replicas=1", "--store", &self.url]);
+            if done.success { Ok(()) } else { Err(done.err) }
+        });
+        self
+    }
+}
+
+/// A configuration with these stores in place of its own: the default store, and up to two visibility stores.
+///
+/// # Panics
+///
+/// When it names no number of shards.
+#[must_use]
+pub fn with(config: &str, stores: &[&Datastore]) -> String {
+    let (before, rest) = config.split_once("persistence:\n").expect("the section");
+    let shards = rest.lines().find(|line| line.contains("numHistoryShards:")).expect("a number of shards");
+    let rest: String = rest.split_inclusive('\n').skip_while(|line| line.starts_with(' ')).collect();
+    let named =
+        ["defaultStore", "visibilityStore", "secondaryVisibilityStore"].into_iter().zip(["default", "first", "second"]);
+    let lines = named
+        .zip(stores)
+        .map(|((key, name), store)| (format!("  {key}: {name}\n"), format!("    {name}: {{{}}}\n", store.yaml)));
+    let (keys, stores): (String, String) = lines.unzip();
+    format!("{before}persistence:\n{shards}\n{keys}  datastores:\n{stores}{rest}")
+}
+
+/// The sections with which every new namespace archives to `uri`, by these providers.
+#[must_use]
+pub fn archival(providers: &str, uri: &str) -> String {
+    let (archive, default) = (
+        format!("{{state: enabled, enableRead: true, provider: {{{providers}}}}}"),
+        format!("{{state: enabled, URI: '{uri}'}}"),
+    );
+    format!(
+        "archival: {{history: {archive}, visibility: {archive}}}\n\
+         namespaceDefaults: {{archival: {{history: {default}, visibility: {default}}}}}\n"
+    )
+}
+
+/// The provider for an S3 server.
+#[must_use]
+pub fn s3(server: &scratch_servers::Server) -> String {
+    format!("s3store: {{region: us-east-1, endpoint: 'http://{}', s3ForcePathStyle: true}}", server.address())
+}

@@ -1,0 +1,59 @@
+//! Whole clusters on Cassandra, with lists in OpenSearch and archives in S3, and moves from one database to another.
+
+use std::{fs, sync::LazyLock};
+
+use serde_json::{Value, json};
+use tests::{certificates::Authority, cli, pages::Metrics, raw::Client, server::Server};
+use tokio::sync::RwLock;
+
+mod archival;
+mod cassandra;
+mod copies;
+mod lists;
+
+static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("cassandra"));
+
+/// It wants a password, and speaks TLS with those who do.
+static CASSANDRA: LazyLock<scratch_servers::Server> = LazyLock::new(|| {
+    AUTHORITY.vouch("node", "127.0.0.1");
+    let file = |name: &str| AUTHORITY.folder().join(name);
+    let both = ["node.key", "node.pem"].map(|name| fs::read_to_string(file(name)).expect("it was written")).concat();
+    fs::write(file("both.pem"), both).expect("write the key store");
+    let factory = "ssl_context_factory: {class_name: org.apache.cassandra.security.PEMBasedSslContextFactory}";
+    let (keys, trusted) = (file("both.pem"), file("ca.pem"));
+    let tls = format!("{{enabled: true, optional: true, keystore: {keys:?}, truststore: {trusted:?}, {factory}}}");
+    let settings = format!("CASSANDRA_YAML=authenticator: PasswordAuthenticator\nclient_encryption_options: {tls}");
+    scratch_servers::Server::start("cassandra", &[&settings])
+});
+
+static OPENSEARCH: LazyLock<scratch_servers::Server> =
+    LazyLock::new(|| scratch_servers::Server::start("opensearch", &[]));
+
+/// The test that kills these servers has them for itself.
+static SERVERS: RwLock<()> = RwLock::const_new(());
+
+async fn client(server: &Server) -> Client {
+    Client::connect(server.address(0)).await.expect("connect").without_redirection()
+}
+
+async fn register(address: &str) {
+    let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
+    tests::load::Stubborn::new(vec![address.to_owned()]).call("RegisterNamespace", request).await.expect("registered");
+}
+
+/// Run a command of ours against a server.
+fn meridian(server: &Server, words: &str) -> cli::Outcome {
+    cli::meridian(&words.split(' ').chain(["--address", server.address(0), "-o", "json"]).collect::<Vec<_>>())
+}
+
+/// Hand the namespace over. That is refused for as long as the other cluster is not ready.
+fn hand_over(from: &Server, to: &str) -> Value {
+    tests::wait::until("the handover", || {
+        let done = meridian(from, &format!("failover default --to {to} --max-pause 10s"));
+        if done.success { Ok(done.json()) } else { Err(done) }
+    })
+}
+
+fn metric(server: &Server, name: &str, labels: &[(&str, &str)]) -> f64 {
+    Metrics::read(&tests::pages::metrics(server.address(0))).sum(name, labels)
+}
