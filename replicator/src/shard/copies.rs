@@ -154,6 +154,11 @@ impl Spread {
         let writers = items.filter_map(|item| topology.owner(item.version));
         Self { born: state.local.born, told: state.local.told, writers: writers.collect() }
     }
+
+    /// Whether several clusters wrote to it. One that misses an acknowledgement sends its part again, without the end.
+    pub(super) fn has_moved(&self) -> bool {
+        self.writers.windows(2).any(|pair| pair[0] != pair[1])
+    }
 }
 
 impl Shard {
@@ -175,6 +180,8 @@ impl Shard {
             Membership::Left(_) => None,
         });
         let gone: Vec<_> = gone.collect();
+        let stays = |cluster: &ClusterId| self.memberships.all.get(&(id, *cluster)) == Some(&Membership::Stays);
+        self.recoveries.ask_too(id, members.iter().copied().filter(|cluster| !stays(cluster)));
         let known = |cluster: &ClusterId| self.memberships.all.contains_key(&(id, *cluster));
         let new = members.iter().filter(|cluster| !known(cluster)).map(|cluster| (*cluster, Membership::Stays));
         let new: Vec<_> = new.collect();

@@ -66,6 +66,13 @@ impl Recoveries {
         record.recovering = self.0.iter().map(write).collect();
     }
 
+    /// These clusters got a namespace after the backup was made. They may have what no other one has.
+    pub(super) fn ask_too(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
+        if let Some(recovery) = self.0.get_mut(&namespace) {
+            recovery.unasked.extend(clusters);
+        }
+    }
+
     /// Whether nothing may be decided for a namespace.
     pub(super) fn hold(&self, namespace: NamespaceId) -> bool {
         self.0.contains_key(&namespace)

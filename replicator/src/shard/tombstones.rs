@@ -1,10 +1,13 @@
 //! Tombstones of removed runs, so that late tasks of peers do not bring the runs back.
 //!
 //! Each run that a caller deleted leaves a tombstone. So does each run that retention removed, while another cluster may still
-//! have it open (`copies.rs` says which), or while peers' tasks of its workflow wait here or are sent once more. A tombstone
-//! says how far the run had come. A peer's task that goes no further is late, and is dropped. One that goes further was
-//! written by a cluster that did not know of the deletion: then the whole run is fetched again, from its first event. Only a
-//! run that had closed by itself stays removed, even if a peer has more of it, and only if that peer may not know of the end.
+//! have it open (`copies.rs` says which), or while peers' tasks of its workflow wait here or are sent once more. So does
+//! a run to which several clusters wrote.
+//!
+//! A tombstone says how far the run had come. A peer's task that goes no further is late, and is dropped. One that
+//! goes further was written by a cluster that did not know of the deletion: then the whole run is fetched again, from its
+//! first event. Only a run that had closed by itself stays removed, even if a peer has more of it, and only if that peer
+//! may not know of the end.
 //!
 //! A tombstone stays for as long as the run would have been kept, and until every cluster that may have a copy has
 //! received the removal. It has a queue of its own.

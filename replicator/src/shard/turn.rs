@@ -482,13 +482,14 @@ impl Shard {
             return;
         }
         let ended = if let Why::Retention(ended) = why { ended } else { self.storage.drawn_end() };
+        let has_moved = spread.as_ref().is_some_and(Spread::has_moved);
         let awaits = spread.map(|spread| self.holders(&run.workflow, &spread, ended)).unwrap_or_default();
         let Some(namespace) = self.namespaces.get(&run.workflow.namespace) else { return };
         let is_told = namespace.has_others_than(self.topology.current());
         let is_wanted = is_told && !matches!(why, Why::Retention(_));
         let waits_here = self.slots.get(&run.workflow).is_some_and(Slot::holds_arrivals);
         let is_resent = self.seeds.is_wanted(run.workflow.namespace);
-        let comes_late = waits_here || is_resent || self.quarantine.holds_of(&run.workflow);
+        let comes_late = has_moved || waits_here || is_resent || self.quarantine.holds_of(&run.workflow);
         let may_come_back = !awaits.is_empty() || comes_late;
         if !is_wanted && (!may_come_back || planted(Defect::EndIsForgotten)) {
             return;

@@ -56,9 +56,10 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
         return Fired::Changed;
     }
     if let TimerTask::Retention = timer {
-        let owes = is_active && (entry.state.ties.wanting().next().is_some() || entry.state.callbacks.are_fresh());
-        let owes =
-            owes || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
+        let is_recent = entry.state.execution.close().is_some_and(|close| now < close.time + STANDBY_PATIENCE);
+        let owes = is_active && entry.state.ties.wanting().next().is_some()
+            || (is_active || is_recent) && entry.state.callbacks.are_fresh()
+            || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
         return match &mut entry.state.execution.phase {
             // Its parent has not heard of its end yet, or a child that is to end with it, or the receiver of a callback.
             // Or it is not archived yet.
@@ -213,3 +214,5 @@ fn close_timed_out(transition: &mut Transition<'_>, retry_state: RetryState, new
 
 /// A run that has to call another workflow is kept for so much longer at a time.
 const AGAIN: Duration = Duration::from_secs(60);
+/// A standby does not hear of failed attempts of a callback. It keeps the run for so long after its end instead.
+const STANDBY_PATIENCE: Duration = Duration::from_secs(120);

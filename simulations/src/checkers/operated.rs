@@ -68,17 +68,19 @@ fn check(events: &[HistoryEvent]) -> Result<(), String> {
             continue;
         };
         if let Attributes::NexusOperationScheduledEventAttributes(scheduled) = attributes {
-            pending.insert(scheduled.request_id.as_str(), (scheduled.operation.as_str(), time));
+            pending.insert(scheduled.request_id.as_str(), (scheduled.operation.as_str(), time, event.version));
         }
         let Some((_, OperationNews::Closed(request))) = event::of_operation(attributes) else { continue };
-        let (handler, began) = pending.remove(request).ok_or_else(|| format!("{request} ends and is not pending"))?;
+        let (handler, began, version) =
+            pending.remove(request).ok_or_else(|| format!("{request} ends and is not pending"))?;
         let is_right = match attributes {
             Attributes::NexusOperationCompletedEventAttributes(done) => done.result.as_ref().is_some_and(|result| {
                 (result.data == request) == (handler == AT_ONCE) && handler != NEVER && !handler.ends_with("fail")
             }),
             Attributes::NexusOperationFailedEventAttributes(_) => handler.ends_with("fail"),
             Attributes::NexusOperationCanceledEventAttributes(_) => handler == STOPPED,
-            _ => handler == NEVER && began + OPERATION_TIME <= time,
+            // A timeout of a losing branch is written again by the winner, whose clock may be behind.
+            _ => handler == NEVER && (began + OPERATION_TIME <= time || version != event.version),
         };
         if !is_right {
             return Err(format!("the operation {handler:?} ends with {:?}", event.event_type()));
