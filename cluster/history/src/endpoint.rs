@@ -147,18 +147,16 @@ impl ReplicationEndpoint for Endpoint {
         let view = self.view(namespace, &execution).await?;
         let after = bound(request.start_event_id, request.start_event_version);
         let before = bound(request.end_event_id, request.end_event_version);
-        // The branch that leads to what the peer has next; the current one when that is its own next event.
-        let leads = before.and_then(|before| view.histories.containing(before));
-        let branch = leads.unwrap_or_else(|| view.histories.current()).clone();
-        let end = before.map_or(branch.versions.last().event_id.next(), |before| before.event_id);
+        let (branch, events) = view.histories.filling((after, before));
+        let branch = branch.clone();
         let first = match request.next_page_token.as_ref().try_into() {
             Ok(token) => EventId(i64::from_be_bytes(token)),
-            Err(_) => after.map_or(EventId::FIRST, |after| after.event_id.next()),
+            Err(_) => events.start,
         };
         let items = items(&branch.versions);
         let meridian = Some(HistoryExtension { start_request_id: view.start_request_id.clone() });
         let on_branch = RunView { histories: single(&branch), ..view };
-        let page = self.history.events(&on_branch, first, end, page_size).await.map_err(status)?;
+        let page = self.history.events(&on_branch, first, events.end, page_size).await.map_err(status)?;
         let nodes = page.batches.iter().map(|batch| {
             let events = HistoryMessage::decode(batch.clone()).map(|history| history.events).unwrap_or_default();
             events.first().map_or(0, |event| event.event_id)

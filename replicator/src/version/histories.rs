@@ -1,12 +1,14 @@
 //! All branches of one run, and which of them is current.
 
 use alloc::{vec, vec::Vec};
+use core::ops::Range;
 
-use super::{VersionHistory, VersionHistoryItem};
+use super::{Gap, VersionHistory, VersionHistoryItem};
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
     history::branch::Branch,
+    ids::EventId,
 };
 
 /// One branch: where its events lie, and who wrote them.
@@ -106,6 +108,17 @@ impl VersionHistories {
     #[must_use]
     pub fn containing(&self, item: VersionHistoryItem) -> Option<&BranchHistory> {
         core::iter::once(self.current()).chain(&self.histories).find(|history| history.versions.contains(item))
+    }
+
+    /// What fills a peer's gap: the branch that leads to what the peer has next, or else the current one, and its
+    /// events. A peer whose own branch has lost gets all of them, because the winner may be the shorter one.
+    #[must_use]
+    pub fn filling(&self, (after, before): Gap) -> (&BranchHistory, Range<EventId>) {
+        let branch = before.and_then(|before| self.containing(before)).unwrap_or_else(|| self.current());
+        let last = branch.versions.last();
+        let after = after.filter(|after| branch.versions.contains(*after) || last.version <= after.version);
+        let first = after.map_or(EventId::FIRST, |after| after.event_id.next());
+        (branch, first..before.map_or(last.event_id.next(), |before| before.event_id))
     }
 }
 

@@ -12,7 +12,7 @@ use proto::temporal::{
     server::api::{adminservice::v1 as admin, history::v1 as history},
 };
 use replicator::{
-    ids::{ClusterId, EventId, NamespaceId, RunKey},
+    ids::{ClusterId, NamespaceId, RunKey},
     io::{self, Answer, Call as What, Failure, LoadId, Loaded, Reply, Request, RequestId, Response, RunView},
     stream::outgoing::items,
     version::{VersionHistoryItem, histories::BranchHistory},
@@ -203,13 +203,10 @@ fn peer_history(
     after: Option<VersionHistoryItem>,
     before: Option<VersionHistoryItem>,
 ) -> Loaded {
-    let leads = before.and_then(|before| view.histories.containing(before));
-    let BranchHistory { branch, versions } = leads.unwrap_or_else(|| view.histories.current());
-    let end = before.map_or(versions.last().event_id.next(), |before| before.event_id);
-    let first = after.map_or(EventId::FIRST, |after| after.event_id.next());
+    let (BranchHistory { branch, versions }, events) = view.histories.filling((after, before));
     let blob = |data| DataBlob { encoding_type: EncodingType::Proto3.into(), data };
     Loaded::PeerHistory(Box::new(admin::GetWorkflowExecutionRawHistoryV2Response {
-        history_batches: store.history(branch, first, end).into_iter().map(blob).collect(),
+        history_batches: store.history(branch, events.start, events.end).into_iter().map(blob).collect(),
         version_history: Some(history::VersionHistory { branch_token: branch.token(), items: items(versions) }),
         meridian: Some(HistoryExtension { start_request_id: view.start_request_id.clone() }),
         ..Default::default()
