@@ -91,7 +91,9 @@ async fn of_kind(kind: Kind, options: &Options) -> anyhow::Result<Value> {
                 ])
             };
             let mut figures = levels(&server, options, counters).await?;
-            figures["listed_after"] = listed_after(&server).await?;
+            for concurrency in [10, 1] {
+                figures["listed_after"][format!("at_{concurrency}")] = listed_after(&server, concurrency).await?;
+            }
             Ok(figures)
         }
     }
@@ -130,20 +132,20 @@ async fn levels(server: &Server, options: &Options, counters: impl Fn() -> Count
     Ok(levels)
 }
 
-/// From the answer to a start until a list has the run, beside ten workflows at a time.
-async fn listed_after(server: &Server) -> anyhow::Result<Value> {
+/// From the answer to a start until a list has the run, beside so many workflows at a time.
+async fn listed_after(server: &Server, concurrency: usize) -> anyhow::Result<Value> {
     let client = Client::connect(server.address(0)).await?;
     let probing = async {
         let mut probes = JoinSet::new();
         for number in 0..200 {
-            probes.spawn(probe(client.clone(), format!("probe-{number}")));
+            probes.spawn(probe(client.clone(), format!("probe-{concurrency}-{number}")));
             sleep(Duration::from_millis(170)).await;
         }
         probes.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()
     };
     // The first search loads half of the search engine.
-    probe(client.clone(), "first".into()).await?;
-    let beside = load("beside", 1_000_000, 10);
+    probe(client.clone(), format!("first-{concurrency}")).await?;
+    let beside = load(&format!("beside-{concurrency}"), 1_000_000, concurrency);
     let mut times = tokio::select! {
         times = probing => times?,
         ended = beside.run(server.address(0)) => anyhow::bail!("the load ended: {ended:?}"),
