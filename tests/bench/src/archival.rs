@@ -76,5 +76,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Value> {
         ensure!(result == result_for(input_of(id)), "the archive has another result of {id}");
         figures["read_back"] = read.into();
     }
+    // Removing so many files takes minutes. The server's keeper does it when this process has ended.
+    std::mem::forget(s3);
     Ok(figures)
 }
