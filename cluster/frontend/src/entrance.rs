@@ -154,6 +154,7 @@ mod tests {
             "SetDraining",
             "RetryQuarantined",
             "SkipQuarantined",
+            "RebuildVisibility",
             "AddMember",
             "RemoveMember",
             "SetPolicy",

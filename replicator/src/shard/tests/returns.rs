@@ -296,6 +296,8 @@ fn old_tasks_do_not_begin_runs_again_that_are_over_everywhere() {
     exchange(&mut world);
     assert_eq!((world.phase(A, last), world.phase(B, last)), ("completed".into(), "completed".into()));
     world.tick_far(LONG_AFTER);
+    assert_eq!(tombstones(&world, B), 1, "both wrote to the last run");
+    world.tick_far(LONG_AFTER);
     assert_eq!((tombstones(&world, B), world.picture(B)), (0, Vec::new()));
     forget_offers(&mut world);
     world.frames.extend(old);
@@ -356,7 +358,7 @@ fn a_late_task_of_a_branch_that_lost_opens_no_run_that_is_over() {
         world.tick(60);
     }
     world.tick_far(86_400 - 8);
-    assert_eq!((world.has(A, run), world.has(B, run), tombstones(&world, B)), (true, false, 0));
+    assert_eq!((world.has(A, run), world.has(B, run), tombstones(&world, B)), (true, false, 1));
     forget_offers(&mut world);
     world.frames.extend(held);
     exchange(&mut world);
