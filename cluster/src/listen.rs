@@ -1,13 +1,14 @@
 //! Sockets that a cluster answers on.
 //!
 //! A process opens all its sockets before anything else. So if a port is taken, it says that in one line, and nothing
-//! is half started.
+//! is half started. A socket that systemd passes on takes the place of the one with its address.
 
 #![allow(clippy::disallowed_methods, reason = "sockets are opened here")]
 
-use std::{io, net::SocketAddr};
+use std::{collections::BTreeMap, io, net::SocketAddr};
 
 use config::{Config, Service};
+use listenfd::ListenFd;
 use tokio::net::{TcpListener, UdpSocket};
 
 /// The sockets of one cluster.
@@ -43,9 +44,20 @@ impl Listeners {
     ///
     /// [`ListenError`]; none is left open.
     pub async fn bind(config: &Config) -> Result<Self, ListenError> {
+        let failed =
+            |purpose, address, error| ListenError { cluster: config.cluster.name.clone(), purpose, address, error };
+        let passed = passed_on().map_err(|error| failed("gRPC", config.frontend.grpc, error))?;
+        let named = [Some(config.frontend.grpc), config.frontend.http, config.metrics];
+        if let Some(address) = passed.keys().find(|address| !named.contains(&Some(**address))) {
+            let error = io::Error::other("the configuration does not name this address; change ListenStream");
+            return Err(failed("the socket unit", *address, error));
+        }
         let bind = async |purpose, address: SocketAddr| {
-            let cluster = config.cluster.name.clone();
-            TcpListener::bind(address).await.map_err(|error| ListenError { cluster, purpose, address, error })
+            let opened = match passed.get(&address) {
+                Some(socket) => socket.try_clone().and_then(TcpListener::from_std),
+                None => TcpListener::bind(address).await,
+            };
+            opened.map_err(|error| failed(purpose, address, error))
         };
         let optional = async |purpose, address: Option<SocketAddr>| match address {
             Some(address) => bind(purpose, address).await.map(Some),
@@ -53,11 +65,7 @@ impl Listeners {
         };
         let is_frontend = config.host.is_none_or(|host| host.services.contains(Service::Frontend));
         let gossip = match config.host.map(|host| host.gossip) {
-            Some(address) => {
-                let cluster = config.cluster.name.clone();
-                let failed = |error| ListenError { cluster, purpose: "gossip", address, error };
-                Some(UdpSocket::bind(address).await.map_err(failed)?)
-            }
+            Some(address) => Some(UdpSocket::bind(address).await.map_err(|error| failed("gossip", address, error))?),
             None => None,
         };
         let http = if is_frontend { config.frontend.http } else { config.host.and_then(|host| host.http) };
@@ -69,6 +77,18 @@ impl Listeners {
             metrics: optional("metrics", config.metrics).await?,
         })
     }
+}
+
+/// The sockets that systemd keeps open from one process to the next.
+fn passed_on() -> io::Result<BTreeMap<SocketAddr, std::net::TcpListener>> {
+    let (mut passed, mut sockets) = (ListenFd::from_env(), BTreeMap::new());
+    for number in 0..passed.len() {
+        if let Some(socket) = passed.take_tcp_listener(number)? {
+            socket.set_nonblocking(true)?;
+            sockets.insert(socket.local_addr()?, socket);
+        }
+    }
+    Ok(sockets)
 }
 
 fn cause(error: &io::Error) -> String {

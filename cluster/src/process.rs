@@ -55,6 +55,10 @@ pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
         () = signals.stop_requested() => return Ok(()),
     };
     member.span.in_scope(|| info!("started"));
+    #[cfg(unix)]
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        warn!(%error, "systemd was not told that the server is ready");
+    }
     signals.stop_requested().await;
     stop(vec![member]).await;
     crate::telemetry::end().await;

@@ -2,13 +2,14 @@
 
 import re
 import shutil
+import socket
 import sys
 import tempfile
 import unittest
 from pathlib import Path
 
 from clusters import Cluster
-from machine import REPOSITORY, end, meridian, run, start, tool, until
+from machine import PATIENCE, REPOSITORY, end, meridian, run, start, tool, until
 
 UNITS = REPOSITORY / "deploy/packaging/systemd"
 # What `systemd-analyze security` thinks of a unit: 0 is the safest, 10 has no protection.
@@ -56,6 +57,38 @@ class Units(unittest.TestCase):
             self.assertEqual(said, "")
             limit = f"--threshold={round(EXPOSED * 10)}"
             run(tool("systemd-analyze"), "security", "--offline=yes", "--no-pager", limit, units / unit)
+        self.assertEqual(
+            run(tool("systemd-analyze"), "verify", "--man=no", f"--root={self.folder}", "meridian.socket"), ""
+        )
+
+    def activated(self, cluster, port):
+        """Start a server as systemd does: with the port as its fourth file, and a socket to say that it is ready."""
+        script = f'LISTEN_PID=$$ LISTEN_FDS=1 NOTIFY_SOCKET={self.folder}/notify exec "$@" 3<&{port.fileno()}'
+        server = [meridian(), "server", "--config", "cluster.yaml"]
+        return start(self, cluster.folder, "bash", "-c", script, "bash", *server, pass_fds=[port.fileno()])
+
+    def test_a_client_that_connects_between_two_servers_is_answered(self):
+        cluster = Cluster(self, self.folder, "a")
+        cluster.stop()
+        port = self.enterContext(socket.create_server(("127.0.0.1", cluster.grpc)))
+        told = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        told.bind(str(self.folder / "notify"))
+        told.settimeout(PATIENCE)
+        for name in ["first", "second"]:
+            with socket.create_connection(port.getsockname(), PATIENCE) as early:
+                early.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+                server = self.activated(cluster, port)
+                self.assertEqual(told.recv(100), b"READY=1\n")
+                self.assertEqual(early.recv(9)[3], 4, "the first frame has the server's settings")
+            cluster.temporal("operator", "namespace", "create", "--namespace", name)
+            self.assertEqual(end(server), 0)
+
+    def test_a_socket_that_the_configuration_does_not_name_is_refused(self):
+        cluster = Cluster(self, self.folder, "a")
+        cluster.stop()
+        with socket.create_server(("127.0.0.1", 0)) as port:
+            self.assertEqual(self.activated(cluster, port).wait(PATIENCE), 1)
+        self.assertIn("change ListenStream", (cluster.folder / "log").read_text())
 
     def test_the_server_does_nothing_that_they_forbid(self):
         may = allowed()
