@@ -184,6 +184,16 @@ def postgres(test, folder, port, password):
     start(test, folder, *user, programs[-1] / "postgres", "-D", folder / "data", *listen)
 
 
+def mariadb(test, folder, port, *statements):
+    """The same for MariaDB. It begins with these statements."""
+    (folder / "begin.sql").write_text("".join(f"{statement};\n" for statement in statements))
+    own = ["--no-defaults", f"--datadir={folder}/data", *([] if os.geteuid() else ["--user=root"])]
+    run(tool("mariadb-install-db"), *own, "--skip-test-db")
+    listen = ["--bind-address=127.0.0.1", f"--port={port}", f"--socket={folder}/socket"]
+    start(test, folder, tool("mariadbd"), *own, *listen, f"--init-file={folder}/begin.sql")
+    until("MariaDB", lambda: "ready for connections" in (folder / "log").read_text())
+
+
 def end_with_parent():
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 

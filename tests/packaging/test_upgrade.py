@@ -8,7 +8,7 @@ import unittest
 from pathlib import Path
 
 from clusters import pair
-from machine import end, free_ports, meridian, postgres, run, start, tool, until
+from machine import end, free_ports, mariadb, meridian, postgres, run, start, tool, until
 
 EARLIER = os.environ.get("MERIDIAN_EARLIER")
 
@@ -33,6 +33,19 @@ class Upgrade(unittest.TestCase):
         psql = [tool("psql"), stores["template1"], "-c"]
         until("PostgreSQL", lambda: "CREATE" in run(*psql, "CREATE DATABASE a", fails=None))
         run(*psql, "CREATE DATABASE b")
+        self.upgraded_on(stores, sql)
+
+    def test_clusters_with_mariadb(self):
+        (port,) = free_ports(1)
+        server = self.folder / "mariadb"
+        server.mkdir()
+        user = "GRANT ALL ON *.* TO meridian IDENTIFIED BY 'secret'"
+        mariadb(self, server, port, "CREATE DATABASE a", "CREATE DATABASE b", user)
+        stores = {name: f"mysql://meridian:secret@127.0.0.1:{port}/{name}" for name in "ab"}
+        sql = {"pluginName": "mysql8", "connectAddr": f"127.0.0.1:{port}", "user": "meridian", "password": "secret"}
+        self.upgraded_on(stores, sql)
+
+    def upgraded_on(self, stores, sql):
         for name in "ab":
             run(EARLIER, "schema", "setup", "--store", stores[name])
         clusters = pair(self, self.folder, [EARLIER], [{**sql, "databaseName": name} for name in "ab"])
