@@ -1,13 +1,19 @@
 //! What waits for the writer of a store, and which of it shares a write.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use replicator::{
     ids::{RangeId, ShardId},
     io::{CommitOutcome, Transaction},
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
 
 use crate::{Unavailable, plan};
 
@@ -110,15 +116,18 @@ pub(crate) struct Queue<C> {
     /// What was taken out and did not fit into the group of that moment.
     waiting: VecDeque<Job<C>>,
     closing: Vec<oneshot::Sender<()>>,
+    /// Members of the last group.
+    answered: usize,
 }
 
 impl<C> Queue<C> {
     pub(crate) fn new(jobs: mpsc::Receiver<Job<C>>) -> Self {
-        Self { jobs, waiting: VecDeque::new(), closing: Vec::new() }
+        Self { jobs, waiting: VecDeque::new(), closing: Vec::new(), answered: 0 }
     }
 
     /// The next job; `None`: the store is closed, or no caller is left.
     pub(crate) async fn next(&mut self) -> Option<Turn<C>> {
+        let writers = std::mem::take(&mut self.answered) + self.waiting.len() + self.jobs.len();
         loop {
             let job = match self.waiting.pop_front() {
                 Some(job) => job,
@@ -127,7 +136,10 @@ impl<C> Queue<C> {
             match job {
                 Job::Member(first) => {
                     self.linger().await;
-                    return Some(Turn::Group(self.gather(first)));
+                    self.wait_for(writers).await;
+                    let group = self.gather(first);
+                    self.answered = group.len();
+                    return Some(Turn::Group(group));
                 }
                 Job::Chore(chore) => return Some(Turn::Chore(chore)),
                 Job::Close(reply) => {
@@ -158,6 +170,22 @@ impl<C> Queue<C> {
             }
             waiting = more;
         }
+    }
+
+    /// Those who were just answered will write again soon. If there are many writers, wait a moment for them. Otherwise they
+    /// take turns in small groups, each of which writes the same pages.
+    async fn wait_for(&mut self, writers: usize) {
+        if writers < CROWD || !self.waiting.is_empty() {
+            return;
+        }
+        let others = async {
+            while self.waiting.len() + 1 < writers.min(ENOUGH)
+                && let Some(job) = self.jobs.recv().await
+            {
+                self.waiting.push_back(job);
+            }
+        };
+        let _ = timeout(COMMIT_DELAY, others).await;
     }
 
     /// The group that begins with `first`: everything that waits and may share a write. What may not is left in
@@ -199,6 +227,15 @@ impl<C> Queue<C> {
 
 /// Transactions of a group at most, so that the first of them does not wait for ever.
 const MAX_GROUP: usize = 256;
+
+/// With fewer writers nobody waits.
+const CROWD: usize = 5;
+
+/// A group of so many waits for no more.
+const ENOUGH: usize = 64;
+
+/// How long a group waits at most. Timers round it up to the next millisecond.
+const COMMIT_DELAY: Duration = Duration::from_micros(500);
 
 /// Turns of the other tasks that a write waits for at most.
 const LONGEST_LINGER: usize = 8;
