@@ -78,9 +78,12 @@ impl Pump {
 
     async fn read(&self, version: Version, ids: Range<i64>, limit: usize) -> Result<Read, Unavailable> {
         let load = Load::Tasks { category: Category::Visibility, after: Some(queue::key(ids.start - 1)), limit };
-        let tasks = match self.queues.store.load(version.shard, load).await {
-            Loaded::Tasks(tasks) => tasks,
-            other => return Err(unread(other)),
+        let tasks = match self.queues.recent(version, ids.clone(), limit) {
+            Some(tasks) => tasks,
+            None => match self.queues.store.load(version.shard, load).await {
+                Loaded::Tasks(tasks) => tasks,
+                other => return Err(unread(other)),
+            },
         };
         let end = tasks.get(limit - 1).map_or(ids.end, |last| ids.end.min(last.key.id.0 + 1));
         let mut entries = Vec::new();

@@ -1,4 +1,5 @@
-//! How far the visibility queue of each shard is written, and how far each index has it. The tasks are in the store.
+//! How far the visibility queue of each shard is written, and how far each index has it. The tasks are in the store,
+//! and the newest ones also in memory.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +11,7 @@ use futures_util::future::join_all;
 use replicator::{
     ids::{RangeId, ShardId, TaskId},
     io::{CommitOutcome, Transaction},
-    task::{Category, TaskKey},
+    task::{Category, HistoryTask, TaskKey, TaskKind},
     time::Timestamp,
 };
 use store::Store;
@@ -36,6 +37,36 @@ struct Queue {
     cursors: Vec<i64>,
     /// Tasks that all readers have. They are deleted in this order, so whoever reads the rest again ends at the newest.
     done: Vec<i64>,
+    recent: Recent,
+}
+
+/// The durable tasks from an id on, as far as a reader lacks them. An index that keeps up costs the store no reads.
+#[derive(Default)]
+struct Recent {
+    from: i64,
+    tasks: BTreeMap<i64, HistoryTask>,
+    bytes: usize,
+}
+
+impl Recent {
+    fn empty(from: i64) -> Self {
+        Self { from, ..Self::default() }
+    }
+
+    fn add(&mut self, task: HistoryTask) {
+        self.bytes += weight(&task);
+        self.tasks.insert(task.key.id.0, task);
+    }
+
+    fn forget_below(&mut self, id: i64) {
+        while let Some(oldest) = self.tasks.first_entry().filter(|oldest| *oldest.key() < id) {
+            self.bytes -= weight(&oldest.remove());
+        }
+    }
+}
+
+fn weight(task: &HistoryTask) -> usize {
+    size_of::<HistoryTask>() + if let TaskKind::Visibility(change) = &task.kind { change.len() } else { 0 }
 }
 
 impl Queue {
@@ -49,12 +80,22 @@ impl Queue {
 pub(crate) struct Writing<'a> {
     queues: &'a Queues,
     shard: ShardId,
+    range: RangeId,
     pub(crate) first: i64,
+    /// Its tasks, once it is committed. Otherwise only the store knows what became of them.
+    pub(crate) durable: Option<Vec<HistoryTask>>,
 }
 
 impl Drop for Writing<'_> {
     fn drop(&mut self) {
-        self.queues.lock().entry(self.shard).and_modify(|queue| _ = queue.writing.remove(&self.first));
+        self.queues.with(self.shard, self.range, |queue| {
+            queue.writing.remove(&self.first);
+            let is_known = self.durable.is_some();
+            self.durable.take().into_iter().flatten().for_each(|task| queue.recent.add(task));
+            if !is_known || RECENT_BYTES < queue.recent.bytes {
+                queue.recent = Recent::empty(queue.next_id);
+            }
+        });
     }
 }
 
@@ -74,7 +115,15 @@ impl Queues {
             let (first, cursors) = (range.0 << 32, vec![0; self.readers]);
             shards.insert(
                 shard,
-                Queue { range, next_id: first, version: first, writing: BTreeSet::new(), cursors, done: Vec::new() },
+                Queue {
+                    range,
+                    next_id: first,
+                    version: first,
+                    writing: BTreeSet::new(),
+                    cursors,
+                    done: Vec::new(),
+                    recent: Recent::empty(first),
+                },
             );
         }
     }
@@ -85,7 +134,7 @@ impl Queues {
             let first = queue.next_id;
             queue.next_id += count as i64;
             queue.writing.insert(first);
-            Writing { queues: self, shard, first }
+            Writing { queues: self, shard, range, first, durable: None }
         })
     }
 
@@ -103,10 +152,19 @@ impl Queues {
         self.lock().iter_mut().filter_map(unread).collect()
     }
 
+    /// The first tasks with these ids, if memory has all.
+    pub(crate) fn recent(&self, of: Version, ids: Range<i64>, limit: usize) -> Option<Vec<HistoryTask>> {
+        self.with(of.shard, of.range, |Queue { recent, .. }| {
+            (recent.from <= ids.start)
+                .then(|| recent.tasks.range(ids).take(limit).map(|(_, task)| task.clone()).collect())
+        })?
+    }
+
     /// A reader has these tasks now, and with them all below `end`.
     pub(crate) fn advance(&self, reader: usize, of: Version, ids: Vec<i64>, end: i64) {
         self.with(of.shard, of.range, |queue| {
             queue.cursors[reader] = end;
+            queue.recent.forget_below(queue.cursors.iter().copied().fold(end, i64::min));
             queue.done.extend(ids.into_iter().filter(|id| queue.cursors.iter().all(|cursor| id < cursor)));
         });
     }
@@ -159,6 +217,9 @@ impl Queues {
         self.shards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+/// What a shard keeps in memory at most.
+const RECENT_BYTES: usize = 64 << 10;
 
 /// Tasks that one transaction deletes.
 const TOGETHER: usize = 2000;

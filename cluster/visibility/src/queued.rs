@@ -138,15 +138,19 @@ impl Store for Queued {
                 .retain(|VisibilityWrite::Put(record)| transaction.runs.iter().all(|write| write.run != record.run));
         }
         Box::pin(async move {
-            let Some(writing) = self.queues.draw(transaction.shard, transaction.range, changes.len()) else {
+            let Some(mut writing) = self.queues.draw(transaction.shard, transaction.range, changes.len()) else {
                 return Ok(CommitOutcome::ShardOwnershipLost);
             };
+            let own = transaction.tasks.len();
             for ((run, record), id) in changes.into_iter().zip(writing.first..) {
                 let kind = TaskKind::Visibility(Change { written: (self.clock)().0, record }.encode_to_vec().into());
                 transaction.tasks.push(HistoryTask { key: queue::key(id), run, version: FailoverVersion::EMPTY, kind });
             }
+            let tasks = transaction.tasks[own..].to_vec();
             // After an unknown outcome the shard is taken again, and its queue is read from the beginning.
-            self.store.commit(transaction).await
+            let outcome = self.store.commit(transaction).await;
+            writing.durable = (outcome == Ok(CommitOutcome::Committed)).then_some(tasks);
+            outcome
         })
     }
 

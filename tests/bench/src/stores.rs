@@ -1,6 +1,10 @@
 //! Workflows of one activity on each kind of database: how many a second, and what each costs there.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    sync::mpsc,
+    time::{Duration, Instant},
+};
 
 use clap::{Args, ValueEnum};
 use scratch_servers::cql::Link;
@@ -13,7 +17,7 @@ use tests::{
     server::Server,
     stores::Datastore,
 };
-use tokio::{task::JoinSet, time::sleep};
+use tokio::time::sleep;
 
 use crate::{
     load::{Load, percentile},
@@ -135,16 +139,9 @@ async fn levels(server: &Server, options: &Options, counters: impl Fn() -> Count
 /// From the answer to a start until a list has the run, beside so many workflows at a time.
 async fn listed_after(server: &Server, concurrency: usize) -> anyhow::Result<Value> {
     let client = Client::connect(server.address(0)).await?;
-    let probing = async {
-        let mut probes = JoinSet::new();
-        for number in 0..200 {
-            probes.spawn(probe(client.clone(), format!("probe-{concurrency}-{number}")));
-            sleep(Duration::from_millis(170)).await;
-        }
-        probes.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()
-    };
+    let probing = probe(&client, format!("probe-{concurrency}"), 200);
     // The first search loads half of the search engine.
-    probe(client.clone(), format!("first-{concurrency}")).await?;
+    probe(&client, format!("first-{concurrency}"), 1).await?;
     let beside = load(&format!("beside-{concurrency}"), 1_000_000, concurrency);
     let mut times = tokio::select! {
         times = probing => times?,
@@ -154,12 +151,31 @@ async fn listed_after(server: &Server, concurrency: usize) -> anyhow::Result<Val
     Ok(json!({"p50_ms": milliseconds(percentile(&times, 50)), "p99_ms": milliseconds(percentile(&times, 99))}))
 }
 
-async fn probe(client: Client, id: String) -> anyhow::Result<Duration> {
-    client.call("StartWorkflowExecution", request::start(&id, "probes")).await.map_err(anyhow::Error::msg)?;
-    let (started, list) = (Instant::now(), json!({"namespace": "default", "query": format!("WorkflowId = '{id}'")}));
-    while client.call("ListWorkflowExecutions", list.clone()).await.map_err(anyhow::Error::msg)?["executions"].is_null()
-    {
-        sleep(Duration::from_millis(50)).await;
-    }
-    Ok(started.elapsed())
+/// One list looks for all runs that are still missing, so that looking is not the main load of the search engine.
+async fn probe(client: &Client, name: String, runs: usize) -> anyhow::Result<Vec<Duration>> {
+    let (tell, started) = mpsc::channel();
+    let starting = async {
+        for id in (0..runs).map(|number| format!("{name}-{number}")) {
+            client.call("StartWorkflowExecution", request::start(&id, &name)).await.map_err(anyhow::Error::msg)?;
+            tell.send((id, Instant::now()))?;
+            sleep(Duration::from_millis(170)).await;
+        }
+        anyhow::Ok(())
+    };
+    let looking = async {
+        let (mut missing, mut times) = (BTreeMap::new(), Vec::new());
+        while times.len() < runs {
+            sleep(Duration::from_millis(50)).await;
+            missing.extend(started.try_iter());
+            let ids: Vec<String> = missing.keys().cloned().collect();
+            let list = json!({"namespace": "default", "query": format!("WorkflowId IN ('{}')", ids.join("', '"))});
+            let page = client.call("ListWorkflowExecutions", list).await.map_err(anyhow::Error::msg)?;
+            let found = page["executions"].as_array().into_iter().flatten();
+            times.extend(
+                found.filter_map(|run| Some(missing.remove(run["execution"]["workflowId"].as_str()?)?.elapsed())),
+            );
+        }
+        Ok(times)
+    };
+    Ok(tokio::try_join!(starting, looking)?.1)
 }
