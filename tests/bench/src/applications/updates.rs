@@ -5,9 +5,9 @@ use prost_types::Any;
 use proto::temporal::api::{
     command::v1::{Command, ProtocolMessageCommandAttributes, command::Attributes},
     common::v1::WorkflowExecution,
-    enums::v1::{CommandType, UpdateWorkflowExecutionLifecycleStage},
+    enums::v1::{CommandType, TaskQueueKind, UpdateWorkflowExecutionLifecycleStage},
     protocol::v1::Message,
-    taskqueue::v1::StickyExecutionAttributes,
+    taskqueue::v1::{StickyExecutionAttributes, TaskQueue},
     update::v1::{Acceptance, Input, Meta, Outcome, Request, Response, WaitPolicy, outcome::Value},
     workflowservice::v1::{
         PollWorkflowTaskQueueResponse, RespondWorkflowTaskCompletedRequest, TerminateWorkflowExecutionRequest,
@@ -30,10 +30,9 @@ pub(super) async fn run(client: &Client, queue: &str, runs: usize) -> anyhow::Re
     let place = Place { namespace: "default".to_owned(), queue: queue.to_owned() };
     let mut workers = JoinSet::new();
     for client in pollers(client) {
-        workers.spawn(work(client.clone(), place.clone(), place.clone()));
+        workers.spawn(work(client.clone(), queue_named(queue), place.clone()));
         // As SDKs do, a worker keeps the run, and gets its next tasks by a queue of its own, without the history.
-        let sticky = Place { queue: format!("{queue}-sticky"), ..place.clone() };
-        workers.spawn(work(client, sticky, place.clone()));
+        workers.spawn(work(client, sticky(queue), place.clone()));
     }
     let mut drivers = JoinSet::new();
     for number in 0..runs {
@@ -44,6 +43,10 @@ pub(super) async fn run(client: &Client, queue: &str, runs: usize) -> anyhow::Re
     }
     ensure!(workers.try_join_next().is_none(), "a worker gave up");
     Ok(())
+}
+
+fn sticky(normal: &str) -> TaskQueue {
+    TaskQueue { name: format!("{normal}-sticky"), kind: TaskQueueKind::Sticky.into(), normal_name: normal.into() }
 }
 
 async fn drive(mut client: Client, place: Place, id: String) -> anyhow::Result<()> {
@@ -75,9 +78,11 @@ async fn drive(mut client: Client, place: Place, id: String) -> anyhow::Result<(
 }
 
 /// Accept and complete each update with the task that brings it, until it is dropped.
-async fn work(mut client: Client, polls: Place, place: Place) -> anyhow::Result<()> {
+async fn work(mut client: Client, polls: TaskQueue, place: Place) -> anyhow::Result<()> {
     loop {
-        let task = client.poll_workflow_task_queue(workflow_poll(&polls)).await?.into_inner();
+        let mut poll = workflow_poll(&place);
+        poll.get_mut().task_queue = Some(polls.clone());
+        let task = client.poll_workflow_task_queue(poll).await?.into_inner();
         if !task.task_token.is_empty() {
             client.respond_workflow_task_completed(answer(task, &place)?).await?;
         }
@@ -107,7 +112,7 @@ fn answer(task: PollWorkflowTaskQueueResponse, place: &Place) -> anyhow::Result<
         }
     }
     let sticky = StickyExecutionAttributes {
-        worker_task_queue: Some(queue_named(&format!("{}-sticky", place.queue))),
+        worker_task_queue: Some(sticky(&place.queue)),
         schedule_to_start_timeout: Some(prost_types::Duration { seconds: 10, nanos: 0 }),
     };
     Ok(RespondWorkflowTaskCompletedRequest {
