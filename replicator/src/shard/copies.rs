@@ -42,6 +42,8 @@ pub(super) struct Memberships {
     /// Streams of clusters that left a namespace and are back, on which a full resend of it was asked for since. Not
     /// stored: after a restart they may ask once more.
     asked: BTreeSet<(NamespaceId, StreamKey)>,
+    /// Clusters that left a namespace and are back. They get its new runs before they have asked for anything.
+    back: BTreeSet<(NamespaceId, ClusterId)>,
 }
 
 /// What a cluster has of a namespace.
@@ -62,6 +64,11 @@ struct Absence {
     acked: TaskId,
     /// Nothing that was written from this moment on.
     left: TaskId,
+}
+
+impl Absence {
+    /// That of a cluster which has had nothing from this one.
+    const ALWAYS: Self = Self { acked: TaskId(0), left: TaskId(1) };
 }
 
 impl Membership {
@@ -87,7 +94,7 @@ impl Memberships {
             Some(((namespace, ClusterId(row.cluster_id)), membership))
         };
         let is_unsure = !record.has_memberships && *record != ShardRecord::default();
-        Self { all: record.memberships.iter().filter_map(read).collect(), is_unsure, asked: BTreeSet::new() }
+        Self { all: record.memberships.iter().filter_map(read).collect(), is_unsure, ..Self::default() }
     }
 
     /// Put them into the shard's record.
@@ -168,28 +175,29 @@ impl Shard {
         else {
             return;
         };
-        let here = self.topology.current_id();
+        let (here, is_global) = (self.topology.current_id(), namespace.is_global);
         let members: Vec<ClusterId> =
             namespace.members().filter_map(|name| self.topology.id_of(name)).filter(|id| *id != here).collect();
-        let known = self.memberships.of_namespace(id);
-        let gone = known.filter(|(cluster, _)| !members.contains(cluster));
-        let gone = gone.filter_map(|(cluster, membership)| match membership {
-            Membership::Stays => Some((cluster, Membership::Left(self.absence_of(cluster)))),
-            // It left again before it had everything.
-            Membership::Asks(absence) => Some((cluster, Membership::Left(absence))),
-            Membership::Left(_) => None,
-        });
-        let gone: Vec<_> = gone.collect();
+        for (cluster, membership) in Vec::from_iter(self.memberships.of_namespace(id)) {
+            if !members.contains(&cluster) {
+                self.note_left(now, id, cluster);
+            } else if membership != Membership::Stays {
+                self.memberships.back.insert((id, cluster));
+            }
+        }
         let stays = |cluster: &ClusterId| self.memberships.all.get(&(id, *cluster)) == Some(&Membership::Stays);
         self.recoveries.ask_too(id, members.iter().copied().filter(|cluster| !stays(cluster)));
         let known = |cluster: &ClusterId| self.memberships.all.contains_key(&(id, *cluster));
-        let new = members.iter().filter(|cluster| !known(cluster)).map(|cluster| (*cluster, Membership::Stays));
+        // Whoever joins while this cluster is out does not ask it for a full resend, and has to be reminded later.
+        let is_out = !self.is_member(here, id) && self.memberships.of_namespace(id).next().is_some();
+        let joined = if is_out { Membership::Left(Absence::ALWAYS) } else { Membership::Stays };
+        let new = members.iter().filter(|cluster| !known(cluster)).map(|cluster| (*cluster, joined));
         let new: Vec<_> = new.collect();
         let others = self.topology.clusters().map(|(_, id)| id).filter(|id| *id != here);
-        let unsure = others.filter(|id| self.memberships.is_unsure && namespace.is_global && !members.contains(id));
+        let unsure = others.filter(|id| self.memberships.is_unsure && is_global && !members.contains(id));
         let unsure = unsure.filter(|id| !known(id)).map(|id| (id, Membership::Left(self.absence_of(id))));
         let unsure: Vec<_> = unsure.collect();
-        for (cluster, membership) in gone.into_iter().chain(new).chain(unsure) {
+        for (cluster, membership) in new.into_iter().chain(unsure) {
             self.memberships.all.insert((id, cluster), membership);
             self.memberships.asked.retain(|(namespace, key)| *namespace != id || key.cluster != cluster);
             self.chores.record.get_or_insert(now);
@@ -205,7 +213,9 @@ impl Shard {
         let open: Vec<StreamKey> = self.sources.values().filter(|source| source.is_open).map(|s| s.key).collect();
         for key in open {
             let left = self.memberships.unasked(key);
-            let rejoined: BTreeSet<NamespaceId> = left.filter(|id| self.is_member(key.cluster, *id)).collect();
+            let is_shared =
+                |id: &_| self.is_member(key.cluster, *id) && self.is_member(self.topology.current_id(), *id);
+            let rejoined: BTreeSet<NamespaceId> = left.filter(is_shared).collect();
             let Some(source) = self.sources.get_mut(&key) else { continue };
             let news: Vec<_> = rejoined.difference(&source.reminded).map(NamespaceId::to_string).collect();
             source.reminded = rejoined;
@@ -217,12 +227,24 @@ impl Shard {
 
     /// Note which clusters are not known any more. They keep what they have of namespaces.
     pub(super) fn note_gone(&mut self, now: Timestamp, topology: &Topology) {
-        let stays = self.memberships.all.iter().filter(|(_, membership)| **membership == Membership::Stays);
-        let gone = stays.map(|(key, _)| *key).filter(|(_, cluster)| topology.name_of(*cluster).is_none());
-        for key in gone.collect::<Vec<_>>() {
-            self.memberships.all.insert(key, Membership::Left(self.absence_of(key.1)));
-            self.chores.record.get_or_insert(now);
+        let gone = self.memberships.all.keys().copied().filter(|(_, cluster)| topology.name_of(*cluster).is_none());
+        for (id, cluster) in Vec::from_iter(gone) {
+            self.note_left(now, id, cluster);
         }
+    }
+
+    /// A cluster does not have a namespace now.
+    fn note_left(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
+        let (key, mut absence) = ((id, cluster), self.absence_of(cluster));
+        match (self.memberships.all[&key], self.memberships.back.remove(&key)) {
+            (Membership::Stays, _) => {}
+            (Membership::Left(_), false) => return,
+            // It left again before it had everything. It still lacks what it lacked, and may have newer runs.
+            (Membership::Left(before) | Membership::Asks(before), _) => absence.acked = before.acked,
+        }
+        self.memberships.all.insert(key, Membership::Left(absence));
+        self.memberships.asked.retain(|(namespace, stream)| (*namespace, stream.cluster) != key);
+        self.chores.record.get_or_insert(now);
     }
 
     /// What a cluster has of namespaces that it leaves now.

@@ -223,6 +223,26 @@ fn a_run_that_was_deleted_while_a_cluster_had_left_the_namespace_is_not_open_aga
     }
 }
 
+#[test]
+fn a_run_that_a_cluster_got_between_two_absences_is_remembered() {
+    let mut world = wired(2);
+    let set_members = |world: &mut World, members: &[usize]| {
+        world.namespace.clusters = members.iter().map(|member| name(*member).into()).collect();
+        world.hear(&[A]);
+    };
+    set_members(&mut world, &[A]);
+    world.write_another(A);
+    set_members(&mut world, &[A, B]);
+    let run = world.start(A, 0);
+    // `b` has not asked for a full resend, and the run is on its way there.
+    set_members(&mut world, &[A]);
+    world.work(A, vec![done()]);
+    exchange(&mut world);
+    removed_while_away(&mut world, B, A, run);
+    let mut tasks = world.clusters[A].store.tasks.iter();
+    assert!(tasks.any(|((category, _), task)| *category == Category::Tombstone && task.run.run == run));
+}
+
 /// What `a` had acknowledged and not sent is lost, and operators can find it.
 #[test]
 fn what_nobody_heard_of_a_run_that_is_over_is_listed() {
