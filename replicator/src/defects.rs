@@ -135,6 +135,8 @@ defects! {
     PinIsNotInherited,
     /// Tasks do not go to the version of workers that an operator chose for their run.
     OverrideIsIgnored,
+    /// The caller of an update is answered before the write is durable.
+    UpdateIsAnsweredEarly,
     /// A batch job that another cluster goes on with begins anew.
     BatchBeginsAnew,
     /// Peers' tasks bring runs of a removed namespace back.
@@ -167,6 +169,8 @@ defects! {
     PartnerIsNamedTooEarly,
     /// A cluster counts its lease from the answer, not from the question.
     LeaseCountsFromTheAnswer,
+    /// A lease leaves no margin for clocks that drift.
+    LeaseIgnoresDrift,
     /// A member of the quorum that was restarted does not know that it has promised something.
     PromiseIsForgotten,
     /// A member of the quorum forgets its vote when it is restarted.

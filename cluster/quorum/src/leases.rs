@@ -82,7 +82,8 @@ impl Lease {
         let mut since: Vec<Steady> =
             voters.iter().filter_map(|voter| self.granted.get(&MemberId(*voter)).copied()).collect();
         since.sort_unstable_by(|one, other| other.cmp(one));
-        since.get(voters.len() / 2).map(|since| *since + (LEASE - DRIFT))
+        let length = if planted(Defect::LeaseIgnoresDrift) { LEASE } else { LEASE - DRIFT };
+        since.get(voters.len() / 2).map(|since| *since + length)
     }
 }
 

@@ -340,7 +340,12 @@ impl Shard {
                     drained: Vec::new(),
                 };
                 let id = self.storage.write(transaction, flight);
-                after.into_iter().chain(says).for_each(|output| self.storage.say_after(id, output));
+                for output in after.into_iter().chain(says) {
+                    match planted(Defect::UpdateIsAnsweredEarly) && is_of_update(&output) {
+                        false => self.storage.say_after(id, output),
+                        true => self.storage.say(output),
+                    }
+                }
                 if let Some(slot) = self.slots.get_mut(key) {
                     slot.phase = Phase::Committing(id);
                 }
@@ -748,6 +753,10 @@ fn rows(transaction: &Transaction, seeds: Vec<BacklogTask>) -> Vec<BacklogTask> 
         written.filter(|task| !is_seed(task)).map(|task| tail::with_events(task.clone(), &transaction.history));
     let written: Vec<BacklogTask> = written.collect();
     written.into_iter().chain(seeds).collect()
+}
+
+fn is_of_update(output: &Output) -> bool {
+    matches!(output, Output::Reply(_, reply) if matches!(**reply, Ok(Response::Updated(_))))
 }
 
 fn is_incoming(work: &Work) -> bool {

@@ -85,6 +85,11 @@ impl Host {
         steady(now.since(BEGIN), self.rate)
     }
 
+    /// Whether its lease lasts beyond a moment.
+    pub(super) fn is_leased_at(&self, time: Timestamp) -> bool {
+        Some(self.clock(time)) < self.tenure.lease
+    }
+
     /// Begin another life of the process. Answers which one.
     pub(super) fn start(&mut self, now: Timestamp, seed: u64) -> u64 {
         self.life += 1;

@@ -372,6 +372,12 @@ impl Council {
 
     /// What must hold at every moment.
     fn look(&mut self) {
+        // Even a promise that the member with the fastest clock gave just now would be over then.
+        let fastest = self.plan.rates.iter().copied().max().unwrap_or(0);
+        let over = self.now + steady(quorum::timing::LEASE, -fastest).0;
+        if let Some(host) = self.hosts.iter().find(|host| host.is_leased_at(over)) {
+            self.fail(LEASE_ENDS_FIRST, format!("that of {} lasts longer", host.name));
+        }
         let newest = self.decided.last_key_value().map(|(_, decisions)| decisions.clone()).unwrap_or_default();
         for number in 0..self.plan.namespaces {
             // Operators look after the others, as without a quorum.
@@ -637,6 +643,7 @@ impl Council {
 const VOTE: i32 = 6;
 
 const ONE_ANSWERS: &str = "two clusters never answer for a namespace at the same time";
+const LEASE_ENDS_FIRST: &str = "a lease ends before the promises that it is made of";
 const IS_THERE: &str = "what another cluster has to confirm is there when the quorum moves a namespace";
 const ONE_LOG: &str = "members of the quorum that heard the same draw the same conclusion";
 const ONE_LANGUAGE: &str = "members of the quorum understand each other";
