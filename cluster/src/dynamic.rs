@@ -169,6 +169,7 @@ fn run_limits(dynamic: &Dynamic) -> limits::Limits {
             pending_cancels: count(Setting::PendingCancels, usual.pending_cancels),
             blob: count(Setting::BlobSize, usual.blob),
             memo: count(Setting::MemoSize, usual.memo),
+            eager_activities: said(Setting::EagerActivities).map_or(usual.eager_activities, |value| value != 0),
             other_namespaces: said(Setting::OtherNamespaces).map_or(usual.other_namespaces, |value| value != 0),
         }
     };

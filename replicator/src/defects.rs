@@ -135,6 +135,12 @@ defects! {
     PinIsNotInherited,
     /// Tasks do not go to the version of workers that an operator chose for their run.
     OverrideIsIgnored,
+    /// A run that has a build by build-id rules goes where new runs go.
+    BuildIsForgotten,
+    /// An activity that a worker took with its completion is offered to others, too.
+    EagerIsOffered,
+    /// Workflow rules do not hold for retries.
+    RuleIsIgnored,
     /// The caller of an update is answered before the write is durable.
     UpdateIsAnsweredEarly,
     /// A batch job that another cluster goes on with begins anew.

@@ -59,6 +59,7 @@ pub const EXPECTED: &[&str] = &[
     "fault: streams break",
     "fault: unsynced writes lost",
     "path: activity retried",
+    "path: activity taken eagerly",
     "path: activity timed out",
     "path: backlog read",
     "path: bank asked again",

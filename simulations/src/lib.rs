@@ -12,6 +12,7 @@ pub mod random;
 
 pub mod plan;
 pub mod program;
+mod rule;
 pub mod swarm;
 pub mod written;
 

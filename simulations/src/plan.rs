@@ -5,6 +5,7 @@
 
 use std::{fmt, time::Duration};
 
+use replicator::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::{program::Program, random::Range, trace::name, written};
@@ -42,6 +43,15 @@ pub struct Plan {
     /// Whether workers have versions, which are rolled out all the time.
     #[serde(default)]
     pub has_versions: bool,
+    /// Whether they go by build-id rules instead.
+    #[serde(default)]
+    pub has_build_ids: bool,
+    /// Whether workers take activities with the completion that schedules them.
+    #[serde(default)]
+    pub is_eager: bool,
+    /// Whether a workflow rule pauses some activities for the first half minute.
+    #[serde(default)]
+    pub has_rule: bool,
     /// Whether namespaces archive their closed runs, to an archive that often refuses.
     #[serde(default)]
     pub archives: bool,
@@ -405,3 +415,6 @@ pub fn workflow_name(number: u32) -> String {
 pub fn tenant_name(number: u32) -> String {
     format!("tenant-{number}")
 }
+
+/// When every world begins.
+pub(crate) const BEGIN: Timestamp = Timestamp::from_millis(1_800_000_000_000);

@@ -36,6 +36,9 @@ pub fn plan(seed: u64) -> Plan {
         retention: None,
         is_paired: false,
         has_versions: false,
+        has_build_ids: false,
+        is_eager: false,
+        has_rule: false,
         archives: false,
         duration: DURATION,
         steps: Vec::new(),
@@ -270,6 +273,10 @@ fn add_pauses(plan: &mut Plan, random: &mut Random) {
 fn add_versions(plan: &mut Plan, random: &mut Random) {
     plan.has_versions = !plan.old_wire.contains(&true) && random.chance(200_000);
     if !plan.has_versions {
+        let is_new = !plan.old_wire.contains(&true);
+        plan.has_build_ids = is_new && random.chance(100_000);
+        plan.has_rule = is_new && !plan.has_build_ids && random.chance(100_000);
+        plan.is_eager = random.chance(200_000);
         return;
     }
     for (mut at, namespace, workflow) in starts(plan) {

@@ -151,7 +151,7 @@ fn by_http(grpc: &str, method: &MethodDescriptor, token: &str, namespace: &str) 
 }
 
 /// Some methods answer this, with the code of a refusal, to those who may call them.
-const SWITCHED_OFF: &str = "is disabled";
+const SWITCHED_OFF: &str = "are disabled. Use worker deployments";
 
 const WORKFLOW: &str = "temporal.api.workflowservice.v1.WorkflowService";
 const OPERATOR: &str = "temporal.api.operatorservice.v1.OperatorService";

@@ -15,15 +15,11 @@ static SERVER: LazyLock<Server> = LazyLock::new(|| Server::meridian("server", 1,
 
 /// RPCs that are not built.
 const UNBUILT: &[&str] = &[
-    "CreateWorkflowRule",
-    "DeleteWorkflowRule",
     "DescribeDeployment",
-    "DescribeWorkflowRule",
     "FetchWorkerConfig",
     "GetCurrentDeployment",
     "GetDeploymentReachability",
     "ListDeployments",
-    "ListWorkflowRules",
     "PollWorkflowExecutionTimeSkipping",
     "SetCurrentDeployment",
     "TriggerWorkflowRule",
@@ -91,7 +87,9 @@ async fn rpcs() {
             client.call(method.name(), json!({})).await.err().filter(|refusal| refusal.code == Code::Unimplemented)
         {
             assert!(refusal.message.contains(method.name()), "{}: {refusal}", method.name());
-            unbuilt.push(method.name().to_owned());
+            if !refusal.message.contains("is disabled") {
+                unbuilt.push(method.name().to_owned());
+            }
         }
     }
     unbuilt.sort();

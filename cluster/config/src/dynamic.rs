@@ -112,6 +112,16 @@ pub enum Setting {
     DrainageGrace,
     /// Whether the polls of a worker end when it says that it shuts down.
     EndPolls,
+    /// Whether a worker may take activities with the completion that schedules them.
+    EagerActivities,
+    /// Whether callers may see and change workflow rules.
+    WorkflowRules,
+    /// The same for build-id rules.
+    BuildIdRules,
+    /// The same for sets of build ids.
+    BuildIdSets,
+    /// Milliseconds for which a build counts as reachable after it got its last new run.
+    ReachabilityGrace,
 }
 
 impl Setting {
@@ -121,7 +131,8 @@ impl Setting {
             Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::OtherNamespaces => false,
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
             Self::ReadPartitions | Self::WritePartitions | Self::PendingOperations | Self::Callbacks => true,
-            Self::DrainageGrace | Self::EndPolls => true,
+            Self::DrainageGrace | Self::EndPolls | Self::EagerActivities | Self::WorkflowRules => true,
+            Self::BuildIdRules | Self::BuildIdSets | Self::ReachabilityGrace => true,
             Self::BlobSize | Self::BlobWarning | Self::MemoSize | Self::MemoWarning => true,
             Self::HistorySize | Self::HistorySizeWarning | Self::HistorySizeSuggestion => true,
             Self::HistoryCount | Self::HistoryCountWarning | Self::HistoryCountSuggestion => true,
@@ -285,8 +296,13 @@ pub struct Change {
 fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Option<Option<(Option<String>, u64)>> {
     let mut entry = entry.in_any_case(report);
     let mut value = match setting {
-        Setting::OtherNamespaces | Setting::EndPolls => entry.boolean("value", report).map(i64::from),
-        Setting::DrainageGrace => {
+        Setting::OtherNamespaces
+        | Setting::EndPolls
+        | Setting::EagerActivities
+        | Setting::WorkflowRules
+        | Setting::BuildIdRules
+        | Setting::BuildIdSets => entry.boolean("value", report).map(i64::from),
+        Setting::DrainageGrace | Setting::ReachabilityGrace => {
             entry.duration("value", report).map(|time| time.as_millis().min(1_000_000_000) as i64)
         }
         setting => entry.integer("value", setting.range(), report),
@@ -320,7 +336,7 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
 }
 
 /// Keys, in any case of letters.
-const SETTINGS: [(&str, Setting); 28] = [
+const SETTINGS: [(&str, Setting); 33] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -346,6 +362,11 @@ const SETTINGS: [(&str, Setting); 28] = [
     ("system.enableCrossNamespaceCommands", Setting::OtherNamespaces),
     ("frontend.enableCancelWorkerPollsOnShutdown", Setting::EndPolls),
     ("matching.wv.VersionDrainageStatusVisibilityGracePeriod", Setting::DrainageGrace),
+    ("matching.wv.ReachabilityBuildIdVisibilityGracePeriod", Setting::ReachabilityGrace),
+    ("system.enableActivityEagerExecution", Setting::EagerActivities),
+    ("frontend.workflowRulesAPIsEnabled", Setting::WorkflowRules),
+    ("frontend.workerVersioningRuleAPIs", Setting::BuildIdRules),
+    ("frontend.workerVersioningDataAPIs", Setting::BuildIdSets),
     ("matching.rps", Setting::MatchingRps),
     ("matching.numTaskqueueReadPartitions", Setting::ReadPartitions),
     ("matching.numTaskqueueWritePartitions", Setting::WritePartitions),

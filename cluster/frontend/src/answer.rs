@@ -11,8 +11,8 @@ use prost::{
 use proto::temporal::api::{
     history::v1::{History, HistoryEvent},
     workflowservice::v1::{
-        GetWorkflowExecutionHistoryResponse, PollWorkflowTaskQueueResponse, RespondWorkflowTaskCompletedResponse,
-        StartWorkflowExecutionResponse,
+        GetWorkflowExecutionHistoryResponse, PollActivityTaskQueueResponse, PollWorkflowTaskQueueResponse,
+        RespondWorkflowTaskCompletedResponse, StartWorkflowExecutionResponse,
     },
 };
 use replicator::ids::EventId;
@@ -114,14 +114,19 @@ pub(crate) struct WorkflowTaskCompleted {
     pub next: Option<WorkflowTask>,
     /// The event to which the worker goes back, because nothing came of its task; none if something did.
     pub reset_to: EventId,
+    /// The activities that the worker has taken for itself.
+    pub activities: Vec<PollActivityTaskQueueResponse>,
 }
 
 impl Answer for WorkflowTaskCompleted {
     fn into_bytes(self) -> Bytes {
         let mut buffer = BytesMut::new();
         put_task(COMPLETED_WORKFLOW_TASK, self.next, &mut buffer);
-        let rest =
-            RespondWorkflowTaskCompletedResponse { reset_history_event_id: self.reset_to.0, ..Default::default() };
+        let rest = RespondWorkflowTaskCompletedResponse {
+            reset_history_event_id: self.reset_to.0,
+            activity_tasks: self.activities,
+            ..Default::default()
+        };
         rest.encode(&mut buffer).expect("a buffer grows");
         buffer.freeze()
     }
@@ -187,7 +192,8 @@ mod tests {
         let whole = StartWorkflowExecutionResponse { eager_workflow_task: Some(expected.clone()), ..plain };
         assert_eq!(StartWorkflowExecutionResponse::decode(started), Ok(whole));
 
-        let completed = WorkflowTaskCompleted { next: Some(task), reset_to: EventId(7) }.into_bytes();
+        let completed =
+            WorkflowTaskCompleted { next: Some(task), reset_to: EventId(7), activities: Vec::new() }.into_bytes();
         let completed = RespondWorkflowTaskCompletedResponse::decode(completed).unwrap();
         assert_eq!((completed.workflow_task, completed.reset_history_event_id), (Some(expected.clone()), 7));
 

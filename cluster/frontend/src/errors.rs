@@ -90,6 +90,17 @@ impl Error {
         status(Code::AlreadyExists, "nexus operation execution already started".into(), &detail).into()
     }
 
+    /// A worker gets no more tasks, because this build has replaced its own.
+    pub(crate) fn newer_build(build: &str) -> Self {
+        let message = format!("Task queue has a newer compatible build: {build:?}");
+        status(Code::OutOfRange, message, &detail::NewerBuildExistsFailure { default_build_id: build.into() }).into()
+    }
+
+    /// There is such a thing already.
+    pub(crate) fn exists(message: String) -> Self {
+        plain(Code::AlreadyExists, message).into()
+    }
+
     /// The thing does not exist.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::Refused(Failure::NotFound(message.into()))

@@ -30,6 +30,7 @@ pub mod shards;
 mod validation;
 
 mod deployments;
+mod rule_texts;
 mod workers;
 
 mod frontend;

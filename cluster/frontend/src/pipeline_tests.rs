@@ -89,7 +89,7 @@ async fn every_method_of_the_table_has_a_handler() {
         let request = if rpc.scope == Scope::Cluster { Vec::new() } else { on_namespace.encode_to_vec() };
         let (code, message) = world.refusal(rpc.name, request).await;
         assert_ne!(code, Code::Internal, "{}: {message}", rpc.name);
-        assert_ne!(code, Code::Unimplemented, "{}: {message}", rpc.name);
+        assert!(code != Code::Unimplemented || message.contains("is disabled"), "{}: {message}", rpc.name);
     }
 }
 
@@ -631,7 +631,9 @@ fn answer(name: &str, request: &Request, view: RunView) -> Reply {
                 messages: Default::default(),
             })))
         }
-        Call::CompleteWorkflowTask(..) => Ok(Response::WorkflowTaskCompleted { reset_to: None, next: None }),
+        Call::CompleteWorkflowTask(..) => {
+            Ok(Response::WorkflowTaskCompleted { reset_to: None, next: None, activities: Vec::new() })
+        }
         Call::Query { .. } => Ok(Response::QueryDirectly(Box::new(direct(view, None)))),
         call => panic!("{call:?}"),
     }

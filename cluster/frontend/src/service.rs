@@ -206,7 +206,7 @@ mod tests {
         let channel = serve(World::alone(|request, _| panic!("{request:?}")).service());
         let answer = call(&channel, "GetSystemInfo", GetSystemInfoRequest {}.encode_to_vec()).await.unwrap();
         assert_eq!(GetSystemInfoResponse::decode(answer).unwrap().server_version, "1.32.0");
-        for method in ["ListWorkflowRules", "FetchWorkerConfig", "Nope"] {
+        for method in ["TriggerWorkflowRule", "FetchWorkerConfig", "Nope"] {
             let refused = call(&channel, method, Vec::new()).await.unwrap_err();
             let expected = format!("{method} is not implemented");
             assert_eq!((refused.code(), refused.message()), (Code::Unimplemented, expected.as_str()));

@@ -60,7 +60,11 @@ pub fn offered(dispatch: &Dispatch, partition: u32) -> wire::Change {
         priority: dispatch.directions.priority.clone(),
         pinned: match &dispatch.directions.affinity {
             Affinity::Pinned(version) => version.to_string(),
-            Affinity::Target | Affinity::Ramp => String::new(),
+            _ => String::new(),
+        },
+        build_id: match &dispatch.directions.affinity {
+            Affinity::Build(build) => Some(build.as_ref().map_or("", Version::build).into()),
+            _ => None,
         },
         prefers_ramp: dispatch.directions.affinity == Affinity::Ramp,
     };
@@ -98,6 +102,7 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
                 Kind::Nexus | Kind::Unspecified => return Err(Malformed("kind")),
             };
             let free = if task.prefers_ramp { Affinity::Ramp } else { Affinity::Target };
+            let free = task.build_id.map_or(free, |build| Affinity::Build(Version::of_build(&build)));
             let affinity = Version::parse(&task.pinned).map_or(free, Affinity::Pinned);
             let dispatch = Dispatch {
                 run: read_run(task.run)?,

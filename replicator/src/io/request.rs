@@ -276,6 +276,8 @@ pub enum Response {
         reset_to: Option<EventId>,
         /// The task that the worker goes on with, if there is one and it asked for it.
         next: Option<Box<StartedWorkflowTask>>,
+        /// The activities that it has taken for itself.
+        activities: Vec<StartedActivity>,
     },
     /// To [`Call::StartActivity`]; the token is left for the caller to fill.
     ActivityTask(Box<StartedActivity>),

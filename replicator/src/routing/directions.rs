@@ -4,7 +4,7 @@ use alloc::{format, string::String, sync::Arc};
 use core::fmt;
 
 use proto::temporal::api::{
-    common::v1::Priority,
+    common::v1::{Priority, WorkerVersionCapabilities, WorkerVersionStamp},
     deployment::v1::{WorkerDeploymentOptions, WorkerDeploymentVersion},
     enums::v1::WorkerVersioningMode,
 };
@@ -28,9 +28,12 @@ pub enum Affinity {
     Ramp,
     /// This one.
     Pinned(Version),
+    /// This build without a deployment, or the one that replaces it. `None`: the run has begun on workers without a
+    /// version, and only a deployment takes it from them.
+    Build(Option<Version>),
 }
 
-/// One build of a deployment's workers. It is written `deployment:build`.
+/// One build of a deployment's workers. It is written `deployment:build`. Builds of rules and sets have no deployment.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Version(Arc<(String, String)>);
 
@@ -52,6 +55,27 @@ impl Version {
     pub fn of_worker(options: Option<&WorkerDeploymentOptions>) -> Option<Self> {
         let options = options.filter(|options| options.worker_versioning_mode() == WorkerVersioningMode::Versioned)?;
         Some(Self::new(&options.deployment_name, &options.build_id))
+    }
+
+    /// A build of rules and sets. The empty id stands for workers without a version.
+    #[must_use]
+    pub fn of_build(id: &str) -> Option<Self> {
+        (!id.is_empty()).then(|| Self::new("", id))
+    }
+
+    /// That of a worker that polls. Some SDKs say it in both ways.
+    #[must_use]
+    pub fn of_poller(
+        options: Option<&WorkerDeploymentOptions>,
+        build: Option<&WorkerVersionCapabilities>,
+    ) -> Option<Self> {
+        Self::of_worker(options).or_else(|| Self::of_build(&build.filter(|build| build.use_versioning)?.build_id))
+    }
+
+    /// The build of rules and sets that has completed a task.
+    #[must_use]
+    pub fn of_stamp(stamp: Option<&WorkerVersionStamp>) -> Option<Self> {
+        Self::of_build(&stamp.filter(|stamp| stamp.use_versioning)?.build_id)
     }
 
     /// The name of its deployment.

@@ -9,7 +9,7 @@ use core::{cmp::Ordering, mem::take};
 
 use prost::Message;
 use proto::{
-    meridian::routing::v1::{Build, Deployment, Queue, Record, Stamp},
+    meridian::routing::v1::{Build, Deployment, Record, Stamp},
     temporal::api::enums::v1::TaskQueueType,
 };
 
@@ -86,13 +86,22 @@ pub fn merge(ours: &mut Record, theirs: Record) {
     let builds = |ours: &mut _, theirs| merge_entries(ours, theirs, |build: &mut Build| &mut build.queues, queues);
     merge_entries(&mut ours.deployments, theirs.deployments, |deployment| &mut deployment.builds, builds);
     for (name, queues) in theirs.queues {
-        let known = &mut ours.queues.entry(name).or_default().types;
+        let known = ours.queues.entry(name).or_default();
         for (kind, queue) in queues.types {
-            let order = |queue: &Queue| (queue.changed, queue.encode_to_vec());
-            if known.get(&kind).is_none_or(|known| order(known) < order(&queue)) {
-                known.insert(kind, queue);
-            }
+            keep_later(known.types.entry(kind).or_default(), queue, |queue| queue.changed);
         }
+        if let Some(ids) = queues.build_ids {
+            keep_later(known.build_ids.get_or_insert_default(), ids, |ids| ids.changed);
+        }
+    }
+    for (id, rule) in theirs.rules {
+        keep_later(ours.rules.entry(id).or_default(), rule, |rule| rule.changed);
+    }
+}
+
+fn keep_later<M: Message>(ours: &mut M, theirs: M, changed: fn(&M) -> i64) {
+    if (changed(ours), ours.encode_to_vec()) < (changed(&theirs), theirs.encode_to_vec()) {
+        *ours = theirs;
     }
 }
 
@@ -111,10 +120,7 @@ fn merge_entries<E: Entry, P: Default>(
             Ordering::Equal => {
                 let mut united = take(parts(ours));
                 unite(&mut united, take(parts(&mut theirs)));
-                let order = |entry: &E| (entry.stamp().changed, entry.encode_to_vec());
-                if order(ours) < order(&theirs) {
-                    *ours = theirs;
-                }
+                keep_later(ours, theirs, |entry| entry.stamp().changed);
                 *parts(ours) = united;
             }
         }

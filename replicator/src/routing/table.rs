@@ -1,13 +1,13 @@
 //! A record, ready to say where a task goes.
 
-use alloc::{collections::BTreeMap, format, string::String, sync::Arc};
+use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec::Vec};
 
 use proto::{
-    meridian::routing::v1::{Build, Deployment, Record},
+    meridian::routing::v1::{Build, BuildIds, Deployment, Record, Rule},
     temporal::api::{deployment::v1::RoutingConfig, enums::v1::TaskQueueType, taskqueue::v1::TaskQueueConfig},
 };
 
-use super::{Affinity, Entry, Version, queues_of};
+use super::{Affinity, Entry, Version, build_ids, queues_of};
 use crate::{fingerprint::fingerprint32, ids::NamespaceId, time::Timestamp};
 
 /// Those of all namespaces that have one.
@@ -19,6 +19,8 @@ pub struct Routing {
     record: Record,
     /// For each task queue of a current or ramping version.
     splits: BTreeMap<TaskQueueType, BTreeMap<String, Split>>,
+    /// The workflow rules that were not deleted.
+    rules: Vec<Rule>,
 }
 
 /// Who gets the new work of a task queue. No version means the workers that have none.
@@ -34,8 +36,11 @@ pub struct Split {
 
 impl Routing {
     /// That of a namespace without a record.
-    pub const NONE: &'static Self =
-        &Self { record: Record { deployments: BTreeMap::new(), queues: BTreeMap::new() }, splits: BTreeMap::new() };
+    pub const NONE: &'static Self = &Self {
+        record: Record { deployments: BTreeMap::new(), queues: BTreeMap::new(), rules: BTreeMap::new() },
+        splits: BTreeMap::new(),
+        rules: Vec::new(),
+    };
 
     /// That of a namespace.
     #[must_use]
@@ -46,7 +51,8 @@ impl Routing {
     /// If several deployments have a task queue, the one decides whose routing was changed last.
     #[must_use]
     pub fn new(record: Record) -> Self {
-        let this = Self { record, splits: BTreeMap::new() };
+        let rules = record.rules.values().filter(|entry| entry.rule.is_some()).cloned().collect();
+        let this = Self { record, splits: BTreeMap::new(), rules };
         let mut splits = BTreeMap::<_, BTreeMap<String, Split>>::new();
         for config in this.record.deployments.values().filter_map(|deployment| deployment.routing.as_ref()) {
             let active = config.current_deployment_version.iter().chain(&config.ramping_deployment_version);
@@ -112,6 +118,17 @@ impl Routing {
         self.record.queues.get(queue)?.types.get(&kind.into())?.config.as_ref()
     }
 
+    /// The build-id rules and sets of a task queue.
+    #[must_use]
+    pub fn build_ids(&self, queue: &str) -> Option<&BuildIds> {
+        self.record.queues.get(queue)?.build_ids.as_ref()
+    }
+
+    /// The workflow rules that are in force, by id.
+    pub fn rules(&self, now: Timestamp) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().filter(move |entry| is_in_force(entry, now))
+    }
+
     /// The version whose workers get a task of a workflow; `None`: workers without a version.
     ///
     /// A workflow has the same place in a ramp in every cluster and at every time. So a ramp that grows takes none back.
@@ -129,17 +146,29 @@ impl Routing {
         {
             return Some(version.clone());
         }
-        let split = self.split(kind, queue)?;
+        let ids = self.build_ids(queue);
+        if let Affinity::Build(Some(own)) = affinity {
+            return Version::of_build(ids.map_or(own.build(), |ids| build_ids::successor(ids, own.build())));
+        }
         // The fingerprint is only for keys that are as long as an id.
         let key = || format!("{workflow:40}");
         let place = || f64::from(fingerprint32(key().as_bytes())) * 100.0 / (f64::from(u32::MAX) + 1.0);
-        match &split.ramp {
+        let deployed = self.split(kind, queue).and_then(|split| match &split.ramp {
             Some((version, percentage)) if *affinity == Affinity::Ramp || place() < f64::from(*percentage) => {
                 version.clone()
             }
             _ => split.current.clone(),
-        }
+        });
+        let ids = ids.filter(|_| *affinity != Affinity::Build(None));
+        deployed.or_else(|| Version::of_build(build_ids::assigned(ids?, place())))
     }
+}
+
+/// Whether a workflow rule is neither deleted nor expired.
+#[must_use]
+pub fn is_in_force(entry: &Rule, now: Timestamp) -> bool {
+    let spec = entry.rule.as_ref().and_then(|rule| rule.spec.as_ref());
+    spec.is_some_and(|spec| spec.expiration_time.is_none_or(|end| now < Timestamp::from(end)))
 }
 
 impl Version {

@@ -87,6 +87,12 @@ fn clusters_that_heard_the_same_agree_in_whatever_order() {
                 (2 | 3, Some(deployment)) => {
                     (deployment.stamp, deployment.manager) = (deployment.next_stamp(now), step.to_string())
                 }
+                (6, _) => {
+                    let rule = record.rules.entry(build).or_default();
+                    (rule.changed, rule.request_id) = (later(rule.changed, now), step.to_string());
+                    let ids = record.queues.entry("q".into()).or_default().build_ids.get_or_insert_default();
+                    (ids.changed, ids.retired) = (later(ids.changed, now), [(step.to_string(), 0)].into());
+                }
                 (4 | 5, _) => merge(record, other),
                 _ => version(&build).enrol(record, [Workflow, Activity][draw(2)], &draw(3).to_string(), now),
             }

@@ -20,6 +20,12 @@ impl Activity {
         (whole > Duration::ZERO).then(|| self.first_scheduled_time + whole)
     }
 
+    /// Where it waits for workers.
+    #[must_use]
+    pub fn task_queue(&self) -> &str {
+        self.attributes.task_queue.as_ref().map_or("", |queue| &queue.name)
+    }
+
     /// The progress that was last reported.
     #[must_use]
     pub fn heartbeat_details(&self) -> Option<&Payloads> {
@@ -62,6 +68,7 @@ impl Transition<'_> {
             activity.last_failure = Some(Arc::new(failure::truncated(failure, KEPT_FAILURE)));
             activity.last_attempt_complete_time = Some(now);
         });
+        self.follow_rules(scheduled);
     }
 
     /// Change an activity without an event, so that peers get the change by SyncActivity. A heartbeat counts as a

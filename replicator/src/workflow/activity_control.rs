@@ -43,6 +43,8 @@ pub struct Pause {
     pub reason: String,
     /// The request, so that it counts once.
     pub request_id: String,
+    /// The workflow rule that did it; empty: an operator.
+    pub rule_id: String,
 }
 
 impl Pause {
@@ -54,6 +56,7 @@ impl Pause {
             identity: self.identity.clone(),
             reason: self.reason.clone(),
             request_id: self.request_id.clone(),
+            rule_id: self.rule_id.clone(),
         }
     }
 
@@ -65,6 +68,7 @@ impl Pause {
             identity: pause.identity,
             reason: pause.reason,
             request_id: pause.request_id,
+            rule_id: pause.rule_id,
         }
     }
 }

@@ -12,7 +12,7 @@ use proto::temporal::api::{
         WorkflowExecutionConfig, WorkflowExecutionExtendedInfo, WorkflowExecutionInfo, WorkflowExecutionPauseInfo,
         pending_activity_info::{
             PauseInfo,
-            pause_info::{Manual, PausedBy},
+            pause_info::{Manual, PausedBy, Rule},
         },
     },
     workflowservice::v1::DescribeWorkflowExecutionResponse,
@@ -21,7 +21,7 @@ use proto::temporal::api::{
 use super::{
     MutableState,
     activity::Activity,
-    activity_control::options_of,
+    activity_control::{Pause, options_of},
     errand::type_name,
     request::{self, normal_queue},
     ties::{Tie, What},
@@ -98,6 +98,10 @@ fn info(state: &MutableState, namespace: &Namespace) -> WorkflowExecutionInfo {
             .worker_version()
             .map(|version| version.deployment().into())
             .unwrap_or_default(),
+        #[allow(deprecated, reason = "build-id rules and sets still use it")]
+        assigned_build_id: execution.build_id().into(),
+        #[allow(deprecated, reason = "build-id rules and sets still use it")]
+        inherited_build_id: start.attributes.inherited_build_id.clone(),
         execution: Some(this),
         ..WorkflowExecutionInfo::default()
     }
@@ -182,7 +186,7 @@ pub(super) fn pending_activity(activity: &Activity, now: Timestamp) -> PendingAc
     };
     let waits = activity.waits_for_worker() && activity.scheduled_time > now;
     let ended = activity.last_attempt_complete_time.filter(|_| waits);
-    let queue = attributes.task_queue.as_ref().map_or("", |queue| &queue.name);
+    let queue = activity.task_queue();
     PendingActivityInfo {
         activity_id: attributes.activity_id.clone(),
         activity_type: attributes.activity_type.clone(),
@@ -212,10 +216,12 @@ pub(super) fn pending_activity(activity: &Activity, now: Timestamp) -> PendingAc
         paused: pause.is_some(),
         pause_info: pause.map(|pause| PauseInfo {
             pause_time: Some(pause.time.into()),
-            paused_by: Some(PausedBy::Manual(Manual {
-                identity: pause.identity.clone(),
-                reason: pause.reason.clone(),
-            })),
+            paused_by: Some(match pause.clone() {
+                Pause { identity, reason, rule_id, .. } if rule_id.is_empty() => {
+                    PausedBy::Manual(Manual { identity, reason })
+                }
+                Pause { identity, reason, rule_id, .. } => PausedBy::Rule(Rule { rule_id, identity, reason }),
+            }),
         }),
         ..PendingActivityInfo::default()
     }

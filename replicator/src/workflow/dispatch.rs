@@ -45,7 +45,7 @@ fn of_workflow_task(state: &MutableState, task: &WorkflowTask) -> Option<Dispatc
         attempt: task.attempt,
         queue: workflow_queue(state, task),
         scheduled_time: task.scheduled_time,
-        directions: state.directions(),
+        directions: Directions { affinity: state.affinity_of_task(), ..state.directions() },
     })
 }
 
@@ -55,11 +55,11 @@ fn of_activity(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
         run: state.run.clone(),
         scheduled: activity.scheduled,
         attempt: activity.attempt,
-        queue: DispatchQueue::Activity(attributes.task_queue.as_ref().map_or("", |queue| &queue.name).into()),
+        queue: DispatchQueue::Activity(activity.task_queue().into()),
         scheduled_time: activity.scheduled_time,
         directions: Directions {
             priority: inherit_priority(attributes.priority.as_ref(), state.execution.priority()),
-            affinity: state.affinity(),
+            affinity: state.affinity_of_activity(activity),
         },
     })
 }

@@ -80,7 +80,7 @@ pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &T
             let start = StartChild {
                 request: Some(request),
                 root: Some(state.root_execution()),
-                versioning: state.execution.versioning.as_deref().filter(|_| namespace_id == namespace.id).cloned(),
+                versioning: state.execution.versioning_for(&child.attributes).filter(|_| namespace_id == namespace.id),
                 parent_task_queue: state.execution.start.task_queue().into(),
             };
             (execution(&child.attributes.workflow_id, ""), errand::What::StartChild(start))

@@ -36,6 +36,8 @@ pub struct RunLimits {
     pub memo: usize,
     /// Whether a workflow may start, signal and cancel workflows of other namespaces.
     pub other_namespaces: bool,
+    /// Whether a worker may take activities with the completion that schedules them.
+    pub eager_activities: bool,
 }
 
 /// Limits of a history, and what happens beyond each.
@@ -81,6 +83,7 @@ impl Default for RunLimits {
             blob: 2 << 20,
             memo: 2 << 20,
             other_namespaces: false,
+            eager_activities: true,
         }
     }
 }

@@ -53,6 +53,7 @@ pub mod failure;
 pub mod request;
 pub mod reset;
 pub mod retry;
+mod rules;
 mod speculative;
 mod standalone;
 mod succession;

@@ -56,6 +56,7 @@ fn pause_by(time: Timestamp, attributes: &Attributes) -> Option<Option<Pause>> {
             identity: paused.identity.clone(),
             reason: paused.reason.clone(),
             request_id: paused.request_id.clone(),
+            ..Pause::default()
         })),
         Attributes::WorkflowExecutionUnpausedEventAttributes(_) => Some(None),
         _ => None,

@@ -2,26 +2,33 @@
 //!
 //! All of it follows from events. So a pinned run stays on its version in a cluster that has not heard of the deployment.
 
+#![allow(deprecated, reason = "build-id rules and sets still use these fields")]
+
 use alloc::{
     boxed::Box,
     format,
     string::{String, ToString},
+    vec::Vec,
 };
 
 use proto::{
     meridian::routing::v1::Versioning,
     temporal::api::{
+        command::v1::ContinueAsNewWorkflowExecutionCommandAttributes,
         deployment::v1::InheritedAutoUpgradeInfo,
         enums::v1::{ContinueAsNewVersioningBehavior as Next, TaskQueueType::Workflow, VersioningBehavior as Behavior},
         history::v1::{
-            DeclinedTargetVersionUpgrade, WorkflowExecutionOptionsUpdatedEventAttributes as OptionsUpdated,
+            DeclinedTargetVersionUpgrade, StartChildWorkflowExecutionInitiatedEventAttributes as ChildInitiated,
+            WorkflowExecutionOptionsUpdatedEventAttributes as OptionsUpdated,
             WorkflowExecutionStartedEventAttributes as Started, WorkflowTaskCompletedEventAttributes as Completed,
         },
         workflow::v1::{VersioningOverride, WorkflowExecutionVersioningInfo},
     },
 };
 
-use super::{MutableState, draft::Transition, execution::Execution, mutable_state::Payloads, overrides};
+use super::{
+    MutableState, activity::Activity, draft::Transition, execution::Execution, mutable_state::Payloads, overrides,
+};
 use crate::{
     defects::{Defect, planted},
     history::event::Attributes,
@@ -36,13 +43,16 @@ pub(super) fn begin(start: &Started) -> Option<Box<Versioning>> {
     let (behavior, version) = match (&start.inherited_pinned_version, upgrade) {
         (Some(pinned), _) => (Behavior::Pinned, Some(pinned.clone())),
         (None, Some(upgrade)) => (Behavior::AutoUpgrade, upgrade.source_deployment_version.clone()),
-        (None, None) if start.versioning_override.is_some() => (Behavior::Unspecified, None),
+        (None, None) if start.versioning_override.is_some() || !start.inherited_build_id.is_empty() => {
+            (Behavior::Unspecified, None)
+        }
         (None, None) => return None,
     };
     Some(Box::new(Versioning {
         behavior: behavior.into(),
         version,
         overridden: start.versioning_override.clone(),
+        build_id: start.inherited_build_id.clone(),
         prefers_ramp: upgrade
             .is_some_and(|info| info.continue_as_new_initial_versioning_behavior() == Next::UseRampingVersion),
         ..Versioning::default()
@@ -54,6 +64,9 @@ pub(super) fn affinity(versioning: Option<&Versioning>) -> Affinity {
     let Some(versioning) = versioning else { return Affinity::Target };
     let pinned = match &versioning.overridden {
         Some(overridden) if !planted(Defect::OverrideIsIgnored) => overrides::version(overridden),
+        _ if !versioning.build_id.is_empty() && !planted(Defect::BuildIsForgotten) => {
+            return Affinity::Build(Version::of_build(&versioning.build_id));
+        }
         _ if versioning.prefers_ramp => return Affinity::Ramp,
         _ => versioning.version.as_ref().filter(|_| versioning.behavior() == Behavior::Pinned).map(Version::from),
     };
@@ -62,6 +75,7 @@ pub(super) fn affinity(versioning: Option<&Versioning>) -> Affinity {
 
 /// A child or a next run begins on the version of the run on `queue` that starts it, if that version polls its task queue.
 pub(super) fn inherit(heir: &mut Started, from: &Versioning, queue: &str, routing: &Routing, wish: Next) {
+    heir.inherited_build_id.clone_from(&from.build_id);
     let own = heir.task_queue.as_ref().map_or("", |queue| &queue.name);
     let polls = |version: &Version| own == queue || routing.polls(version, Workflow, own);
     let (behavior, version) = effective(from);
@@ -100,7 +114,8 @@ impl Execution {
     /// The worker that completes a workflow task says where the run is, and whether it stays there.
     pub(super) fn note_version(&mut self, event: EventId, completed: &Completed) {
         let is_versioned = completed.versioning_behavior() != Behavior::Unspecified;
-        if !is_versioned && self.versioning.is_none() {
+        let build = Version::of_stamp(completed.worker_version.as_ref()).filter(|_| !is_versioned);
+        if !is_versioned && build.is_none() && self.versioning.is_none() {
             return;
         }
         let versioning = self.versioning.get_or_insert_default();
@@ -108,6 +123,7 @@ impl Execution {
         versioning.behavior = completed.versioning_behavior;
         versioning.version = completed.deployment_version.clone().filter(|_| is_versioned);
         versioning.prefers_ramp = false;
+        versioning.build_id = build.as_ref().map_or("", Version::build).into();
         let version = completed.deployment_version.as_ref().map(Version::from);
         // An override for one time is used up.
         versioning.overridden.take_if(|given| {
@@ -135,12 +151,28 @@ impl Execution {
         effective(self.versioning.as_deref()?).1
     }
 
+    /// The build that the run has by rules or sets; empty: none.
+    pub(super) fn build_id(&self) -> &str {
+        self.versioning.as_ref().map_or("", |versioning| &versioning.build_id)
+    }
+
+    /// What a child inherits. It gets a build of rules or sets only if its parent says so.
+    pub(super) fn versioning_for(&self, child: &ChildInitiated) -> Option<Versioning> {
+        let build_id = if child.inherit_build_id { self.build_id() } else { "" }.into();
+        Some(Versioning { build_id, ..self.versioning.as_deref()?.clone() })
+    }
+
     /// Add what lists find the run by.
     pub(super) fn mark_version(&self, fields: &mut Payloads) {
         let Some(versioning) = &self.versioning else { return };
         let mut mark = |name: &str, value| fields.insert(name.into(), value);
         if !versioning.used.is_empty() {
             mark("TemporalUsedWorkerDeploymentVersions", keywords(versioning.used.iter().map(String::as_str)));
+        }
+        if !versioning.build_id.is_empty() {
+            let used = self.builds.iter().map(|build| format!("versioned:{}", build.id));
+            let marks: Vec<_> = [format!("assigned:{}", versioning.build_id)].into_iter().chain(used).collect();
+            mark("BuildIds", keywords(marks.iter().map(String::as_str)));
         }
         let (_, Some(version)) = effective(versioning) else { return };
         let is_pinned = matches!(affinity(Some(versioning)), Affinity::Pinned(_));
@@ -160,7 +192,23 @@ impl MutableState {
         affinity(self.execution.versioning.as_deref())
     }
 
-    /// Those of its workflow tasks.
+    /// The same for its next workflow task or query. Build-id rules and sets take only runs that have not begun.
+    pub(super) fn affinity_of_task(&self) -> Affinity {
+        match self.affinity() {
+            Affinity::Target if self.workflow_task.last_completed != EventId::NONE => Affinity::Build(None),
+            affinity => affinity,
+        }
+    }
+
+    /// The same for an activity. It stays on the build of its workflow only if that says so.
+    pub(super) fn affinity_of_activity(&self, activity: &Activity) -> Affinity {
+        match self.affinity_of_task() {
+            Affinity::Build(_) if !activity.attributes.use_workflow_build_id => Affinity::Target,
+            affinity => affinity,
+        }
+    }
+
+    /// What the directions of its tasks follow from.
     #[must_use]
     pub fn directions(&self) -> Directions {
         Directions { priority: self.execution.priority().cloned(), affinity: self.affinity() }
@@ -176,7 +224,6 @@ impl MutableState {
     }
 
     /// What callers see.
-    #[allow(deprecated, reason = "tools still read it")]
     pub(super) fn versioning_info(&self) -> Option<WorkflowExecutionVersioningInfo> {
         let versioning = self.execution.versioning.as_deref().cloned().unwrap_or_default();
         let info = WorkflowExecutionVersioningInfo {
@@ -202,9 +249,13 @@ impl Transition<'_> {
         )
     }
 
-    /// Whether the run is pinned to another version than that of a worker.
+    /// Whether the run is bound to another version than that of a worker.
     pub(super) fn shuns(&self, worker: Option<&Version>) -> bool {
-        matches!(self.run.state.affinity(), Affinity::Pinned(version) if Some(&version) != worker)
+        match self.run.state.affinity_of_task() {
+            Affinity::Target | Affinity::Ramp => false,
+            Affinity::Build(None) => worker.is_some_and(|worker| worker.deployment().is_empty()),
+            bound => self.version_for(&bound).as_ref() != worker,
+        }
     }
 
     /// Whether the run is pinned while new runs go to another version, and has not chosen to stay.
@@ -220,10 +271,17 @@ impl Transition<'_> {
     }
 
     /// The run continues as new.
-    pub(super) fn pass_version_on(&self, next: &mut Started, wish: Next) {
+    pub(super) fn pass_version_on(
+        &self,
+        next: &mut Started,
+        command: &ContinueAsNewWorkflowExecutionCommandAttributes,
+    ) {
         let execution = &self.run.state.execution;
         let Some(versioning) = &execution.versioning else { return };
-        inherit(next, versioning, execution.start.task_queue(), self.routing, wish);
+        inherit(next, versioning, execution.start.task_queue(), self.routing, command.initial_versioning_behavior());
+        if !command.inherit_build_id {
+            next.inherited_build_id.clear();
+        }
         // A workflow that continues as new whenever it hears of a new version must not do so for ever.
         if next.inherited_pinned_version.is_some() {
             let deployment_version = self.version_for(&Affinity::Target).as_ref().map(Version::to_wire);

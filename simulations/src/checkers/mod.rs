@@ -21,6 +21,7 @@ mod pinned;
 mod planned;
 mod rebuilt;
 mod repeated;
+mod ruled;
 mod scheduled;
 mod tasks;
 mod timers;
@@ -325,6 +326,7 @@ impl Checkers {
             Box::new(archived::Archived::new(plan)),
             Box::new(operated::Operated::new(plan)),
             Box::new(pinned::Pinned::new(plan)),
+            Box::new(ruled::Ruled { has_rule: plan.has_rule }),
             Box::new(kin::Kin::new(plan.may_conflict())),
         ])
     }

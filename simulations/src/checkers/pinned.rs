@@ -18,7 +18,7 @@ pub(super) struct Pinned {
 
 impl Pinned {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { has_versions: plan.has_versions }
+        Self { has_versions: plan.has_versions || plan.has_build_ids }
     }
 }
 
@@ -53,6 +53,7 @@ fn last_pin<'s>(state: &MutableState, store: &'s Store) -> Result<Option<&'s Wor
         _ => None,
     };
     let (mut own, mut forced) = (None, None);
+    let mut build = None;
     let batches = store.events(&state.histories.current().branch, EventId::FIRST, state.next_event_id());
     for event in batches.flat_map(|batch| batch.iter()) {
         match &event.attributes {
@@ -63,6 +64,11 @@ fn last_pin<'s>(state: &MutableState, store: &'s Store) -> Result<Option<&'s Wor
                 forced = named(&updated.versioning_override).or(forced.filter(|_| !updated.unset_versioning_override));
             }
             Some(Attributes::WorkflowTaskCompletedEventAttributes(completed)) => {
+                #[allow(deprecated, reason = "build-id rules still use it")]
+                let stamp = &completed.worker_version;
+                if *build.get_or_insert(stamp) != stamp {
+                    return Err(Finding::of(&state.run, format!("it began on {build:?}, and {stamp:?} went on")));
+                }
                 let worker = completed.deployment_version.as_ref();
                 if let Some(pin) = forced.or(own).filter(|pin| Some(*pin) != worker) {
                     let text = format!("it is pinned to {pin:?}, and {worker:?} wrote event {}", event.event_id);

@@ -50,7 +50,7 @@ use crate::{
     coverage::Coverage,
     matching::Matching,
     network::Network,
-    plan::{Plan, What},
+    plan::{BEGIN, Plan, What},
     random::Random,
     store::Store,
     trace::{Place, Trace, name},
@@ -574,8 +574,6 @@ pub struct Outcome {
     pub endings: Vec<Ending>,
 }
 
-/// When every world begins.
-const BEGIN: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 /// The failover version increment of every cluster.
 const INCREMENT: i64 = 10;
 /// Events at one moment; more is a shard that never rests.

@@ -72,7 +72,10 @@ impl World {
                 }
                 // Who still waits for an answer may wait for that.
                 for (begins, ends) in [(Ask::Pause, Ask::Unpause), (Ask::Rest, Ask::GoOn)] {
-                    if self.was_asked(&run.workflow, &begins) && !self.waits_for(&run.workflow, Some(&ends)) {
+                    let is_ruled = self.plan.has_rule && begins == Ask::Pause;
+                    if (is_ruled || self.was_asked(&run.workflow, &begins))
+                        && !self.waits_for(&run.workflow, Some(&ends))
+                    {
                         wishes.push(wish(ends));
                     }
                 }

@@ -5,8 +5,10 @@ use std::sync::{Arc, LazyLock};
 use proto::{
     meridian::routing::v1::Record,
     temporal::api::{
+        common::v1::{WorkerVersionCapabilities, WorkerVersionStamp},
         deployment::v1::{RoutingConfig, WorkerDeploymentOptions},
         enums::v1::{TaskQueueType, VersioningBehavior, WorkerVersioningMode},
+        taskqueue::v1::{BuildIdAssignmentRule, TimestampedBuildIdAssignmentRule},
         workflow::v1::{
             VersioningOverride, WorkflowExecutionOptions,
             versioning_override::{Override, PinnedOverride, PinnedOverrideBehavior},
@@ -22,10 +24,10 @@ use replicator::{
 };
 
 use super::World;
-use crate::program::QUEUE;
+use crate::{plan::Plan, program::QUEUE, rule};
 
 impl World {
-    /// The deployments that a cluster knows now, if workers have versions.
+    /// The deployments and rules that a cluster knows now, if there are any.
     pub(super) fn routings(&self, cluster: usize) -> Option<Arc<Routings>> {
         let routing = self.routing(cluster)?;
         Some(Arc::new(self.namespaces.iter().map(|tenant| (tenant.id, routing.clone())).collect()))
@@ -33,20 +35,57 @@ impl World {
 
     fn routing(&self, cluster: usize) -> Option<&'static Arc<Routing>> {
         static STAGES: LazyLock<[Arc<Routing>; 3]> = LazyLock::new(|| [0, 1, 2].map(stage));
+        static BY_RULES: LazyLock<[Arc<Routing>; 3]> = LazyLock::new(|| [0, 1, 2].map(assigned));
+        static RULED: LazyLock<Arc<Routing>> = LazyLock::new(|| Arc::new(Routing::new(rule::record())));
         let seconds = self.now.since(Timestamp::ZERO).as_secs() as usize + cluster;
-        self.plan.has_versions.then(|| &STAGES[seconds / 3 % STAGES.len()])
+        match self.plan {
+            Plan { has_versions: true, .. } => Some(&STAGES[seconds / 3 % 3]),
+            Plan { has_build_ids: true, .. } => Some(&BY_RULES[seconds / 3 % 3]),
+            Plan { has_rule, .. } => has_rule.then_some(&RULED),
+        }
     }
 
-    /// The worker to which matching gives a workflow task, if it has a version.
-    pub(super) fn worker_for(&self, cluster: usize, task: &Dispatch) -> Option<WorkerDeploymentOptions> {
+    /// The worker to which matching gives a workflow task.
+    pub(super) fn worker_for(&self, cluster: usize, task: &Dispatch) -> Worker {
         let (workflow, affinity) = (task.run.workflow.workflow.as_str(), &task.directions.affinity);
-        let version = self.routing(cluster)?.version_for(TaskQueueType::Workflow, QUEUE, workflow, affinity)?;
+        Worker(
+            self.routing(cluster)
+                .and_then(|routing| routing.version_for(TaskQueueType::Workflow, QUEUE, workflow, affinity)),
+        )
+    }
+}
+
+/// A worker, and the ways in which it says its version.
+#[derive(Default)]
+pub(super) struct Worker(Option<Version>);
+
+impl Worker {
+    pub(super) fn deployment(&self) -> Option<WorkerDeploymentOptions> {
+        let version = self.0.as_ref().filter(|version| !version.deployment().is_empty())?;
         Some(WorkerDeploymentOptions {
             deployment_name: version.deployment().into(),
             build_id: version.build().into(),
             worker_versioning_mode: WorkerVersioningMode::Versioned.into(),
         })
     }
+
+    pub(super) fn stamp(&self) -> Option<WorkerVersionStamp> {
+        let version = self.0.as_ref().filter(|version| version.deployment().is_empty())?;
+        Some(WorkerVersionStamp { build_id: version.build().into(), use_versioning: true })
+    }
+
+    pub(super) fn capabilities(&self) -> Option<WorkerVersionCapabilities> {
+        let WorkerVersionStamp { build_id, use_versioning } = self.stamp()?;
+        Some(WorkerVersionCapabilities { build_id, use_versioning, ..Default::default() })
+    }
+}
+
+fn assigned(build: u32) -> Arc<Routing> {
+    let mut record = Record::default();
+    let rule = Some(BuildIdAssignmentRule { target_build_id: build.to_string(), ramp: None });
+    let ids = record.queues.entry(QUEUE.into()).or_default().build_ids.get_or_insert_default();
+    ids.assignments.push(TimestampedBuildIdAssignmentRule { rule, create_time: None });
+    Arc::new(Routing::new(record))
 }
 
 fn version(build: u32) -> Version {

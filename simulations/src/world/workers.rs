@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use proto::temporal::api::{
+    command::v1::command,
     common::v1::Payloads,
-    deployment::v1::WorkerDeploymentOptions,
     enums::v1::WorkflowTaskFailedCause,
     history::v1::history_event::Attributes,
     taskqueue::v1::{StickyExecutionAttributes, TaskQueue},
@@ -18,7 +18,13 @@ use replicator::{
     time::proto_duration,
 };
 
-use super::{Event, World, calls::Purpose, clients::signal, rollouts, updates::answer_updates};
+use super::{
+    Event, World,
+    calls::Purpose,
+    clients::signal,
+    rollouts::{self, Worker},
+    updates::answer_updates,
+};
 use crate::{
     bank,
     checkers::{Attempt, Fact, Seen},
@@ -39,9 +45,6 @@ pub(super) struct Take {
     request_id: String,
     worker: Worker,
 }
-
-/// What a worker says of its version.
-type Worker = Option<WorkerDeploymentOptions>;
 
 /// Work that is done, but for saying so.
 pub(super) struct Job {
@@ -100,7 +103,9 @@ impl World {
                     request_id: request_id.clone(),
                     poll: Box::new(api::PollWorkflowTaskQueueRequest {
                         task_queue: queue(name),
-                        deployment_options: worker.clone(),
+                        deployment_options: worker.deployment(),
+                        #[allow(deprecated, reason = "build-id rules still use it")]
+                        worker_version_capabilities: worker.capabilities(),
                         identity,
                         ..Default::default()
                     }),
@@ -125,12 +130,23 @@ impl World {
             Some(Err(_)) => here.matching.remove(&run, scheduled, ticket),
             Some(Ok(response)) => {
                 here.matching.remove(&run, scheduled, ticket);
-                let branch = here.runs.get(&run).map(|standing| standing.current_branch);
-                if let Some(attempt) = branch.and_then(|branch| attempt(&run, scheduled, branch, &response)) {
-                    self.show(&Seen::Granted { cluster, attempt: &attempt, request_id: &request_id });
-                }
+                self.show_grant(cluster, &run, scheduled, &request_id, &response);
                 self.hand_over(cluster, run, response, worker);
             }
+        }
+    }
+
+    fn take_eagerly(&mut self, cluster: usize, run: &RunKey, task: StartedActivity) {
+        self.coverage.hit("path: activity taken eagerly");
+        let (scheduled, response) = (task.scheduled, Response::ActivityTask(Box::new(task)));
+        self.show_grant(cluster, run, scheduled, "the worker that scheduled it", &response);
+        self.hand_over(cluster, run.clone(), response, Worker::default());
+    }
+
+    fn show_grant(&mut self, cluster: usize, run: &RunKey, scheduled: EventId, request_id: &str, response: &Response) {
+        let branch = self.clusters[cluster].runs.get(run).map(|standing| standing.current_branch);
+        if let Some(attempt) = branch.and_then(|branch| attempt(run, scheduled, branch, response)) {
+            self.show(&Seen::Granted { cluster, attempt: &attempt, request_id });
         }
     }
 
@@ -194,6 +210,11 @@ impl World {
         {
             self.coverage.hit("path: continued as new");
         }
+        for attributes in commands.iter_mut().flat_map(|command| &mut command.attributes) {
+            if let command::Attributes::ScheduleActivityTaskCommandAttributes(activity) = attributes {
+                activity.request_eager_execution = self.plan.is_eager;
+            }
+        }
         let is_sticky = self.random.workers.chance(self.plan.workers.sticky);
         let sticky_attributes = is_sticky.then(|| StickyExecutionAttributes {
             worker_task_queue: Some(TaskQueue { name: format!("sticky-{}", name(cluster)), ..TaskQueue::default() }),
@@ -204,8 +225,10 @@ impl World {
             messages,
             identity,
             sticky_attributes,
-            versioning_behavior: worker.as_ref().map_or(0, |_| rollouts::behavior(run).into()),
-            deployment_options: worker,
+            versioning_behavior: worker.deployment().map_or(0, |_| rollouts::behavior(run).into()),
+            deployment_options: worker.deployment(),
+            #[allow(deprecated, reason = "build-id rules still use it")]
+            worker_version_stamp: worker.stamp(),
             ..Default::default()
         };
         let fact = Fact::WorkflowTaskCompleted { run: run.clone(), scheduled: task.claim.scheduled };
@@ -270,9 +293,12 @@ impl World {
                 }
                 return self.on_work(job);
             }
-            Some(Ok(_)) => {
+            Some(Ok(response)) => {
                 if let Some(fact) = &job.fact {
                     self.show(&Seen::Acknowledged { fact });
+                }
+                if let Response::WorkflowTaskCompleted { activities, .. } = response {
+                    activities.into_iter().for_each(|task| self.take_eagerly(job.to, &job.run, task));
                 }
                 return;
             }

@@ -115,9 +115,9 @@ class Driver:
         )
         self.workers[name] = (worker, asyncio.create_task(worker.run()))
 
-    async def deploy(self, name: str, address: str, queue: str) -> None:
-        """Start a worker of the deployment `shop`, whose build is `name`."""
-        worker = await rollout.worker(address, queue, name)
+    async def deploy(self, name: str, address: str, queue: str, by_rules: bool = False) -> None:
+        """Start a worker of the deployment `shop`, or of build-id rules, whose build is `name`."""
+        worker = await rollout.worker(address, queue, name, by_rules)
         self.workers[name] = (worker, asyncio.create_task(worker.run()))
 
     async def stop(self, name: str) -> None:

@@ -32,20 +32,19 @@ class Moves:
         return await builds()
 
 
-async def worker(address: str, queue: str, name: str) -> Worker:
+async def worker(address: str, queue: str, name: str, by_rules: bool) -> Worker:
     @activity.defn
     async def build() -> str:
         return name
 
     # By default its first report would come after a minute.
     runtime = Runtime(telemetry=TelemetryConfig(logging=None), worker_heartbeat_interval=timedelta(seconds=1))
+    deployment = WorkerDeploymentConfig(WorkerDeploymentVersion("shop", name), True, VersioningBehavior.PINNED)
     return Worker(
         await Client.connect(address, runtime=runtime),
         task_queue=queue,
-        workflows=[Stays, Moves],
+        workflows=[Stays] if by_rules else [Stays, Moves],
         activities=[build],
         workflow_runner=UnsandboxedWorkflowRunner(),
-        deployment_config=WorkerDeploymentConfig(
-            WorkerDeploymentVersion("shop", name), True, VersioningBehavior.PINNED
-        ),
+        **({"build_id": name, "use_worker_versioning": True} if by_rules else {"deployment_config": deployment}),
     )

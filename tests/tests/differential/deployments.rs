@@ -23,6 +23,10 @@ static SERVERS: LazyLock<[Server; 2]> = LazyLock::new(|| {
         ("matching.numTaskqueueReadPartitions", "1"),
         ("matching.numTaskqueueWritePartitions", "1"),
         ("frontend.enableCancelWorkerPollsOnShutdown", "true"),
+        ("frontend.workerVersioningDataAPIs", "true"),
+        ("frontend.workerVersioningRuleAPIs", "true"),
+        ("frontend.workflowRulesAPIsEnabled", "true"),
+        ("matching.wv.ReachabilityBuildIdVisibilityGracePeriod", "\"1s\""),
     ];
     Server::both_with_settings("deployments", &settings)
 });
@@ -44,7 +48,7 @@ const NOT_COMPARED: [&str; 12] = [
     "latestVersionSummary",
 ];
 
-fn script(name: &str, run: impl AsyncFn(&mut Side)) {
+pub(crate) fn script(name: &str, run: impl AsyncFn(&mut Side)) {
     fn strip(value: &mut Value) {
         match value {
             Value::Object(fields) => {
@@ -95,7 +99,7 @@ impl Side {
     }
 
     /// Ask until the answer has a text. The real server allows few such calls a second.
-    async fn until_said(&self, rpc: &str, request: Value, text: &str) -> Value {
+    pub(crate) async fn until_said(&self, rpc: &str, request: Value, text: &str) -> Value {
         wait::until_async(text, async || {
             sleep(Duration::from_millis(100)).await;
             match self.quietly_or_not(rpc, merged(json!({"namespace": "default"}), request.clone())).await {

@@ -33,6 +33,7 @@ const KNOWN: &[Known] = &[
     known("every method", "UpdateTaskQueueConfig", "the real server keeps settings for a queue without a name"),
     known("every method", "PollWorkflowExecutionTimeSkipping", "time skipping is not built"),
     known("every method", "AddOrUpdateRemoteCluster", "no address is a mistake, not a peer that may come back"),
+    known("rules", "misspelt", "a rule that cannot be read is refused; the real server keeps it, and it never holds"),
     known("workers", "unknown name", "a misspelt name is refused; the real server finds nobody"),
     known("rolled out", "task of 2 for PINNED", "the real server does not say here from which version the run comes"),
     known("endpoints", "change version 1", CREATED),

@@ -3,6 +3,8 @@
 
 #![allow(deprecated, reason = "tools still read versions as texts")]
 
+pub(crate) mod build_rules;
+pub(crate) mod build_sets;
 pub(crate) mod changes;
 pub(crate) mod views;
 

@@ -351,7 +351,3 @@ impl Promotion {
 
 /// The server starts no workers.
 pub(super) const NO_COMPUTE: &str = "compute_config names a provider, and this server has none";
-
-/// What callers of the API before deployments hear. Temporal's server has it switched off, too, unless told otherwise.
-pub(super) const NO_BUILD_IDS: &str =
-    "Worker versioning by build-id rules and sets is disabled. Use worker deployments.";

@@ -2,6 +2,7 @@
 
 mod archived;
 mod batch;
+mod build_ids;
 mod cancel;
 mod delete;
 mod deployment;
@@ -17,6 +18,7 @@ mod poll;
 pub(crate) mod poll_activity;
 pub(crate) mod poll_workflow_task;
 mod query;
+mod reachability;
 mod reset;
 mod respond_activity;
 mod respond_workflow_task;
@@ -34,6 +36,7 @@ mod update;
 mod update_options;
 mod visibility;
 mod worker;
+mod workflow_rule;
 
 use std::sync::Arc;
 
@@ -181,11 +184,15 @@ async fn on_namespace(frontend: &Frontend, call: Call<'_>) -> Result<Bytes, Erro
         "UpdateWorkerDeploymentVersionComputeConfig" | "ValidateWorkerDeploymentVersionComputeConfig" => {
             Err(Error::invalid(deployment::NO_COMPUTE))
         }
-        "GetWorkerBuildIdCompatibility"
-        | "UpdateWorkerBuildIdCompatibility"
-        | "GetWorkerVersioningRules"
-        | "UpdateWorkerVersioningRules"
-        | "GetWorkerTaskReachability" => Err(Error::NotAllowed(deployment::NO_BUILD_IDS)),
+        "GetWorkerBuildIdCompatibility" => call!(build_ids::sets),
+        "UpdateWorkerBuildIdCompatibility" => call!(build_ids::update_sets),
+        "GetWorkerVersioningRules" => call!(build_ids::rules),
+        "UpdateWorkerVersioningRules" => call!(build_ids::update_rules),
+        "GetWorkerTaskReachability" => call!(reachability::of_builds),
+        "CreateWorkflowRule" => call!(workflow_rule::create),
+        "DescribeWorkflowRule" => call!(workflow_rule::describe),
+        "ListWorkflowRules" => call!(workflow_rule::list),
+        "DeleteWorkflowRule" => call!(workflow_rule::delete),
         "ListArchivedWorkflowExecutions" => call!(archived::list),
         "CreateSchedule" => call!(schedule::create),
         "DescribeSchedule" => call!(schedule::describe),

@@ -17,7 +17,7 @@ use tokio::{select, time::sleep};
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use super::{Call, deployment, worker};
+use super::{Call, build_ids, deployment, worker};
 use crate::{errors::Error, frontend::Frontend, routing::PASSED_BY};
 
 type HostClient = HostServiceClient<Channel>;
@@ -57,11 +57,15 @@ pub(super) async fn wait(
     instance: &str,
     until: Timestamp,
 ) -> Result<Work, Error> {
-    let queue = queue.for_version(Version::of_worker(poller.deployment.as_ref()));
-    if let Some(version) =
-        queue.version.as_ref().filter(|_| queue.kind != QueueKind::Sticky && !queue.name.starts_with(OF_SDKS))
-    {
-        Box::pin(deployment::enrol(frontend, call, version, queue.kind.into(), &queue.name)).await?;
+    let queue = queue.for_version(Version::of_poller(poller.deployment.as_ref(), poller.version.as_ref()));
+    match &queue.version {
+        Some(build) if build.deployment().is_empty() => {
+            build_ids::admit(frontend, call, poller.normal.as_deref().unwrap_or(&queue.name), build.build())?;
+        }
+        Some(version) if queue.kind != QueueKind::Sticky && !queue.name.starts_with(OF_SDKS) => {
+            Box::pin(deployment::enrol(frontend, call, version, queue.kind.into(), &queue.name)).await?;
+        }
+        _ => {}
     }
     let ended = async {
         select! {

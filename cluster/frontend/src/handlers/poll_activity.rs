@@ -133,7 +133,7 @@ async fn begin(
 }
 
 /// What a worker gets: the shard's answer, with the token.
-fn activity_task(run: &RunKey, started: StartedActivity) -> PollActivityTaskQueueResponse {
+pub(super) fn activity_task(run: &RunKey, started: StartedActivity) -> PollActivityTaskQueueResponse {
     let mut activity = started.poll;
     let token = TaskToken {
         workflow: run.workflow.clone(),

@@ -4,11 +4,11 @@ use proto::temporal::api::workflowservice::v1::{
     RespondWorkflowTaskCompletedRequest, RespondWorkflowTaskFailedRequest, RespondWorkflowTaskFailedResponse,
 };
 use replicator::{
-    ids::{RunId, WorkflowKey},
+    ids::{RunId, RunKey, WorkflowKey},
     io::{self, Response, TaskClaim},
 };
 
-use super::{Call, poll_workflow_task::workflow_task};
+use super::{Call, poll_activity::activity_task, poll_workflow_task::workflow_task};
 use crate::{
     answer::WorkflowTaskCompleted,
     errors::Error,
@@ -31,8 +31,10 @@ pub(super) async fn completed(
         return Err(Error::NamespaceNotFound(unknown.to_owned()));
     }
     let call = io::Call::CompleteWorkflowTask(claim, Box::new(request));
+    let key = RunKey { workflow: workflow.clone(), run };
     match frontend.ask(workflow, Some(run), call).await? {
-        Response::WorkflowTaskCompleted { reset_to, next } => {
+        Response::WorkflowTaskCompleted { reset_to, next, activities } => {
+            let activities = activities.into_iter().map(|started| activity_task(&key, started)).collect();
             let next = match next {
                 Some(next) => {
                     let is_partial = next.sticky;
@@ -40,7 +42,7 @@ pub(super) async fn completed(
                 }
                 None => None,
             };
-            Ok(WorkflowTaskCompleted { next, reset_to: reset_to.unwrap_or_default() })
+            Ok(WorkflowTaskCompleted { next, reset_to: reset_to.unwrap_or_default(), activities })
         }
         other => Err(unexpected(&other)),
     }

@@ -18,6 +18,7 @@ pub(super) async fn get_system_info(_: &Frontend, _: GetSystemInfoRequest) -> Re
 /// The capabilities that client libraries may use. What is false is not built, even if Temporal has it.
 fn capabilities() -> Capabilities {
     Capabilities {
+        build_id_based_versioning: true,
         signal_and_query_header: true,
         internal_error_differentiation: true,
         activity_failure_include_heartbeat: true,
@@ -27,6 +28,7 @@ fn capabilities() -> Capabilities {
         count_group_by_execution_status: true,
         eager_workflow_start: true,
         nexus: true,
+        upsert_memo: true,
         ..Default::default()
     }
 }

@@ -18,18 +18,18 @@ use proto::temporal::api::{
     },
 };
 use replicator::{
-    io::{self, Failure},
-    routing::Version,
+    io,
+    routing::{Routing, Version},
     time::proto_duration,
 };
 
-use super::{Call, task_queue_parts};
+use super::{Call, reachability, task_queue_parts};
 use crate::{deployments::views, errors::Error, frontend::Frontend, validation};
 
 pub(super) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
-    request: DescribeTaskQueueRequest,
+    mut request: DescribeTaskQueueRequest,
 ) -> Result<DescribeTaskQueueResponse, Error> {
     validation::task_queue(request.task_queue.as_ref(), call.sizes)?;
     let queue = request.task_queue.clone().unwrap_or_default();
@@ -37,11 +37,22 @@ pub(super) async fn describe(
         DescribeTaskQueueMode::Enhanced => by_version(frontend, call, &queue, &request)?,
         DescribeTaskQueueMode::Unspecified => as_one(frontend, call, &queue, &request),
     };
+    let with_reachability = std::mem::take(&mut request.report_task_reachability);
     let parts = match queue.kind() {
         TaskQueueKind::Sticky => Vec::new(),
         _ => task_queue_parts::of_others(frontend, call, &queue.name, request.encode_to_vec().into()).await,
     };
-    Ok(parts.into_iter().fold(here, task_queue_parts::merged))
+    let mut whole = parts.into_iter().fold(here, task_queue_parts::merged);
+    if with_reachability {
+        let routing = frontend.namespaces.routing(call.id());
+        // Versions of deployments have their drainage instead.
+        for (build, info) in &mut whole.versions_info {
+            if deployed(&routing, build).is_none() {
+                info.task_reachability = reachability::of_build(frontend, call, &queue.name, build).await?.into();
+            }
+        }
+    }
+    Ok(whole)
 }
 
 /// The pollers and the tasks of one version of workers.
@@ -56,7 +67,7 @@ pub(super) async fn of_version(
         namespace: call.namespace.name.clone(),
         task_queue: Some(TaskQueue { name: name.into(), ..TaskQueue::default() }),
         task_queue_type: kind.into(),
-        versions: Some(TaskQueueVersionSelection { build_ids: vec![version.to_string()], ..Default::default() }),
+        versions: Some(TaskQueueVersionSelection { build_ids: vec![name_of(version)], ..Default::default() }),
         report_stats: true,
         ..Default::default()
     };
@@ -72,10 +83,20 @@ fn selected(
     let all = TaskQueueVersionSelection { all_active: true, unversioned: true, build_ids: Vec::new() };
     let selection = request.versions.as_ref().unwrap_or(&all);
     let active = frontend.matching.versions(key).into_iter().filter(|_| selection.all_active);
-    let active = active.map(|key| key.version.as_ref().map(ToString::to_string).unwrap_or_default());
+    let active = active.map(|key| (key.version.clone(), key.version.as_ref().map(name_of).unwrap_or_default()));
     let plain = (selection.unversioned || selection.build_ids.is_empty()).then(String::new);
-    let version = |name: &str| Version::parse(name).or_else(|| (!name.is_empty()).then(|| Version::new("", name)));
-    active.chain(plain).chain(selection.build_ids.clone()).map(|name| (version(&name), name)).collect()
+    let routing = frontend.namespaces.routing(key.namespace);
+    let named = plain.into_iter().chain(selection.build_ids.clone());
+    active.chain(named.map(|name| (deployed(&routing, &name).or_else(|| Version::of_build(&name)), name))).collect()
+}
+
+fn name_of(version: &Version) -> String {
+    if version.deployment().is_empty() { version.build().into() } else { version.to_string() }
+}
+
+/// The version of a deployment that has this name. A build of rules or sets may look like one: `1.0`.
+fn deployed(routing: &Routing, name: &str) -> Option<Version> {
+    Version::parse(name).filter(|version| routing.deployment(version.deployment()).is_some())
 }
 
 /// The part of a queue that this host has.
@@ -122,9 +143,6 @@ fn by_version(
             "Enhanced DescribeTaskQueue is not valid for a sticky queue, use api_mode=UNSPECIFIED or a normal queue.",
         ));
     }
-    if request.report_task_reachability {
-        return unbuilt("report_task_reachability");
-    }
     let mut versions_info = BTreeMap::<_, TaskQueueVersionInfo>::new();
     for kind in [TaskQueueType::Workflow, TaskQueueType::Activity, TaskQueueType::Nexus] {
         let (asked, key) = (&request.task_queue_types, QueueKey::new(call.id(), kind.into(), queue.name.as_str()));
@@ -140,10 +158,6 @@ fn by_version(
         }
     }
     Ok(DescribeTaskQueueResponse { versions_info, ..Default::default() })
-}
-
-fn unbuilt<T>(what: &str) -> Result<T, Error> {
-    Err(Failure::Unimplemented(format!("DescribeTaskQueueRequest.{what} is not implemented")).into())
 }
 
 fn described(description: Description, with_status: bool, with_stats: bool) -> DescribeTaskQueueResponse {

@@ -31,7 +31,7 @@ pub(crate) fn poll(
         Some(version) if version.use_versioning && version.build_id.is_empty() => {
             refuse("WorkerVersionStamp must be present if UseVersioning is true.")
         }
-        Some(version) if version.use_versioning => unbuilt("worker_version_capabilities.use_versioning"),
+        Some(version) if version.use_versioning => build_id(&version.build_id),
         _ => Ok(()),
     }
 }
@@ -71,12 +71,6 @@ fn part_of_version(field: &str, text: &str) -> Check {
     }
 }
 
-/// A worker that relies on build-id rules or sets would get tasks of other versions. So it is refused.
-fn unbuilt(field: &str) -> Check {
-    let message = format!("{field} is not implemented: use worker deployments");
-    Err(Error::Refused(replicator::io::Failure::Unimplemented(message)))
-}
-
 #[cfg(test)]
 mod tests {
     use tonic::{Code, Status};
@@ -106,7 +100,7 @@ mod tests {
         check(None, None, None);
         check(None, Some(("1.0", false)), None);
         check(None, Some(("", true)), Some(Code::InvalidArgument));
-        check(None, Some(("1.0", true)), Some(Code::Unimplemented));
+        check(None, Some(("1.0", true)), None);
         check(options("", "1.0", WorkerVersioningMode::Unversioned), None, None);
         check(options("", "1.0", WorkerVersioningMode::Unspecified), None, None);
         check(options("orders", "", WorkerVersioningMode::Versioned), None, Some(Code::InvalidArgument));

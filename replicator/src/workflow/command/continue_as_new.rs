@@ -41,7 +41,7 @@ impl Completion<'_, '_> {
         let run = self.transition.entropy.run_id();
         let mut started =
             WorkflowExecutionStartedEventAttributes { search_attributes, ..self.next_start(command, run) };
-        self.transition.pass_version_on(&mut started, command.initial_versioning_behavior());
+        self.transition.pass_version_on(&mut started, command);
         let attributes = WorkflowExecutionContinuedAsNewEventAttributes {
             new_execution_run_id: started.original_execution_run_id.clone(),
             workflow_type: started.workflow_type.clone(),
@@ -52,6 +52,8 @@ impl Completion<'_, '_> {
             workflow_task_completed_event_id: self.event.0,
             backoff_start_interval: command.backoff_start_interval,
             initiator: command.initiator,
+            #[allow(deprecated, reason = "build-id rules and sets still use it")]
+            inherit_build_id: command.inherit_build_id,
             initial_versioning_behavior: command.initial_versioning_behavior,
             last_completion_result: command.last_completion_result.clone(),
             header: command.header.clone(),

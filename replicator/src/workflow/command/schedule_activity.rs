@@ -69,6 +69,8 @@ fn scheduled(
         heartbeat_timeout: command.heartbeat_timeout,
         retry_policy: command.retry_policy.clone(),
         priority: command.priority.clone(),
+        #[allow(deprecated, reason = "build-id rules and sets still use it")]
+        use_workflow_build_id: command.use_workflow_build_id,
         ..ActivityTaskScheduledEventAttributes::default()
     };
     normalized(attributes, run).map_err(|detail| Refusal::new(BAD, detail))

@@ -11,7 +11,7 @@ use proto::temporal::api::{
 };
 
 use super::{
-    find, queries,
+    find, queries, start_activity,
     start_workflow_task::{self, INLINE},
     terminate, updates, view,
 };
@@ -41,7 +41,8 @@ pub(super) fn handle(
     let run = find::run(draft, request)?;
     let task = find::started_task(&draft.runs[&run].state, claim)?.clone();
     check_fields(completion)?;
-    if is_versioned(completion) && draft.runs[&run].state.execution.versioning.is_none() {
+    let has_build = worker(completion).is_some_and(|worker| worker.deployment().is_empty());
+    if (is_versioned(completion) || has_build) && draft.runs[&run].state.execution.versioning.is_none() {
         draft.require_known(Feature::WorkerVersions)?;
     }
     command::check_sequence(&completion.commands)?;
@@ -100,12 +101,13 @@ fn complete(
         updates::reject_ignored(transition.run, &mut replies);
     }
     queries::answer(transition.run, &completion.query_results, &mut replies);
+    let activities = start_activity::eagerly(&mut transition, completion, worker(completion).as_ref());
     let next = follow(&mut transition, completion);
     draft.replies.append(&mut replies);
     if let Some(successor) = successor {
         succession::begin(draft, run, successor);
     }
-    Ok(Response::WorkflowTaskCompleted { reset_to, next: next.map(Box::new) })
+    Ok(Response::WorkflowTaskCompleted { reset_to, next: next.map(Box::new), activities })
 }
 
 /// Whether the worker only asks for more time.
@@ -130,9 +132,9 @@ fn follow(
         return None;
     }
     // A worker that asks for more time is in the middle of something. Otherwise the run may move on to another version.
-    let worker = Version::of_worker(completion.deployment_options.as_ref());
-    let stays =
-        completion.force_create_new_workflow_task || transition.version_for(&transition.run.state.affinity()) == worker;
+    let worker = worker(completion);
+    let stays = completion.force_create_new_workflow_task
+        || transition.version_for(&transition.run.state.affinity_of_task()) == worker;
     if !stays || transition.shuns(worker.as_ref()) {
         return None;
     }
@@ -215,6 +217,12 @@ fn sticky(completion: &RespondWorkflowTaskCompletedRequest) -> Option<Sticky> {
         task_queue: queue.name.clone(),
         schedule_to_start: duration(attributes.schedule_to_start_timeout.as_ref()),
     })
+}
+
+#[allow(deprecated, reason = "build-id rules and sets still use it")]
+fn worker(completion: &RespondWorkflowTaskCompletedRequest) -> Option<Version> {
+    Version::of_worker(completion.deployment_options.as_ref())
+        .or_else(|| Version::of_stamp(completion.worker_version_stamp.as_ref()))
 }
 
 fn is_versioned(completion: &RespondWorkflowTaskCompletedRequest) -> bool {

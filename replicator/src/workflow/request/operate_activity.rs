@@ -92,6 +92,7 @@ pub(super) fn pause(
             identity: wanted.identity.clone(),
             reason: wanted.reason.clone(),
             request_id: wanted.request_id.clone(),
+            ..Pause::default()
         };
         transition.pause_activity(scheduled, pause);
     }

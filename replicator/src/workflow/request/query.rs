@@ -83,7 +83,7 @@ pub(super) fn direct(state: &MutableState) -> DirectQuery {
         task_queue: state.execution.start.task_queue().into(),
         previous_started: state.workflow_task.last_completed_started,
         sticky: state.local.sticky.as_ref().map(|sticky| (sticky.task_queue.clone(), sticky.schedule_to_start)),
-        affinity: state.affinity(),
+        affinity: state.affinity_of_task(),
     }
 }
 

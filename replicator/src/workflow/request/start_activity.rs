@@ -1,18 +1,26 @@
 //! A worker takes an activity. No event shows that until the activity closes.
 
-use alloc::{boxed::Box, string::ToString};
+use alloc::{boxed::Box, string::ToString, vec::Vec};
 
 use proto::temporal::api::{
+    command::v1::command::Attributes,
     common::v1::{WorkflowExecution, WorkflowType},
-    workflowservice::v1::{PollActivityTaskQueueRequest, PollActivityTaskQueueResponse},
+    enums::v1::TaskQueueType,
+    workflowservice::v1::{
+        PollActivityTaskQueueRequest, PollActivityTaskQueueResponse, RespondWorkflowTaskCompletedRequest,
+    },
 };
 
 use super::find;
 use crate::{
+    defects::{Defect, planted},
     ids::EventId,
     io::{Failure, Request, Response, StartedActivity},
-    routing::inherit_priority,
-    workflow::draft::{Draft, Transition},
+    routing::{Version, inherit_priority},
+    workflow::{
+        activity::Activity,
+        draft::{Draft, Transition},
+    },
 };
 
 pub(super) fn handle(
@@ -34,9 +42,59 @@ pub(super) fn handle(
         // The worker asks again, because it did not get the first answer.
         Some(start) if start.request_id == request_id => {}
         Some(_) => return Err(Failure::NotFound("Activity task already started.".into())),
-        None => transition.start_attempt(scheduled, request_id, &poll.identity),
+        None => {
+            if transition.follow_rules(scheduled) {
+                return Err(match transition.activity(scheduled).is_some_and(Activity::waits_for_worker) {
+                    true => Failure::Unavailable("a workflow rule holds the activity back".into()),
+                    false => find::no_activity(),
+                });
+            }
+            transition.start_attempt(scheduled, request_id, &poll.identity);
+        }
     }
     Ok(Response::ActivityTask(Box::new(started(&transition, scheduled))))
+}
+
+/// Start the activities that a worker has just scheduled and wants for itself. That saves a poll and a write for each.
+pub(super) fn eagerly(
+    transition: &mut Transition<'_>,
+    completion: &RespondWorkflowTaskCompletedRequest,
+    worker: Option<&Version>,
+) -> Vec<StartedActivity> {
+    let mut tasks = Vec::new();
+    for command in &completion.commands {
+        if let Some(Attributes::ScheduleActivityTaskCommandAttributes(wanted)) = &command.attributes
+            && wanted.request_eager_execution
+            && let Some(activity) = transition.run.state.activities.by_id(&wanted.activity_id)
+            && may_skip_the_queue(transition, activity, worker)
+            && let scheduled = activity.scheduled
+            && !transition.follow_rules(scheduled)
+        {
+            let request_id = transition.entropy.uuid().to_string();
+            transition.start_attempt(scheduled, &request_id, &completion.identity);
+            tasks.push(started(transition, scheduled));
+            if planted(Defect::EagerIsOffered) {
+                transition.touch_activity(scheduled, |activity| activity.started = None);
+            }
+        }
+    }
+    tasks
+}
+
+/// Whether matching could give it to that worker at once. Only matching keeps to the rates that operators set.
+fn may_skip_the_queue(transition: &Transition<'_>, activity: &Activity, worker: Option<&Version>) -> bool {
+    let (state, kind, queue) = (&transition.run.state, TaskQueueType::Activity, activity.task_queue());
+    let has_rate = transition.routing.config(kind, queue).is_some_and(|config| {
+        config
+            .queue_rate_limit
+            .iter()
+            .chain(&config.fairness_keys_rate_limit_default)
+            .any(|set| set.rate_limit.is_some())
+    });
+    let affinity = state.affinity_of_activity(activity);
+    let version = transition.routing.version_for(kind, queue, state.run.workflow.workflow.as_str(), &affinity);
+    let waits = state.is_open() && state.pause().is_none() && !state.is_paused() && activity.waits_for_worker();
+    transition.limits.eager_activities && waits && !has_rate && version.as_ref() == worker
 }
 
 /// What the worker gets of the attempt.

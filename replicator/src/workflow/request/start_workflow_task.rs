@@ -34,6 +34,8 @@ pub(super) fn handle(
     let task = transition.run.state.workflow_task.pending.as_ref().ok_or_else(find::no_task)?;
     let queue = poll.task_queue.as_ref().map_or("", |queue| &queue.name);
     let sticky = transition.run.state.local.sticky.as_ref().is_some_and(|sticky| sticky.task_queue == queue);
+    #[allow(deprecated, reason = "build-id rules and sets still use it")]
+    let worker = Version::of_poller(poll.deployment_options.as_ref(), poll.worker_version_capabilities.as_ref());
     match &task.started {
         // The worker asks again, because it did not get the first answer.
         Some(start) if start.request_id == request_id => {}
@@ -44,7 +46,7 @@ pub(super) fn handle(
             speculative::forget(&mut transition);
             return Err(find::no_task());
         }
-        None if transition.shuns(Version::of_worker(poll.deployment_options.as_ref()).as_ref()) => {
+        None if transition.shuns(worker.as_ref()) => {
             transition.run.changes.is_misdirected = true;
             return Err(find::no_task());
         }

@@ -182,7 +182,10 @@ fn a_rejected_update_leaves_nothing() {
     let (first, _) = update(&mut world, "u", Stage::Accepted);
     world.take();
     let reply = world.complete_with(|completion| completion.messages = vec![reject("u")]);
-    assert_eq!(reply, Ok(Response::WorkflowTaskCompleted { reset_to: Some(EventId(3)), next: None }));
+    assert_eq!(
+        reply,
+        Ok(Response::WorkflowTaskCompleted { reset_to: Some(EventId(3)), next: None, activities: Vec::new() })
+    );
     assert_eq!(kind_of_failure(&world.late[&first]), "Trouble");
     assert_eq!(stage(&world.late[&first]), UpdateStage::Completed);
     world.check("Started WftScheduled WftStarted WftCompleted");

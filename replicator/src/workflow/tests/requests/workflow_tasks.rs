@@ -168,7 +168,7 @@ fn nobody_heartbeats_for_ever() {
 fn a_task_follows_only_if_there_is_a_reason() {
     let mut world = World::taken();
     let reply = world.complete_with(|completion| completion.return_new_workflow_task = true);
-    assert_eq!(reply, Ok(Response::WorkflowTaskCompleted { reset_to: None, next: None }));
+    assert_eq!(reply, Ok(Response::WorkflowTaskCompleted { reset_to: None, next: None, activities: Vec::new() }));
     world.check("Started WftScheduled WftStarted WftCompleted");
 }
 

@@ -1,0 +1,116 @@
+//! Changes the build-id rules of a task queue. The caller drops the record after a refusal.
+
+use proto::{
+    meridian::routing::v1::BuildIds,
+    temporal::api::{
+        taskqueue::v1::{
+            BuildIdAssignmentRule, CompatibleBuildIdRedirectRule, RampByPercentage, TimestampedBuildIdAssignmentRule,
+            TimestampedCompatibleBuildIdRedirectRule, build_id_assignment_rule::Ramp,
+        },
+        workflowservice::v1::update_worker_versioning_rules_request::Operation,
+    },
+};
+use replicator::{
+    routing::build_ids::{LONGEST_CHAIN, assignments, chain, percentage, redirects, set_of},
+    time::Timestamp,
+};
+
+use super::changes::refusal;
+use crate::{errors::Error, validation};
+
+pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -> Result<(), Error> {
+    let mut needs_full = assignments(ids).any(is_full);
+    match operation {
+        Operation::InsertAssignmentRule(insert) => {
+            let at = index(insert.rule_index, usize::MAX)?.min(ids.assignments.len());
+            ids.assignments.insert(at, assignment(insert.rule, now)?);
+        }
+        Operation::ReplaceAssignmentRule(replace) => {
+            let at = index(replace.rule_index, ids.assignments.len())?;
+            ids.assignments[at] = assignment(replace.rule, now)?;
+            needs_full &= !replace.force;
+        }
+        Operation::DeleteAssignmentRule(delete) => {
+            ids.assignments.remove(index(delete.rule_index, ids.assignments.len())?);
+            needs_full &= !delete.force;
+        }
+        Operation::CommitBuildId(commit) => {
+            let stays = |rule: &BuildIdAssignmentRule| !is_full(rule) && rule.target_build_id != commit.target_build_id;
+            ids.assignments.retain(|entry| entry.rule.as_ref().is_some_and(stays));
+            let ramp = Some(Ramp::PercentageRamp(RampByPercentage { ramp_percentage: 100.0 }));
+            let rule = BuildIdAssignmentRule { target_build_id: commit.target_build_id, ramp };
+            ids.assignments.push(assignment(Some(rule), now)?);
+        }
+        Operation::AddCompatibleRedirectRule(add) => redirect(ids, add.rule.unwrap_or_default(), now)?,
+        Operation::ReplaceCompatibleRedirectRule(replace) => {
+            let rule = replace.rule.unwrap_or_default();
+            end_redirect(ids, &rule.source_build_id)?;
+            redirect(ids, rule, now)?;
+        }
+        Operation::DeleteCompatibleRedirectRule(delete) => end_redirect(ids, &delete.source_build_id)?,
+    }
+    if needs_full && !assignments(ids).any(is_full) {
+        return Err(refusal(
+            "no assignment rule would take all new runs: set force if they are for workers without a version",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuse rules and sets that do not fit together.
+pub(crate) fn check(ids: &BuildIds) -> Result<(), Error> {
+    if MOST_RULES < ids.assignments.len().max(ids.redirects.len()) {
+        return Err(refusal(format!("a task queue may have {MOST_RULES} rules of each kind")));
+    }
+    let targets = assignments(ids).map(|rule| rule.target_build_id.as_str());
+    let mut named = redirects(ids).flat_map(<[&str; 2]>::from).chain(targets);
+    if let Some(build) = named.find(|build| set_of(ids, build).is_some()) {
+        return Err(refusal(format!("build {build:?} cannot be both in a rule and in a version set")));
+    }
+    for (source, _) in redirects(ids) {
+        if assignments(ids).any(|rule| rule.target_build_id == source && !is_full(rule)) {
+            return Err(refusal(format!("build {source:?} cannot both have a ramp and be redirected")));
+        }
+        if LONGEST_CHAIN < chain(ids, source).count() {
+            return Err(refusal(format!("redirects from {source:?} would be a circle, or more than {LONGEST_CHAIN}")));
+        }
+    }
+    Ok(())
+}
+
+fn is_full(rule: &BuildIdAssignmentRule) -> bool {
+    100.0 <= percentage(rule)
+}
+
+fn index(given: i32, end: usize) -> Result<usize, Error> {
+    let index = usize::try_from(given).ok().filter(|index| *index < end);
+    index.ok_or_else(|| Error::invalid(format!("rule_index {given} is out of bounds")))
+}
+
+fn assignment(rule: Option<BuildIdAssignmentRule>, now: Timestamp) -> Result<TimestampedBuildIdAssignmentRule, Error> {
+    let rule = rule.unwrap_or_default();
+    validation::build_id(&rule.target_build_id)?;
+    if !(0.0..=100.0).contains(&percentage(&rule)) {
+        return Err(Error::invalid("ramp_percentage must be between 0 and 100"));
+    }
+    Ok(TimestampedBuildIdAssignmentRule { rule: Some(rule), create_time: Some(now.into()) })
+}
+
+fn redirect(ids: &mut BuildIds, rule: CompatibleBuildIdRedirectRule, now: Timestamp) -> Result<(), Error> {
+    validation::build_id(&rule.source_build_id)?;
+    validation::build_id(&rule.target_build_id)?;
+    if let Some(target) = chain(ids, &rule.source_build_id).next() {
+        return Err(Error::exists(format!("source_build_id is already redirected to {target:?}")));
+    }
+    ids.redirects
+        .insert(0, TimestampedCompatibleBuildIdRedirectRule { rule: Some(rule), create_time: Some(now.into()) });
+    Ok(())
+}
+
+fn end_redirect(ids: &mut BuildIds, build: &str) -> Result<(), Error> {
+    let at = redirects(ids).position(|(source, _)| source == build);
+    ids.redirects.remove(at.ok_or_else(|| Error::not_found("no redirect rule has this source_build_id"))?);
+    Ok(())
+}
+
+const MOST_RULES: usize = 100;

@@ -1,0 +1,71 @@
+//! Changes the sets of compatible builds of a task queue. The last set is the default, and so is the last build of a set.
+
+use proto::{
+    meridian::routing::v1::BuildIds,
+    temporal::api::{
+        taskqueue::v1::CompatibleVersionSet,
+        workflowservice::v1::update_worker_build_id_compatibility_request::Operation,
+    },
+};
+use replicator::routing::build_ids::set_of;
+
+use super::changes::refusal;
+use crate::{errors::Error, validation};
+
+/// An operation that is repeated changes nothing.
+pub(crate) fn change(ids: &mut BuildIds, operation: Operation) -> Result<(), Error> {
+    match operation {
+        Operation::AddNewBuildIdInNewDefaultSet(build) => {
+            if ids.sets.last().is_none_or(|set| set.build_ids != [build.as_str()]) {
+                check_new(ids, &build)?;
+                ids.sets.push(CompatibleVersionSet { build_ids: vec![build] });
+            }
+        }
+        Operation::AddNewCompatibleBuildId(add) => {
+            let set = find(ids, &add.existing_compatible_build_id)?;
+            if set_of(ids, &add.new_build_id) != Some(set) {
+                check_new(ids, &add.new_build_id)?;
+                ids.sets[set].build_ids.push(add.new_build_id);
+            }
+            if add.make_set_default {
+                ids.sets[set..].rotate_left(1);
+            }
+        }
+        Operation::PromoteSetByBuildId(build) => {
+            let set = find(ids, &build)?;
+            ids.sets[set..].rotate_left(1);
+        }
+        Operation::PromoteBuildIdWithinSet(build) => {
+            let set = find(ids, &build)?;
+            ids.sets[set].build_ids.sort_by_key(|id| *id == build);
+        }
+        Operation::MergeSets(merge) => {
+            let (primary, secondary) =
+                (find(ids, &merge.primary_set_build_id)?, find(ids, &merge.secondary_set_build_id)?);
+            if primary != secondary {
+                let both = [secondary, primary].map(|set| ids.sets[set].build_ids.as_slice()).concat();
+                ids.sets[primary.max(secondary)].build_ids = both;
+                ids.sets.remove(primary.min(secondary));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn find(ids: &BuildIds, build: &str) -> Result<usize, Error> {
+    validation::build_id(build)?;
+    set_of(ids, build).ok_or_else(|| Error::not_found(format!("no version set has the build {build:?}")))
+}
+
+fn check_new(ids: &BuildIds, build: &str) -> Result<(), Error> {
+    validation::build_id(build)?;
+    if set_of(ids, build).is_some() {
+        return Err(Error::invalid(format!("a version set has the build {build:?} already")));
+    }
+    if MOST_BUILDS <= ids.sets.iter().map(|set| set.build_ids.len()).sum() {
+        return Err(refusal(format!("the version sets of a task queue may have {MOST_BUILDS} builds")));
+    }
+    Ok(())
+}
+
+const MOST_BUILDS: usize = 1000;

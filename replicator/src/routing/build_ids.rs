@@ -1,0 +1,68 @@
+//! What the build-id rules and sets of a task queue say. They came before deployments.
+
+use alloc::{string::String, vec::Vec};
+use core::iter::successors;
+
+use proto::{
+    meridian::routing::v1::BuildIds,
+    temporal::api::taskqueue::v1::{BuildIdAssignmentRule, build_id_assignment_rule::Ramp},
+};
+
+/// How many of a hundred new runs a rule takes.
+#[must_use]
+pub fn percentage(rule: &BuildIdAssignmentRule) -> f32 {
+    rule.ramp.map_or(100.0, |Ramp::PercentageRamp(ramp)| ramp.ramp_percentage)
+}
+
+/// The assignment rules, in order.
+pub fn assignments(ids: &BuildIds) -> impl Iterator<Item = &BuildIdAssignmentRule> {
+    ids.assignments.iter().filter_map(|entry| entry.rule.as_ref())
+}
+
+/// The source and the target of each redirect rule.
+pub fn redirects(ids: &BuildIds) -> impl Iterator<Item = (&str, &str)> {
+    let rules = ids.redirects.iter().filter_map(|entry| entry.rule.as_ref());
+    rules.map(|rule| (rule.source_build_id.as_str(), rule.target_build_id.as_str()))
+}
+
+/// The build of a new run that has this place among a hundred; empty: none.
+#[must_use]
+pub fn assigned(ids: &BuildIds, place: f64) -> &str {
+    let rule = assignments(ids).find(|rule| place < f64::from(percentage(rule)));
+    let build = rule.map(|rule| &rule.target_build_id).or_else(|| ids.sets.last()?.build_ids.last());
+    successor(ids, build.map_or("", String::as_str))
+}
+
+/// The builds that get new runs.
+#[must_use]
+pub fn active(ids: &BuildIds) -> Vec<&str> {
+    let places = assignments(ids).map(percentage).chain([0.0]).filter(|place| *place < 100.0);
+    places.map(|place| assigned(ids, place.into())).collect()
+}
+
+/// The build that gets the tasks of a run of `build`.
+#[must_use]
+pub fn successor<'a>(ids: &'a BuildIds, build: &'a str) -> &'a str {
+    newest_compatible(ids, build).or_else(|| chain(ids, build).last()).unwrap_or(build)
+}
+
+/// The default of the set that has a build.
+#[must_use]
+pub fn newest_compatible<'a>(ids: &'a BuildIds, build: &str) -> Option<&'a str> {
+    ids.sets[set_of(ids, build)?].build_ids.last().map(String::as_str)
+}
+
+/// Which set has a build.
+#[must_use]
+pub fn set_of(ids: &BuildIds, build: &str) -> Option<usize> {
+    ids.sets.iter().position(|set| set.build_ids.iter().any(|id| id == build))
+}
+
+/// The builds to which redirect rules lead, one after the other. It ends even if they go round in a circle.
+pub fn chain<'a>(ids: &'a BuildIds, build: &'a str) -> impl Iterator<Item = &'a str> {
+    let next = |from: &&str| redirects(ids).find(|(source, _)| source == from).map(|(_, target)| target);
+    successors(Some(build), next).skip(1).take(LONGEST_CHAIN + 1)
+}
+
+/// The most redirect rules that may follow each other.
+pub const LONGEST_CHAIN: usize = 50;
