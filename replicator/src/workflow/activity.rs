@@ -298,6 +298,8 @@ impl Activity {
                     after(start.time, &attributes.start_to_close_timeout, TimeoutType::StartToClose),
                     after(alive, &attributes.heartbeat_timeout, TimeoutType::Heartbeat),
                 ]
+                // An eager attempt starts in the moment in which it is scheduled. Then the end of all attempts counts.
+                .map(|own| own.filter(|(time, _)| close.is_none_or(|(end, _)| *time != end)))
             }
         };
         attempt.into_iter().chain([close]).flatten()
