@@ -122,6 +122,8 @@ fn while_it_is_paused_a_cluster_needs_no_majority() {
     let would = quorum.at_a(&[&apply[..], &["--dry-run"]].concat()).ok();
     assert_eq!(would, "Namespace shop: automatic, would change.\n");
     assert_eq!(quorum.at_a(&apply).ok(), "Namespace shop: automatic, changed.\n");
+    // The majority that decided need not include `b`.
+    wait::until_eq(&true, || quorum.at_b(&[&apply[..], &["--dry-run"]].concat()).ok().contains("as before"));
     assert_eq!(quorum.at_b(&apply).ok(), "Namespace shop: automatic, as before.\n");
     let _ = quorum.at_a(&["quorum", "pause", "--reason", "maintenance"]).ok();
     quorum.b.kill();

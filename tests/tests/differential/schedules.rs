@@ -30,6 +30,12 @@ fn a_schedule_that_continues_as_new() {
             side.complete(&task, json!([next])).await;
             side.history("continued").await;
         }
+        // Each run waits for the rest of a second, so its delay says how fast the one before was.
+        for answer in side.seen.iter_mut().flat_map(|step| &mut step.outcome) {
+            if let Some(start) = answer.pointer_mut("/history/events/0/workflowExecutionStartedEventAttributes") {
+                start["firstWorkflowTaskBackoff"].take();
+            }
+        }
     });
 }
 
