@@ -75,10 +75,10 @@ fn runs() -> Vec<VisibilityRecord> {
             ("Note", Text, "\"--\""),
         ],
         &[("Colour", Keyword, "\"it's \\\"50%\\\" _ \\\\\""), ("Tags", KeywordList, "[\"a b\",\"x\"]")],
-        &[],
+        &[("BuildIds", KeywordList, "[\"unversioned\"]")],
         &[("Colour", Keyword, "\"red\""), ("Size", Int, "10"), ("Price", Double, "1.5")],
         // The name had another type once.
-        &[("Colour", Int, "7")],
+        &[("Colour", Int, "7"), ("BuildIds", KeywordList, "[\"unversioned\",\"unversioned:1\"]")],
     ];
     let names = ["a", "b", "c", "d", "e", "f", "g"];
     let mut runs: Vec<_> = names
@@ -137,6 +137,13 @@ const QUERIES: &[(&str, &str)] = &[
     ("Tags != 'x'", "bcegf"),
     ("Tags IN ('x', 'y')", "abd"),
     ("Tags NOT IN ('y', 'z')", "cdegf"),
+    ("BuildIds = 'unversioned'", "eg"),
+    ("BuildIds = 'unversioned:1'", "g"),
+    ("BuildIds != 'unversioned'", "abcdf"),
+    ("BuildIds IN ('other', 'unversioned')", "eg"),
+    ("BuildIds IS NULL", "abcdf"),
+    ("BuildIds IS NOT NULL", "eg"),
+    ("BuildIds = 'unversioned' AND BuildIds = 'unversioned:1'", "g"),
     ("Note = 'creme'", "a"),
     ("Note = 'TODAY'", "a"),
     ("Note = 'brulee cream'", "ab"),

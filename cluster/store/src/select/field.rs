@@ -3,9 +3,12 @@
 use bytes::{Bytes, BytesMut};
 
 use super::Select;
-use crate::visibility::{
-    filter::{Attribute, Comparison, Condition, Field, Value},
-    index::{after, bounds, key},
+use crate::{
+    table::attribute::PLAIN,
+    visibility::{
+        filter::{Attribute, Comparison, Condition, Field, Value},
+        index::{after, bounds, entries, key},
+    },
 };
 
 /// Keys of an attribute. A run matches if it has one of them.
@@ -15,6 +18,17 @@ pub(super) enum Keys {
     Each(Vec<Bytes>),
     /// From the first one to before the second one.
     Range(Bytes, Bytes),
+}
+
+impl Keys {
+    /// Whether runs with the attributes [`PLAIN`] have one of them. The index does not know these runs.
+    fn are_of_plain(&self, field: &Field) -> bool {
+        let has = |key: &Bytes| match self {
+            Self::Each(keys) => keys.contains(key),
+            Self::Range(first, end) => first <= key && key < end,
+        };
+        entries(&Bytes::from_static(PLAIN)).iter().any(|(name, key)| **name == *field.name && has(key))
+    }
 }
 
 /// The keys that a condition asks for. `None`: it is not about such an attribute, or is true for runs without the keys.
@@ -66,6 +80,7 @@ fn next(key: &[u8]) -> Bytes {
 /// Of several conditions that all must hold, those by which the index finds runs: first those with the fewest keys.
 pub(super) fn candidates(conditions: &[&Condition]) -> Vec<usize> {
     let width = |at: usize| match keys(conditions[at]) {
+        Some((field, keys)) if keys.are_of_plain(field) => None,
         Some((_, Keys::Each(keys))) => Some((0, keys.len())),
         Some((_, Keys::Range(..))) => Some((1, 0)),
         None => None,
@@ -132,19 +147,32 @@ impl Select {
     /// Whether a run has one of these keys. If it does not have the attribute that is null, but no for one that may have
     /// several keys.
     pub(super) fn has(&mut self, field: &Field, keys: &Keys) {
+        self.text.push('(');
+        self.is_plain_or(field, keys);
         self.text.push_str("coalesce((SELECT max(CASE WHEN ");
         self.among(keys, "a");
         self.text.push_str(" THEN 1 ELSE 0 END) ");
         self.of_run(field);
         let is_plural = Attribute::Field(field.clone()).is_plural();
-        self.text.push_str(if is_plural { "), 0) = 1" } else { "), NULL) = 1" });
+        self.text.push_str(if is_plural { "), 0) = 1)" } else { "), NULL) = 1)" });
+    }
+
+    fn is_plain_or(&mut self, field: &Field, keys: &Keys) {
+        if keys.are_of_plain(field) {
+            self.text.push_str("v.search = ");
+            self.bind(Bytes::from_static(PLAIN));
+            self.text.push_str(" OR ");
+        }
     }
 
     /// Whether a run does not have the attribute.
     pub(super) fn lacks(&mut self, field: &Field) {
-        self.text.push_str("NOT EXISTS (SELECT 1 ");
+        let (first, end) = bounds(field.kind);
+        self.text.push_str("NOT (");
+        self.is_plain_or(field, &Keys::Range(first, end));
+        self.text.push_str("EXISTS (SELECT 1 ");
         self.of_run(field);
-        self.text.push(')');
+        self.text.push_str("))");
     }
 
     /// The only key of an attribute, or the lowest one if a run does not have it.

@@ -3,6 +3,8 @@
 //! Key: where the run stands in the list of its namespace, as in `visibility`; then the name of the attribute and one of its
 //! values, as [`crate::visibility::index`] makes it. An index has the same columns with name and value first. So a page of
 //! the runs with a value is one stretch of it, in the order of lists.
+//!
+//! A run whose only attribute says that its workers name no build has no row: see [`PLAIN`].
 
 use bytes::Bytes;
 use replicator::ids::{NamespaceId, RunId};
@@ -53,13 +55,29 @@ pub(crate) fn place(row: &impl Columns) -> Result<visibility::Key, Malformed> {
 
 /// The rows of a run, given the search attributes of its visibility record.
 pub(crate) fn rows(at: visibility::Key, search_attributes: &Bytes) -> Vec<Row> {
+    if *search_attributes == PLAIN {
+        return Vec::new();
+    }
     index::entries(search_attributes).into_iter().map(|(name, value)| Row { at, name, value }).collect()
 }
+
+/// Search attributes that are only `BuildIds: ["unversioned"]`. Where one run has them, nearly all have. An index would narrow
+/// nothing down, so filters compare the record with these bytes. They are on disk.
+pub(crate) const PLAIN: &[u8] = b"\x0a\x4a\x0a\x08BuildIds\x12\x3e\x0a\x16\x0a\x08encoding\x12\x0ajson/plain\
+      \x0a\x13\x0a\x04type\x12\x0bKeywordList\x12\x0f[\"unversioned\"]";
 
 #[cfg(test)]
 mod tests {
     use super::{super::bytes, *};
+    use proto::temporal::api::common::v1::SearchAttributes;
     use uuid::Uuid;
+
+    #[test]
+    fn plain_attributes_are_those_that_the_core_writes() {
+        let marks = replicator::search::value::keywords(["unversioned"].into_iter());
+        let attributes = SearchAttributes { indexed_fields: [("BuildIds".into(), marks)].into() };
+        assert_eq!(prost::Message::encode_to_vec(&attributes), PLAIN);
+    }
 
     #[test]
     fn a_row_is_read_as_written() {
