@@ -3,11 +3,13 @@
 //! All tasks here are also in the store. The transaction that causes a task writes it, and the one that makes it
 //! pointless deletes it. So the queues need no acknowledgement levels, and a restart reads them back. A standby has
 //! exactly the tasks that it must do when it is promoted; it drops none because of its age.
+//!
+//! The one exception are the tasks of a speculative workflow task. They are here for as long as their run is in memory.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
-    ids::{NamespaceId, RunKey},
+    ids::{NamespaceId, RunKey, WorkflowKey},
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask},
     time::Timestamp,
 };
@@ -21,6 +23,8 @@ pub struct Queues {
     timers: BTreeMap<TaskKey, HistoryTask>,
     /// Timers that were handed out and are not completed.
     fired: BTreeMap<TaskKey, HistoryTask>,
+    /// Those of all three that are not in the store.
+    unwritten: BTreeMap<WorkflowKey, Vec<HistoryTask>>,
 }
 
 impl Queues {
@@ -48,6 +52,20 @@ impl Queues {
             | Category::Quarantine
             | Category::Divergence
             | Category::Tombstone => None,
+        }
+    }
+
+    /// These tasks of a workflow are in memory alone, and no others.
+    pub fn set_unwritten(&mut self, workflow: &WorkflowKey, tasks: Vec<HistoryTask>) {
+        let before = self.unwritten.remove(workflow).unwrap_or_default();
+        for task in before.iter().filter(|task| !tasks.contains(task)) {
+            self.remove(task.kind.category(), task.key);
+        }
+        for task in tasks.iter().filter(|task| !before.contains(task)) {
+            self.add(task.clone());
+        }
+        if !tasks.is_empty() {
+            self.unwritten.insert(workflow.clone(), tasks);
         }
     }
 
@@ -111,7 +129,14 @@ impl Queues {
         self.len() == 0
     }
 
-    /// Forget everything, because the store is about to be read again.
+    /// Forget what the store has, because it is about to be read again.
+    pub fn forget_stored(&mut self) {
+        for (workflow, tasks) in core::mem::take(self).unwritten {
+            self.set_unwritten(&workflow, tasks);
+        }
+    }
+
+    /// Forget everything, because no workflow stays in memory.
     pub fn clear(&mut self) {
         *self = Self::default();
     }

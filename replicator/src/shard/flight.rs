@@ -121,7 +121,7 @@ impl Shard {
         self.settle();
         self.pump_soon(now);
         // What was written can be forgotten.
-        self.slots.evict_some();
+        self.evict_some();
         if self.storage.is_exhausted() {
             // A new range brings new ids; nothing is under way that the old one could fence.
             self.renew();
@@ -152,6 +152,7 @@ impl Shard {
             slot.unload();
         }
         if let Some(key) = key.filter(|_| !planted(Defect::RetriesAreForgotten)) {
+            self.queue_unwritten(&key);
             self.try_again(now, &key);
         }
     }
@@ -216,7 +217,7 @@ impl Shard {
         }
         self.seeders.forget_reads();
         assert!(self.storage.range().is_some(), "only an owner renews");
-        self.queues.clear();
+        self.queues.forget_stored();
         self.quarantine.clear();
         self.tombstones.clear();
         self.queues_read = false;

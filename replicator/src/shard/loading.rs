@@ -268,6 +268,7 @@ impl Shard {
         slot.unload();
         let (requests, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_request);
         slot.parked = rest;
+        self.queue_unwritten(key);
         for work in Vec::<Work>::from(requests) {
             if let Work::Request(id, _) = work {
                 let failure = Failure::Unavailable(alloc::format!("the workflow could not be read: {problem}"));
@@ -365,6 +366,7 @@ fn decode(stored: StoredRun) -> Result<Run, alloc::string::String> {
         stored: rows,
         queries: BTreeMap::new(),
         updates: UpdatesInMemory::default(),
+        unwritten: Vec::new(),
     })
 }
 

@@ -249,7 +249,7 @@ impl Shard {
 
     /// Drop workflows from memory until the limit holds. Each turn drops only some.
     pub fn trim(&mut self) {
-        self.slots.evict(usize::MAX);
+        self.evict(usize::MAX);
     }
 
     /// What of workflows is in memory.
@@ -340,7 +340,7 @@ impl Shard {
             run.updates.callers.retain(|caller| caller.request != id);
         }
         self.slots.weigh(key);
-        self.slots.evict_some();
+        self.evict_some();
     }
 
     /// A read was answered.

@@ -9,7 +9,10 @@ use alloc::{
 };
 use core::ops::RangeFrom;
 
-use super::slot::Slot;
+use super::{
+    Shard,
+    slot::{Phase, Slot},
+};
 use crate::ids::WorkflowKey;
 
 /// The workflows of a shard that are in memory.
@@ -103,29 +106,27 @@ impl Slots {
         }
     }
 
-    /// The same as [`Self::evict`], with so few looks that every turn and every write can afford it.
-    pub(super) fn evict_some(&mut self) {
-        self.evict(LOOKS);
-    }
-
     /// Drop the least recently used, until the rest is below the limit. At most `looks` slots are looked at. Those that
-    /// cannot be dropped go to the end, so that the next call looks at others.
-    pub(super) fn evict(&mut self, looks: usize) {
+    /// cannot be dropped go to the end, so that the next call looks at others. Answers those that were dropped.
+    fn evict(&mut self, looks: usize) -> Vec<WorkflowKey> {
+        let mut dropped = Vec::new();
         for _ in 0..looks.min(self.slots.len()) {
             if self.weight <= self.limit {
-                return;
+                break;
             }
-            let Some((_, key)) = self.by_use.pop_first() else { return };
+            let Some((_, key)) = self.by_use.pop_first() else { break };
             let Some(slot) = self.slots.get(&key) else { continue };
             if slot.is_idle() {
                 self.weight -= slot.weighed;
                 self.slots.remove(&key);
                 self.evicted += 1;
+                dropped.push(key);
             } else {
                 // Using it moves it to the end.
                 self.at(&key);
             }
         }
+        dropped
     }
 
     /// Drop what was loaded of all; what waits stays.
@@ -151,6 +152,29 @@ impl Slots {
     }
 }
 
+impl Shard {
+    /// Make room, with so few looks that every turn and every write can afford it.
+    pub(super) fn evict_some(&mut self) {
+        self.evict(LOOKS);
+    }
+
+    /// Make room. At most `looks` workflows are looked at.
+    pub(super) fn evict(&mut self, looks: usize) {
+        for key in self.slots.evict(looks) {
+            self.queue_unwritten(&key);
+        }
+    }
+
+    /// Make the queues follow the tasks that a workflow has in memory alone. During a write they stay as they are.
+    pub(super) fn queue_unwritten(&mut self, key: &WorkflowKey) {
+        let slot = self.slots.get(key);
+        if !slot.is_some_and(|slot| matches!(slot.phase, Phase::Committing(_))) {
+            let runs = slot.into_iter().flat_map(|slot| slot.runs.values());
+            self.queues.set_unwritten(key, runs.flat_map(|run| &run.unwritten).cloned().collect());
+        }
+    }
+}
+
 /// More than one, so that a slot that cannot be dropped does not hold up the rest.
 const LOOKS: usize = 8;
 
@@ -160,10 +184,7 @@ const LIMIT: usize = 64 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        ids::NamespaceId,
-        shard::{slot::Phase, work::Work},
-    };
+    use crate::{ids::NamespaceId, shard::work::Work};
     use std::{format, vec};
 
     #[test]

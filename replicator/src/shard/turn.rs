@@ -1,6 +1,11 @@
 //! A slot's turn: everything that waits at a ready workflow is decided together and becomes one transaction.
 
-use alloc::{boxed::Box, collections::VecDeque, string::String, vec::Vec};
+use alloc::{
+    boxed::Box,
+    collections::{BTreeMap, VecDeque},
+    string::String,
+    vec::Vec,
+};
 use core::time::Duration;
 
 use super::{
@@ -133,6 +138,7 @@ impl Shard {
     /// Let the workflow go on, if it can.
     pub(super) fn advance(&mut self, now: Timestamp, key: &WorkflowKey) {
         loop {
+            self.queue_unwritten(key);
             if !self.is_ready() {
                 return;
             }
@@ -279,7 +285,7 @@ impl Shard {
         let is_wanted =
             |offer: &Dispatch| runs.get(&offer.run.run).is_some_and(|run| dispatch::is_wanted(&run.state, offer));
         turn.dispatches.retain(is_wanted);
-        let dispatches = turn.dispatches_of(&closed.tasks, &runs, namespace.is_active_in(self.topology.current()));
+        let dispatches = dispatches_of(&closed, &runs, namespace.is_active_in(self.topology.current()));
         turn.dispatches.extend(dispatches);
         turn.called.drain(..).for_each(|id| self.calls.end(&id));
         turn.delivered.drain(..).for_each(|id| self.couriers.end(&id));
@@ -322,6 +328,10 @@ impl Shard {
                 says.for_each(|output| self.storage.say(output));
                 self.on_applied(now, &turn.applied);
                 self.on_seeded(now, &turn.seeded);
+                // Peers confirm ids that were drawn, also those of tasks that are only in memory.
+                if lowest < self.storage.drawn_end() {
+                    self.pump_soon(now);
+                }
             }
             Some((transaction, after)) => {
                 let flight = InFlight {
@@ -358,7 +368,7 @@ impl Shard {
         }
         self.stop_turn(now, key, stop);
         self.slots.weigh(key);
-        self.slots.evict_some();
+        self.evict_some();
     }
 
     /// Do what has to be done before the turn can go on.
@@ -716,17 +726,12 @@ impl Turn {
         // A duplicate may repeat what this very turn applied. If the write fails, it has to be decided again.
         self.works.push(Work::Incoming(arrival));
     }
+}
 
-    /// Offers for the tasks that the turn added.
-    fn dispatches_of(
-        &self,
-        tasks: &[HistoryTask],
-        runs: &alloc::collections::BTreeMap<RunId, Box<Run>>,
-        active: bool,
-    ) -> Vec<Dispatch> {
-        let transfers = tasks.iter().filter(|task| active && matches!(task.kind, TaskKind::Transfer(_)));
-        transfers.filter_map(|task| dispatch::dispatch(&runs.get(&task.run.run)?.state, task)).collect()
-    }
+/// Offers for the tasks that a turn added.
+fn dispatches_of(closed: &Closed, runs: &BTreeMap<RunId, Box<Run>>, active: bool) -> Vec<Dispatch> {
+    let added = closed.tasks.iter().chain(&closed.unwritten).filter(|_| active);
+    added.filter_map(|task| dispatch::dispatch(&runs.get(&task.run.run)?.state, task)).collect()
 }
 
 /// The namespace became active elsewhere while a workflow task was started. Write the events that were buffered behind

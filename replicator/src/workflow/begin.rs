@@ -1,6 +1,6 @@
 //! How a run begins: with its first event, written here or received.
 
-use alloc::{boxed::Box, collections::BTreeMap, string::String};
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
 use proto::temporal::api::history::v1::WorkflowExecutionStartedEventAttributes;
 
@@ -99,6 +99,7 @@ impl Run {
             stored: Stored::default(),
             queries: BTreeMap::new(),
             updates: UpdatesInMemory::default(),
+            unwritten: Vec::new(),
         };
         run.follow_from(batch, 1)?;
         Ok(run)
@@ -167,6 +168,7 @@ impl Draft<'_> {
             stored: Stored::default(),
             queries: BTreeMap::new(),
             updates: UpdatesInMemory::default(),
+            unwritten: Vec::new(),
         };
         self.runs.insert(run, Box::new(new));
         self.carry_over(*self.current, run, false);

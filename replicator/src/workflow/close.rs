@@ -35,6 +35,8 @@ pub struct Closed {
     pub history: Vec<HistoryWrite>,
     /// Tasks that are added.
     pub tasks: Vec<HistoryTask>,
+    /// Tasks that are added in memory alone: those of a speculative workflow task.
+    pub unwritten: Vec<HistoryTask>,
     /// Tasks that are no longer needed.
     pub completed: Vec<(Category, TaskKey)>,
     /// Visibility records that change.
@@ -147,6 +149,11 @@ impl Changes {
     /// Whether there may be anything to write.
     #[must_use]
     pub fn is_touched(&self) -> bool {
+        self.speculated || self.is_lasting()
+    }
+
+    /// Whether anything changed but a speculative workflow task.
+    fn is_lasting(&self) -> bool {
         self.created
             || self.changed
             || self.regenerate
@@ -155,9 +162,7 @@ impl Changes {
             || !self.batches.is_empty()
             || !self.backfill.is_empty()
     }
-}
 
-impl Changes {
     /// With the first write under a version, peers get the state of all pending activities, which has no events. Peers
     /// whose branch lost to this one have forgotten it, or never had it.
     fn send_activities(&mut self, state: &mut MutableState) {
@@ -191,6 +196,7 @@ impl Closed {
         carried: Option<&BTreeMap<RunId, WrittenBatch>>,
     ) {
         let changes = core::mem::take(&mut run.changes);
+        let withdrawn = speculative::drop_unwritten(run);
         let state = &mut run.state;
         if changes.created {
             state.local.born = ids.peek();
@@ -205,6 +211,13 @@ impl Closed {
         };
         if let Some(time) = changes.archive_at {
             diff = state.archive_at(time, ids, diff);
+        }
+        diff.withdrawn.extend(withdrawn);
+        // A shard takes new ids after a write. So it has to write before they run out.
+        if !changes.is_lasting() && diff.completed.is_empty() && diff.withdrawn.is_empty() && !ids.are_few() {
+            self.unwritten.extend_from_slice(&diff.added);
+            run.unwritten = diff.added;
+            return;
         }
         let is_same = changes.batches.is_empty() && changes.backfill.is_empty() && diff.is_empty();
         if !changes.created && !changes.changed && is_same {

@@ -24,6 +24,7 @@ use crate::{
     namespace::Namespace,
     nexus::Endpoints,
     routing::Routing,
+    task::HistoryTask,
     time::Timestamp,
     version::{Announced, Base, ClusterName, FailoverVersion, Feature, Gap, Topology},
 };
@@ -101,6 +102,8 @@ pub struct Run {
     pub queries: BTreeMap<String, BufferedQuery>,
     /// What of its updates is only in memory.
     pub updates: UpdatesInMemory,
+    /// The tasks of a speculative workflow task that is only in memory.
+    pub unwritten: Vec<HistoryTask>,
 }
 
 impl Run {
@@ -145,6 +148,8 @@ pub struct Changes {
     pub created: bool,
     /// Whether state changed, by an event or without one.
     pub changed: bool,
+    /// Whether a speculative workflow task was scheduled or started. That alone needs no write.
+    pub speculated: bool,
     /// Whether readers of the run's state transitions need not know of the change, because it is bookkeeping.
     pub uncounted: bool,
     /// Whether something happened that the workflow must learn of.
@@ -208,6 +213,11 @@ impl TaskIds {
     #[must_use]
     pub fn left(&self) -> i64 {
         self.end - self.next
+    }
+
+    /// Whether the last sixteenth of the range has begun.
+    pub(super) fn are_few(&self) -> bool {
+        self.left() < 1 << (RANGE_BITS - 4)
     }
 }
 

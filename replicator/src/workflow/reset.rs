@@ -124,7 +124,14 @@ pub fn fork(
     // get them.
     state.reapplied.carry_over(&base.reapplied, true);
     let changes = Changes { created: true, changed: true, visibility: true, regenerate: true, ..Changes::default() };
-    Ok(Run { state, changes, stored: Stored::default(), queries: BTreeMap::new(), updates: UpdatesInMemory::default() })
+    Ok(Run {
+        state,
+        changes,
+        stored: Stored::default(),
+        queries: BTreeMap::new(),
+        updates: UpdatesInMemory::default(),
+        unwritten: Vec::new(),
+    })
 }
 
 /// Note that a reset of a run made another one. `passive`: a peer sent that.

@@ -3,6 +3,9 @@
 //! A worker may reject an update. Then the history is to look as if nobody had asked. So a task that is only needed for
 //! updates has no events until it completes, fails or times out. It has the ids that they would have. Any other event
 //! takes its place, and the next task is an ordinary one. Peers never hear of it.
+//!
+//! The store does not hear of it either, unless the run is written for another reason. If the task is lost with the
+//! memory, so are its updates: their callers send them again, and its worker is told that there is no such task.
 
 use proto::temporal::api::{
     protocol::v1::Message, update::v1::Rejection, workflowservice::v1::RespondWorkflowTaskCompletedRequest,
@@ -66,7 +69,19 @@ pub(super) fn renew(transition: &mut Transition<'_>) {
 /// Readers of the run's state transitions do not hear of a speculative task.
 pub(super) fn note_change(run: &mut Run) {
     run.changes.uncounted |= !run.changes.is_touched();
-    run.changes.changed = true;
+    run.changes.speculated = true;
+}
+
+/// Drop the tasks that are only in memory. If the run still needs them, it gets others. Answers the offer that has to be
+/// withdrawn, if no worker took it.
+pub(super) fn drop_unwritten(run: &mut Run) -> Option<EventId> {
+    let offered = run.state.local.outstanding.workflow_task;
+    for task in core::mem::take(&mut run.unwritten) {
+        run.state.forget_task(&task);
+    }
+    let offered = offered.filter(|_| run.state.local.outstanding.workflow_task.is_none())?.scheduled;
+    let is_taken = |task: &WorkflowTask| task.scheduled == offered && task.started.is_some();
+    (!run.state.workflow_task.pending.as_ref().is_some_and(is_taken)).then_some(offered)
 }
 
 /// Forget the task, if it is speculative.
@@ -74,6 +89,7 @@ pub(super) fn forget(transition: &mut Transition<'_>) {
     if is_pending(transition.run) {
         transition.run.state.workflow_task.forget_speculative();
         note_change(transition.run);
+        transition.run.changes.changed = true;
     }
 }
 

@@ -40,7 +40,9 @@ fn is_wanted(state: &MutableState, dispatch: &Dispatch) -> bool {
             activity.is_some_and(|activity| activity.attempt == dispatch.attempt && activity.control.pause.is_none())
         }
         DispatchQueue::Workflow(_) | DispatchQueue::Sticky(..) => {
-            state.workflow_task.pending.as_ref().is_some_and(|task| task.scheduled == dispatch.scheduled)
+            // A speculative task is not stored. It has the id of the next event.
+            state.workflow_task.pending.as_ref().map_or(state.next_event_id(), |task| task.scheduled)
+                == dispatch.scheduled
         }
     }
 }

@@ -343,6 +343,8 @@ fn before(run: &RunKey, task: &StartedActivity) -> Option<(WorkflowKey, String)>
 /// The attempt that a worker was given.
 fn attempt(run: &RunKey, scheduled: EventId, branch: BranchId, response: &Response) -> Option<Attempt> {
     let (attempt, version) = match response {
+        // A speculative task may be forgotten. The next one has the same id.
+        Response::WorkflowTask(task) if task.claim.attempt == 1 && !task.transient.is_empty() => return None,
         Response::WorkflowTask(task) => (task.claim.attempt, task.claim.version),
         Response::ActivityTask(task) => (task.attempt, task.version),
         _ => return None,

@@ -98,8 +98,9 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
         });
         if task.is_speculative() {
             speculative::note_change(transition.run);
+        } else {
+            transition.run.changes.changed = true;
         }
-        transition.run.changes.changed = true;
     } else {
         let attributes = WorkflowTaskStartedEventAttributes {
             scheduled_event_id: task.scheduled.0,
