@@ -91,6 +91,9 @@ impl Cluster {
 
     /// One transaction, stored.
     pub(super) fn transact(&mut self, work: impl FnOnce(&mut Draft<'_>)) -> Closed {
+        for task in self.runs.values().flat_map(|run| &run.unwritten) {
+            self.tasks.remove(&(task.kind.category(), task.key));
+        }
         let mut draft = Draft {
             key: &self.key,
             namespace: &self.namespace,
@@ -177,7 +180,7 @@ impl Cluster {
         for place in &closed.completed {
             assert!(self.tasks.remove(place).is_some(), "only what is in a queue is completed: {place:?}");
         }
-        for task in &closed.tasks {
+        for task in closed.tasks.iter().chain(self.runs.values().flat_map(|run| &run.unwritten)) {
             if !matches!(task.kind, TaskKind::Replication(_)) {
                 let old = self.tasks.insert((task.kind.category(), task.key), task.clone());
                 assert!(old.is_none(), "every task has a place of its own");
@@ -190,7 +193,12 @@ impl Cluster {
     /// What was stored is what is in memory.
     fn check_stored(&self) {
         for (id, run) in &self.runs {
-            let loaded = MutableState::decode(self.stored(*id)).expect("what was encoded can be decoded");
+            let mut loaded = MutableState::decode(self.stored(*id)).expect("what was encoded can be decoded");
+            if !run.unwritten.is_empty() {
+                assert_eq!(loaded.workflow_task.pending, None, "only a speculative task is not stored");
+                loaded.workflow_task.pending.clone_from(&run.state.workflow_task.pending);
+                loaded.local.outstanding = run.state.local.outstanding.clone();
+            }
             assert_eq!(loaded, run.state);
             assert_eq!(loaded.digest(), run.state.digest(), "a digest kept up to date is a digest made anew");
         }
