@@ -1,6 +1,6 @@
 //! Everything an operator sees of a run.
 
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 
 use proto::temporal::api::{
     activity::v1::ActivityOptions,
@@ -80,7 +80,7 @@ fn info(state: &MutableState, namespace: &Namespace) -> WorkflowExecutionInfo {
         close_time: close.map(|close| close.time.into()),
         status: state.status().into(),
         history_length: state.next_event_id().previous().0,
-        parent_namespace_id: parent.as_ref().map_or_else(String::new, |_| namespace.id.to_string()),
+        parent_namespace_id: start.attributes.parent_workflow_namespace_id.clone(),
         parent_execution: parent,
         execution_time: Some(state.execution_time().into()),
         memo: Some(Memo { fields: execution.memo.clone() }),
