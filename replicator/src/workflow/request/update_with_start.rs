@@ -17,7 +17,7 @@ use super::{
 use crate::{
     ids::RunId,
     io::{Failure, RequestId},
-    workflow::{draft::Draft, updates_in_memory::id_of},
+    workflow::{draft::Draft, speculative, updates_in_memory::id_of},
 };
 
 /// A refusal names the half of the request that it is about. In both cases nothing was started.
@@ -43,9 +43,11 @@ pub(super) fn handle(
                 StartWorkflowExecutionResponse { run_id: found.run_id, status: found.status, ..Default::default() }
             }
         });
+        speculative::renew(&mut draft.transition(run).expect("the run is loaded"));
         return update::wait(draft, id, run, wanted, Some(answer)).map_err(of_update);
     }
     start::check(start).map_err(of_start)?;
+    let start = &*start::with_types(draft.namespace, start).map_err(of_start)?;
     draft.check_override(start.versioning_override.as_ref(), start::queue(start)).map_err(of_start)?;
     let plan = start::plan(draft, start, WorkflowIdConflictPolicy::Fail).map_err(of_start)?;
     let used = match plan {

@@ -70,3 +70,12 @@ fn a_workflow_that_runs_is_used_if_the_caller_wants_that() {
     world.complete_with(|completion| completion.messages = messages.into()).unwrap();
     assert!(!has_started(&world.late[&asked]));
 }
+
+#[test]
+fn search_attributes_are_checked_as_for_any_start() {
+    let mut start = StartWorkflowExecutionRequest::default();
+    let value = crate::search::value::keyword("red");
+    start.search_attributes.get_or_insert_default().indexed_fields.insert("Unknown".into(), value);
+    let call = Call::UpdateWithStart(start.into(), updates::request("u", Stage::Completed).into());
+    assert!(matches!(World::new().ask_run(CURRENT, call), Some(Err(Failure::OfStart(_)))));
+}
