@@ -205,7 +205,9 @@ impl Plan<'_> {
         let at = |time: Option<Timestamp>, timer| {
             time.filter(|_| running).and_then(|time| Wanted::timer(time, start.version, timer))
         };
-        let backoff = at(state.execution.backoff_pending.then(|| state.execution_time()), TimerTask::WorkflowBackoff);
+        // A paused run gets no workflow task, so its timer would fire again and again.
+        let is_delayed = state.execution.backoff_pending && !state.is_paused();
+        let backoff = at(is_delayed.then(|| state.execution_time()), TimerTask::WorkflowBackoff);
         let run_timeout = at(state.run_expiration(), TimerTask::RunTimeout);
         let execution_timeout = at(state.execution_expiration(), TimerTask::ExecutionTimeout);
         let activity = state.activities.table.earliest().filter(|(time, _)| running && state.within_life(*time));

@@ -97,3 +97,16 @@ fn a_worker_ends_the_task_that_it_has() {
     world.work(A, vec![go_on()]);
     assert!(!is_paused(&world, A));
 }
+
+#[test]
+fn a_workflow_that_is_paused_during_its_start_delay_writes_nothing_until_it_goes_on() {
+    let mut world = World::new(2);
+    let run = world.start(A, 5);
+    pause(&mut world, A).expect("paused");
+    let record = world.state(A, run).local.record;
+    world.tick_far(10);
+    assert_eq!(world.state(A, run).local.record, record);
+    unpause(&mut world, A).expect("it goes on");
+    world.tick(1);
+    assert_eq!(offered(&mut world, A), "w");
+}
