@@ -50,7 +50,9 @@ impl Transition<'_> {
     pub(super) fn record_heartbeat(&mut self, scheduled: EventId, details: Option<Payloads>) {
         let now = self.now;
         self.touch_activity(scheduled, |activity| {
-            activity.heartbeat = Some(Heartbeat { time: now, details });
+            // Peers order heartbeats by their times, and a clock may go back.
+            let time = activity.heartbeat.as_ref().map_or(now, |last| last.time.max(now));
+            activity.heartbeat = Some(Heartbeat { time, details });
             activity.heartbeats += 1;
         });
     }

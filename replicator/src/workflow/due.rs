@@ -126,6 +126,8 @@ fn end_workflow_task(
         let is_named = pending.scheduled == scheduled && pending.attempt == attempt;
         is_named && pending.version == task.version && is_due(pending)
     });
+    // The clock may have gone back since the timer fired.
+    let is_meant = is_meant && task.key.fire_time <= transition.now;
     if is_meant {
         task_failure::time_out(transition, kind);
     }

@@ -97,3 +97,19 @@ fn the_cost_of_a_rebuild_is_the_length_of_the_branch() {
         assert_eq!(read, length + 1, "the start and each signal");
     }
 }
+
+#[test]
+fn peers_take_a_heartbeat_after_the_clock_went_back() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.work(A, vec![activity("pack")]);
+    world.try_start_activity(A).expect("it is offered").expect("it starts");
+    for _ in 0..2 {
+        world.try_end_activity(A, 0).expect("it has started").expect("a heartbeat");
+        world.deliver_all();
+        world.now.0 -= 500_000_000;
+    }
+    world.tick(1_100);
+    world.deliver_all();
+    world.agree();
+}
