@@ -42,6 +42,10 @@ pub(super) fn schedule(transition: &mut Transition<'_>) {
     if !is_needed || state.is_paused() || state.workflow_task.pending.is_some() || state.execution.backoff_pending {
         return;
     }
+    // Events of this turn get an ordinary task, which takes the updates along. Peers would not know of this one.
+    if transition.run.changes.wants_workflow_task && !transition.run.changes.passive {
+        return;
+    }
     let task = WorkflowTask {
         version: transition.version,
         scheduled: state.next_event_id(),

@@ -218,3 +218,48 @@ fn a_reset_brings_accepted_updates_along() {
     world.deliver_all();
     world.agree();
 }
+
+#[test]
+fn an_update_takes_one_write() {
+    let (mut world, run) = idle(2);
+    let before = world.state(A, run).local.record;
+    update(&mut world, A, "u");
+    assert_eq!(work(&mut world, A, true), "u");
+    assert_eq!(world.state(A, run).local.record.0, before.0 + 1);
+}
+
+#[test]
+fn a_task_that_is_only_in_memory_times_out() {
+    let (mut world, _) = idle(2);
+    let asked = update(&mut world, A, "u");
+    world.poll(A);
+    world.tick_far(200);
+    assert_eq!(work(&mut world, A, true), "u");
+    assert!(matches!(world.reply(A, asked), Some(Ok(Response::Updated(_)))));
+}
+
+#[test]
+fn a_task_that_is_only_in_memory_leaves_the_queues_with_its_workflow() {
+    let (mut world, _) = idle(2);
+    let asked = update(&mut world, A, "u");
+    let shard = &mut world.clusters[A].shard;
+    assert_eq!(shard.queues.len(), 1);
+    shard.limit_cache(0);
+    shard.handle_gone(&workflow(), asked);
+    assert!(shard.queues.is_empty());
+}
+
+#[test]
+fn a_signal_that_is_decided_with_an_update_gets_a_task_that_peers_know() {
+    let (mut world, run) = idle(2);
+    world.slow(A, true);
+    let first = Request { workflow: workflow(), run: None, call: Call::Pause(Default::default()) };
+    world.ask(A, first.clone());
+    world.ask(A, Request { call: Call::Unpause(Default::default()), ..first.clone() });
+    world.ask(A, Request { call: super::world::signal_call("one"), ..first });
+    update(&mut world, A, "u");
+    world.slow(A, false);
+    world.written(A);
+    world.deliver_all();
+    assert!(world.story(B, run).ends_with("TaskScheduled"), "{}", world.story(B, run));
+}
