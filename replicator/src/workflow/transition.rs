@@ -96,6 +96,12 @@ impl Transition<'_> {
                 event::set_activity_started(&mut attributes, event::id(start));
             }
         }
+        // The start of a child may have come with its end.
+        if let Some((initiated, TieNews::ChildClosed)) = event::of_tie(&attributes)
+            && let Some((started, _)) = self.run.state.ties.child(initiated).and_then(|child| child.started)
+        {
+            event::set_child_started(&mut attributes, started);
+        }
         self.run.changes.wants_workflow_task |= tells_workflow(&attributes);
         self.record_event(time, attributes, meta);
     }
