@@ -75,6 +75,18 @@ pub fn merge(
     }
 }
 
+/// Whether a merged record has to be sent to the other clusters, and how. Whoever changes a record sends it to all. But a
+/// cluster that was added with an old record has ignored the later failover, because it was no member then.
+#[must_use]
+pub fn passed_on(
+    old: Option<&Namespace>,
+    new: &Namespace,
+    task: &NamespaceTaskAttributes,
+) -> Option<NamespaceOperation> {
+    let has_grown = old.is_some_and(|old| new.members().any(|member| !old.is_on(member)));
+    (has_grown && task.failover_version < new.failover_version.0).then_some(NamespaceOperation::Update)
+}
+
 /// The greater one of each part.
 fn greater(old: &Namespace, received: Namespace) -> Namespace {
     let mut new = old.clone();
