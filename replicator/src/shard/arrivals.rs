@@ -248,6 +248,8 @@ impl Shard {
                     ..first.incoming.clone()
                 };
                 let stream = first.stream;
+                // Fetched events come without the attempts of activities, so the states may rightly differ.
+                waiting.iter_mut().for_each(|arrival| arrival.incoming.forget_digests());
                 waiting.push_front(Arrival { stream, incoming, how: How::Fetched(waits) });
             }
             Err(reason) => {
