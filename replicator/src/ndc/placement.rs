@@ -158,13 +158,7 @@ fn suppress(draft: &mut Draft<'_>, id: RunId, by: RunId) {
 /// that. The run lost while this cluster recovered from a backup, when it could not decide. Meanwhile all full resends
 /// have come.
 pub fn end_forgotten(draft: &mut Draft<'_>, id: RunId) {
-    let Some(current) = draft.current.filter(|current| *current != id) else { return };
-    let Some(target) = draft.runs.get(&current).map(|run| RunClock::of(&run.state)) else { return };
-    // A transaction that follows a peer in this run is written first.
-    let is_forgotten = |run: &Run| {
-        run.state.execution.is_zombie() && !run.changes.is_touched() && ends_by_us(draft, &run.state, target.version)
-    };
-    if !draft.runs.get(&id).is_some_and(|run| is_forgotten(run)) {
+    if !is_forgotten(draft, id) || draft.runs[&id].changes.is_touched() {
         return;
     }
     let Some(mut transition) = draft.transition(id) else { return };
@@ -172,6 +166,15 @@ pub fn end_forgotten(draft: &mut Draft<'_>, id: RunId) {
     end_loser(&mut transition);
     transition.run.changes.regenerate = true;
     note_loss(draft, id);
+}
+
+/// Whether a run is a zombie that this cluster has to end.
+#[must_use]
+pub fn is_forgotten(draft: &Draft<'_>, id: RunId) -> bool {
+    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    draft.runs.get(&id).zip(current).is_some_and(|(run, current)| {
+        run.state.execution.is_zombie() && ends_by_us(draft, &run.state, RunClock::of(&current.state).version)
+    })
 }
 
 /// Terminate an open run that had closed in another cluster and was removed there. Its events after `shared` reached no

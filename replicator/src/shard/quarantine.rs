@@ -408,7 +408,7 @@ impl Shard {
     pub(super) fn on_released(&mut self, now: Timestamp, key: TaskKey) {
         if let Some((run, quarantined)) = self.quarantine.remove(now, key) {
             if !self.quarantine.holds(&run) {
-                self.resend_released(now, &run, quarantined.cluster);
+                self.resend_released(now, &run, quarantined.cluster, quarantined.source);
             }
             self.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
             self.chores.ack.get_or_insert(now);

@@ -13,11 +13,12 @@ use proto::meridian::replication::v1::{Seeded, Wanted as WantedWire};
 use super::{Shard, flight::InFlight, loading::RETRY, storage::Wanted, work::Work};
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, Life, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowId, shard_of},
+    ids::{ClusterId, Life, NamespaceId, RangeId, RunId, RunKey, ShardId, TaskId, WorkflowId, shard_of},
     io::{BacklogTask, Load, LoadId, Loaded, Report, StreamKey, Transaction},
     stream::seeds::{Place, Progress, Question},
     task::{HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind},
     time::Timestamp,
+    workflow::draft::TaskIds,
 };
 
 /// What the shards of peers asked for.
@@ -216,10 +217,13 @@ impl Shard {
 
     /// The last task of a run has left quarantine. If the cluster that sent it was restored from a backup, it may have lost
     /// those events, and its full resend came without them. Then only this cluster has them, and sends the run to all.
-    pub(super) fn resend_released(&mut self, now: Timestamp, run: &RunKey, from: ClusterId) {
-        let mut lives =
-            self.targets.values().filter(|target| target.key.cluster == from).filter_map(|target| target.life);
-        if lives.all(|life| life == Life::FIRST) {
+    pub(super) fn resend_released(&mut self, now: Timestamp, run: &RunKey, from: ClusterId, task: TaskId) {
+        let mut targets = self.targets.values().filter(|target| target.key.cluster == from);
+        // Only frames with tasks name the life. But the ids of a restored store are far above all earlier ones.
+        let leap = TaskIds::of_range(RangeId(0).next(true)).peek().0 / 2;
+        if !targets.any(|target| {
+            target.life.is_some_and(|life| life != Life::FIRST) || task.0 < target.low().0.saturating_sub(leap)
+        }) {
             return;
         }
         let is_way = |key: &StreamKey| {

@@ -308,6 +308,9 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
         }
         let mut digest_differs = differs(draft, id, history.digest);
         digest_differs |= begin_next(draft, id, new_run)?;
+        if is_left_to_us(draft, id, history) {
+            return Ok(Received::Later);
+        }
         return Ok(Received::Applied { digest_differs, conflict: None, lost: Lost::default() });
     };
 
@@ -315,6 +318,10 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
     match &resolution {
         Resolution::Gap { after, before } => {
             return Ok(Received::Missing { after: Some(*after), before: Some(*before) });
+        }
+        Resolution::Duplicate if is_left_to_us(draft, id, history) => {
+            placement::end_forgotten(draft, id);
+            return Ok(Received::Later);
         }
         Resolution::Duplicate if new_run.is_none() => return Ok(Received::Duplicate),
         _ if run.changes.is_touched() && !run.changes.passive => return Ok(Received::Later),
@@ -379,6 +386,12 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
     }
     digest_differs |= begin_next(draft, id, new_run)?;
     Ok(Received::Applied { digest_differs, conflict, lost })
+}
+
+/// Whether a peer has sent back all of a run that this cluster wrote and lost with its store, and that has lost to another run
+/// since. No other cluster ends it.
+fn is_left_to_us(draft: &Draft<'_>, id: RunId, history: &IncomingHistory) -> bool {
+    placement::is_forgotten(draft, id) && draft.runs[&id].state.histories.current().versions == history.versions
 }
 
 impl Lost {
