@@ -151,6 +151,9 @@ pub(crate) struct Servers {
 #[cfg(feature = "mutants")]
 #[derive(Debug, clap::Args)]
 pub(crate) struct Mutants {
+    /// Do not ask the unit tests about the mistakes that worlds miss.
+    #[arg(long)]
+    pub(crate) worlds_only: bool,
     /// So many mistakes.
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) sample: usize,

@@ -178,6 +178,11 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         if is_planted(expr) {
             return;
         }
+        if let Expr::If(choice) = expr
+            && is_never(&choice.cond)
+        {
+            return choice.else_branch.iter().for_each(|(_, other)| self.visit_expr(other));
+        }
         self.look_at(expr);
         visit::visit_expr(self, expr);
     }
@@ -191,8 +196,16 @@ impl<'ast> Visit<'ast> for Finder<'_> {
 /// Whether it asks for a known defect, which no ordinary build has.
 fn is_planted(expr: &Expr) -> bool {
     match expr {
-        Expr::Call(call) => matches!(&*call.func, Expr::Path(path) if path.path.is_ident("planted")),
         Expr::Unary(unary) => is_planted(&unary.expr),
+        _ => is_never(expr),
+    }
+}
+
+/// Whether it is false in every ordinary build.
+fn is_never(expr: &Expr) -> bool {
+    match expr {
+        Expr::Call(call) => matches!(&*call.func, Expr::Path(path) if path.path.is_ident("planted")),
+        Expr::Binary(both) => matches!(both.op, BinOp::And(_)) && (is_never(&both.left) || is_never(&both.right)),
         _ => false,
     }
 }
@@ -276,7 +289,7 @@ mod tests {
     #[test]
     fn what_is_left_alone() {
         let text = "const N: u32 = 1 + 2; #[cfg(test)] mod tests { fn f() -> u32 { 1 } } impl fmt::Debug for A { fn f() { g(); } }
-            fn f(x: u32) -> bool { if let Some(1) = x && planted(Defect::A) { true } else { !planted(Defect::B) } }
+            fn f(x: u32) -> bool { if let Some(1) = x && planted(Defect::A) { x < 2 } else { !planted(Defect::B) } }
             const fn g() -> u32 { 1 }";
         assert_eq!(mistakes(text), Vec::<String>::new());
     }

@@ -1,6 +1,7 @@
 //! Runs a program with one mutant on, and sees whether it notices.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     path::{Path, PathBuf},
     process::{Command, ExitStatus, Stdio},
@@ -24,8 +25,8 @@ pub struct Trials {
 pub struct Trial {
     /// How it ended.
     pub end: End,
-    /// Whether the place of the mistake was reached.
-    pub is_reached: bool,
+    /// The mutants whose places were reached, whether or not they were on.
+    pub reached: BTreeSet<u32>,
     /// What the program printed.
     pub printed: String,
 }
@@ -89,7 +90,8 @@ impl Trials {
             }
         };
         let text = fs::read(&printed)?;
-        Ok(Trial { end, is_reached: reached.exists(), printed: String::from_utf8_lossy(&text).into_owned() })
+        let reached = fs::read_to_string(reached).unwrap_or_default().split_whitespace().flat_map(str::parse).collect();
+        Ok(Trial { end, reached, printed: String::from_utf8_lossy(&text).into_owned() })
     }
 }
 
@@ -124,9 +126,9 @@ mod tests {
         };
         check("touch here", End::Well);
         assert!(folder.path().join("here").exists(), "it runs in the folder of its files");
-        let trial = check("echo $MERIDIAN_MUTANT; touch $MERIDIAN_MUTANT_REACHED", End::Well);
-        assert_eq!((trial.printed.trim(), trial.is_reached), ("7", true));
-        assert!(!check("exit 1", End::Complains).is_reached);
+        let trial = check("echo $MERIDIAN_MUTANT; echo 3 7 >$MERIDIAN_MUTANT_REACHED", End::Well);
+        assert_eq!((trial.printed.trim(), trial.reached), ("7", [3, 7].into()));
+        assert!(check("exit 1", End::Complains).reached.is_empty());
         check("kill -9 $$", End::Crashes);
         check("sleep 30", End::NeverEnds);
     }

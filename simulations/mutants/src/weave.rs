@@ -58,26 +58,24 @@ impl Woven {
     }
 }
 
-/// The module that a copy of the core needs for them. It says which one is chosen, and notes that it was reached.
-pub(crate) fn module() -> String {
+/// The module that a copy of the core needs for them. It says which one is chosen, and notes those that are reached.
+pub(crate) fn module(count: usize) -> String {
     let (chosen, reached) = (crate::CHOSEN, crate::REACHED);
     format!(
         r#"//! Says which mutant is on. Made by `simulate mutants`.
 extern crate std;
 static CHOSEN: std::sync::LazyLock<u32> =
     std::sync::LazyLock::new(|| std::env::var("{chosen}").ok().and_then(|text| text.parse().ok()).unwrap_or(0));
-static REACHED: std::sync::Once = std::sync::Once::new();
+use std::sync::atomic::{{AtomicBool, Ordering::Relaxed}};
+static REACHED: [AtomicBool; {count} + 1] = [const {{ AtomicBool::new(false) }}; {count} + 1];
 #[allow(missing_docs)]
 pub fn is_on(number: u32) -> bool {{
-    if *CHOSEN != number {{
-        return false;
+    let reached = &REACHED[number as usize];
+    if !reached.load(Relaxed) && !reached.swap(true, Relaxed) && let Some(file) = std::env::var_os("{reached}") {{
+        let file = std::fs::File::options().create(true).append(true).open(file);
+        let _ = file.and_then(|mut file| std::io::Write::write_all(&mut file, std::format!("{{number}} ").as_bytes()));
     }}
-    REACHED.call_once(|| {{
-        if let Some(file) = std::env::var_os("{reached}") {{
-            let _ = std::fs::write(file, "");
-        }}
-    }});
-    true
+    *CHOSEN == number
 }}
 "#
     )

@@ -94,7 +94,7 @@ impl Workshop {
     /// When the copy does not compile for another reason.
     pub fn put(&self, sites: Vec<Site>) -> anyhow::Result<BTreeMap<u32, Site>> {
         let library = self.copy.join(CORE).join("src/lib.rs");
-        copy::write(&self.copy.join(CORE).join("src/mutants.rs"), weave::module().as_bytes())?;
+        copy::write(&self.copy.join(CORE).join("src/mutants.rs"), weave::module(sites.len()).as_bytes())?;
         copy::write(&library, format!("{}\npub mod mutants;\n", fs::read_to_string(&library)?).as_bytes())?;
         let mut left: BTreeMap<u32, Site> = (1..).zip(sites).collect();
         let files: BTreeSet<PathBuf> = left.values().map(|site| site.file.clone()).collect();
@@ -140,14 +140,14 @@ impl Workshop {
     /// When that fails.
     pub fn unit_tests(&self) -> anyhow::Result<PathBuf> {
         // They run for seconds each, so they are built quickly.
-        let quickly = ["profile.release.codegen-units=16", "profile.release.opt-level=1"];
+        let quickly =
+            ["profile.release.package.replicator.codegen-units=16", "profile.release.package.replicator.opt-level=1"];
         let built = self.cargo(&["test", "--release", "-p", "replicator", "--lib", "--no-run"], &quickly)?;
         program(&built, "replicator")
     }
 
     fn check(&self) -> anyhow::Result<Vec<CompileError>> {
-        let messages = self.cargo(&["check", "--release", "-p", "replicator", "--lib"], &[]);
-        match messages {
+        match self.simulator() {
             Ok(_) => Ok(Vec::new()),
             Err(error) => match error.downcast::<Refused>() {
                 Ok(Refused(errors)) => Ok(errors),

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    env,
+    env, fs,
     io::Write,
     path::{Path, PathBuf},
     sync::{
@@ -28,7 +28,18 @@ enum Finder {
     /// Unit tests failed.
     Tests,
     /// Nobody.
-    Nobody { is_reached: bool },
+    Nobody(Effect),
+}
+
+/// What a mutant that broke no promise did to the worlds.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Effect {
+    /// No world came to its place.
+    Unreached,
+    /// Everything happened as without it. Only the contents of messages may differ.
+    SameCourse,
+    /// Something else happened.
+    OtherCourse,
 }
 
 /// Draw mistakes, put them into a copy of the core, and look for them with worlds, then with unit tests.
@@ -52,19 +63,20 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     }
     let jobs = args.jobs.unwrap_or_else(farm::cores).get();
     let worlds = Worlds { program: workshop.simulator()?, folder: folder.join("trials"), seeds: args.seeds };
-    let from = worlds.sound_range(jobs, seed)?;
-    let trials = worlds.trials(from, 1, false)?;
-    writeln!(out, "each plays the seeds {from} to {}", from + args.seeds.saturating_sub(1))?;
+    let (trials, sound) = worlds.sound(jobs, seed, out)?;
     out.flush()?;
-    let mut found = BTreeMap::new();
-    for (number, trial) in all_at_once(&mutants.keys().copied().collect::<Vec<_>>(), &trials, jobs)? {
-        found.insert(number, of_worlds(&trial));
+    let mut found: BTreeMap<_, _> = mutants.keys().map(|number| (*number, Finder::Nobody(Effect::Unreached))).collect();
+    let reached: Vec<u32> = mutants.keys().copied().filter(|number| sound.reached.contains(number)).collect();
+    for (number, trial) in all_at_once(&reached, &trials, jobs)? {
+        found.insert(number, of_worlds(&trial, &sound));
     }
-    let left = found.iter().filter(|(_, finder)| matches!(finder, Finder::Nobody { .. }));
-    let left: Vec<u32> = left.map(|(number, _)| *number).collect();
-    if !left.is_empty() {
+    let left = found.iter().filter(|(_, finder)| matches!(finder, Finder::Nobody(_)));
+    let mut left: Vec<u32> = left.map(|(number, _)| *number).collect();
+    if !left.is_empty() && !args.worlds_only {
         let tests = Trials::new(&workshop.unit_tests()?, vec!["-q".into()], &folder.join("tests"), TESTS)?;
-        ensure!(tests.run(0)?.end == End::Well, "the core's tests fail without any mutant");
+        let sound = tests.run(0)?;
+        ensure!(sound.end == End::Well, "the core's tests fail without any mutant");
+        left.retain(|number| sound.reached.contains(number));
         // Tests use all cores already.
         for (number, trial) in all_at_once(&left, &tests, 1)? {
             if trial.end != End::Well {
@@ -96,27 +108,31 @@ struct Worlds {
 }
 
 impl Worlds {
-    fn trials(&self, from: u64, jobs: usize, keeps_going: bool) -> anyhow::Result<Trials> {
-        let arguments = format!("run --from {from} --seeds {} --jobs {jobs} --format json", self.seeds);
-        let mut arguments: Vec<String> = arguments.split(' ').map(str::to_owned).collect();
-        if keeps_going {
-            arguments.push("--keep-going".into());
-        }
-        let patience = Duration::from_secs(60) + Duration::from_secs(1) * u32::try_from(self.seeds).unwrap_or(u32::MAX);
-        Trials::new(&self.program, arguments, &self.folder, patience)
+    fn trials(&self, options: &str) -> anyhow::Result<Trials> {
+        let arguments = format!("run --corpus {SEEDS} --seeds 0 --format json {options}");
+        let patience = Duration::from_secs(20 + self.seeds / 5);
+        Trials::new(&self.program, arguments.split(' ').map(str::to_owned).collect(), &self.folder, patience)
     }
 
-    /// The first seed of a range in which nothing breaks without a mutant.
-    fn sound_range(&self, jobs: usize, seed: u64) -> anyhow::Result<u64> {
-        let mut broken = Vec::new();
-        for from in (seed..).step_by(usize::try_from(self.seeds).unwrap_or(usize::MAX)).take(RANGES) {
-            let trial = self.trials(from, jobs, true)?.run(0)?;
+    /// Choose the seeds: those from `first` on that break no promise without a mutant. Answers how a mutant plays them, and
+    /// what came of them without one.
+    fn sound(&self, jobs: usize, first: u64, out: &mut impl Write) -> anyhow::Result<(Trials, Trial)> {
+        let mut seeds: Vec<String> = (first..first.saturating_add(self.seeds)).map(|seed| seed.to_string()).collect();
+        writeln!(out, "each plays {} seeds from {first}", self.seeds)?;
+        let all = self.trials(&format!("--jobs {jobs} --keep-going"))?;
+        loop {
+            fs::write(self.folder.join(SEEDS), seeds.iter().flat_map(|seed| [seed, " nothing\n"]).collect::<String>())?;
+            let trial = all.run(0)?;
             if trial.end == End::Well {
-                return Ok(from);
+                return Ok((self.trials("--jobs 1")?, trial));
             }
-            broken.push(format!("{} (seeds from {from})", promise(&trial)));
+            let count = seeds.len();
+            for broken in document(&trial)["broken"].as_array().into_iter().flatten() {
+                writeln!(out, "seed {} is left out, because it breaks {} anyway", broken["name"], broken["promise"])?;
+                seeds.retain(|seed| broken["name"] != *seed);
+            }
+            ensure!(!seeds.is_empty() && seeds.len() < count, "the simulator fails without any mutant");
         }
-        anyhow::bail!("worlds break promises without any mutant: {}", broken.join("; "))
     }
 }
 
@@ -137,20 +153,24 @@ fn all_at_once(numbers: &[u32], trials: &Trials, jobs: usize) -> anyhow::Result<
     Ok(ended.into_inner().expect("nobody panics with it"))
 }
 
-fn of_worlds(trial: &Trial) -> Finder {
+fn of_worlds(trial: &Trial, sound: &Trial) -> Finder {
     match trial.end {
-        End::Well => Finder::Nobody { is_reached: trial.is_reached },
+        End::Well if document(trial)["trace"] == document(sound)["trace"] => Finder::Nobody(Effect::SameCourse),
+        End::Well => Finder::Nobody(Effect::OtherCourse),
         End::Complains => Finder::Worlds(promise(trial)),
         End::Crashes => Finder::Worlds("the simulator broke down".into()),
         End::NeverEnds => Finder::Worlds("a world never ended".into()),
     }
 }
 
+/// What the simulator printed.
+fn document(trial: &Trial) -> Value {
+    serde_json::from_str(&trial.printed).unwrap_or_default()
+}
+
 /// The first promise that broke.
 fn promise(trial: &Trial) -> String {
-    let document: Option<Value> = serde_json::from_str(&trial.printed).ok();
-    let promise = document.and_then(|document| Some(document["broken"][0]["promise"].as_str()?.to_owned()));
-    promise.unwrap_or_else(|| "something that it does not say".into())
+    document(trial)["broken"][0]["promise"].as_str().unwrap_or("something that it does not say").into()
 }
 
 fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mut impl Write) -> anyhow::Result<()> {
@@ -176,8 +196,9 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
     }
     for (title, is_meant) in [
         ("Found by unit tests alone", Finder::Tests),
-        ("No promise broken", Finder::Nobody { is_reached: true }),
-        ("Never reached", Finder::Nobody { is_reached: false }),
+        ("No promise broken, though worlds took another course", Finder::Nobody(Effect::OtherCourse)),
+        ("No promise broken, and every world took the same course", Finder::Nobody(Effect::SameCourse)),
+        ("Never reached", Finder::Nobody(Effect::Unreached)),
     ] {
         let here = mutants.iter().filter(|(number, _)| found.get(number) == Some(&is_meant));
         let mut lines: Vec<_> = here.map(|(_, Site { file, mutant })| (file, mutant.line, &mutant.what)).collect();
@@ -196,11 +217,11 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
 /// Folders of the core that decide something.
 const FOLDERS: &[&str] = &["history", "namespace", "ndc", "shard", "stream", "workflow"];
 
-/// How many ranges of seeds are tried until one has no broken promise.
-const RANGES: usize = 3;
+/// The file with the seeds that every mutant plays.
+const SEEDS: &str = "seeds.txt";
 
 /// How long the core's tests may take.
-const TESTS: Duration = Duration::from_secs(300);
+const TESTS: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
 mod tests {
