@@ -22,6 +22,11 @@ struct Waiting {
 }
 
 impl Matching {
+    /// Forget all that waits.
+    pub fn forget(&mut self) {
+        self.waiting.clear();
+    }
+
     /// Take a task. Returns the ticket under which it waits; `None` when it waits already.
     pub fn add(&mut self, dispatch: Dispatch) -> Option<u64> {
         let key = (dispatch.run.clone(), dispatch.scheduled);

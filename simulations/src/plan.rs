@@ -1,6 +1,6 @@
 //! A run before it runs: what the world is like, and what people and fate do in it.
 //!
-//! A plan is drawn from a seed (`swarm.rs`), written by hand (`scenario/`), or what is left of one after shrinking. The
+//! A plan is drawn from a seed (`swarm/`), written by hand (`scenario/`), or what is left of one after shrinking. The
 //! rest of a run follows from the plan and its seed alone.
 
 use std::{fmt, time::Duration};
@@ -55,6 +55,12 @@ pub struct Plan {
     /// Whether namespaces archive their closed runs, to an archive that often refuses.
     #[serde(default)]
     pub archives: bool,
+    /// Whether workers and operators use more of the API, and make mistakes with it.
+    #[serde(default)]
+    pub is_varied: bool,
+    /// Bytes that a shard may keep of workflows, and of tasks for peers; `None`: enough for all.
+    #[serde(default)]
+    pub memory: Option<usize>,
     /// How long faults and clients go on. Afterwards everything is healed, and must come to rest.
     #[serde(with = "written::time")]
     pub duration: Duration,
@@ -200,6 +206,10 @@ pub enum What {
     Skew(usize, i64),
     /// A cluster's clock runs so many millionths too fast, or too slow.
     Drift(usize, i64, #[serde(with = "written::time")] Duration),
+    /// A cluster's matching forgets all tasks, and asks the shards for them.
+    ForgetOffers(usize),
+    /// The host of a cluster's shards learns that others took it for dead.
+    Doubt(usize),
     /// A store takes long to sync.
     Stall(usize, #[serde(with = "written::time")] Duration),
     /// A store can write nothing.
@@ -266,6 +276,24 @@ pub enum Ask {
     Pin(Option<u32>),
     /// Begin a batch job of that name. It signals several workflows.
     Batch,
+    /// Update it, or start it and update it.
+    UpdateWithStart(Program),
+    /// Describe it.
+    Describe,
+    /// Ask it how many signals it has had.
+    Query,
+    /// Update it, and wait for the outcome.
+    AwaitUpdate,
+    /// Send an update that its worker rejects.
+    BadUpdate,
+    /// Begin again after the first decision of the first run of its chain.
+    ResetFirst,
+    /// Change the options of its activities, or take that back.
+    Retune,
+    /// Change its priority.
+    Prioritize,
+    /// Make it forget the worker that has it cached.
+    Unstick,
 }
 
 impl Plan {
@@ -279,6 +307,22 @@ impl Plan {
     #[must_use]
     pub fn has_rivals(&self) -> bool {
         self.steps.iter().any(|step| matches!(step.what, What::Move(..)))
+    }
+
+    /// Whether nothing breaks and clusters are close. Then everything has to happen at once.
+    #[must_use]
+    pub fn is_faultless(&self) -> bool {
+        let is_plain = |step: &Step| match step.what {
+            What::Register(_) => step.at.is_zero(),
+            What::Client(_) | What::Edit { .. } | What::HandOver { .. } | What::AbortHandover(_) => true,
+            What::FailOver { .. } => self.kind == Kind::Heard,
+            _ => false,
+        };
+        (self.network.loss, self.store.unknown, self.store.failed, self.backlog) == (0, 0, 0, None)
+            && self.network.latency.1 <= Duration::from_millis(20)
+            && self.late.is_empty()
+            && !self.old_wire.contains(&true)
+            && self.steps.iter().all(is_plain)
     }
 
     /// Whether both sides of a failover may write.
@@ -303,6 +347,8 @@ impl What {
             Self::Skew(..) => "fault: clock jumps",
             Self::Drift(..) => "fault: clock drifts",
             Self::Disconnect(..) => "fault: clusters disconnected",
+            Self::ForgetOffers(_) => "fault: matching forgets",
+            Self::Doubt(_) => "fault: host taken for dead",
             Self::Stall(..) => "fault: store stalls",
             Self::Full(..) => "fault: store full",
             // Counted when it happens.
@@ -362,6 +408,8 @@ impl fmt::Display for What {
             Self::Drift(cluster, millionths, time) => {
                 write!(f, "the clock of {} drifts by {millionths} millionths for {time:?}", name(*cluster))
             }
+            Self::ForgetOffers(cluster) => write!(f, "matching of {} forgets its tasks", name(*cluster)),
+            Self::Doubt(cluster) => write!(f, "the host of {} was taken for dead", name(*cluster)),
             Self::Stall(cluster, time) => write!(f, "the store of {} stalls for {time:?}", name(*cluster)),
             Self::Full(cluster, time) => write!(f, "the store of {} is full for {time:?}", name(*cluster)),
         }
@@ -399,6 +447,17 @@ impl fmt::Display for Wish {
             Ask::TerminateOperation => write!(f, "client of {from} ends the operation {workflow} in {namespace}"),
             Ask::Batch => write!(f, "client of {from} begins the batch job {workflow} in {namespace}"),
             Ask::Unschedule => write!(f, "client of {from} ends the schedule {workflow} in {namespace}"),
+            Ask::UpdateWithStart(program) => {
+                write!(f, "client of {from} updates, with a start, {workflow} in {namespace}: {program}")
+            }
+            Ask::Describe => write!(f, "client of {from} describes {workflow} in {namespace}"),
+            Ask::Query => write!(f, "client of {from} queries {workflow} in {namespace}"),
+            Ask::AwaitUpdate => write!(f, "client of {from} awaits an update of {workflow} in {namespace}"),
+            Ask::BadUpdate => write!(f, "client of {from} sends a bad update to {workflow} in {namespace}"),
+            Ask::ResetFirst => write!(f, "client of {from} resets the first run of {workflow} in {namespace}"),
+            Ask::Retune => write!(f, "client of {from} changes options of activities of {workflow} in {namespace}"),
+            Ask::Prioritize => write!(f, "client of {from} changes the priority of {workflow} in {namespace}"),
+            Ask::Unstick => write!(f, "client of {from} resets the sticky queue of {workflow} in {namespace}"),
             Ask::Delete => write!(f, "client of {from} deletes {workflow} in {namespace}"),
         }
     }

@@ -14,14 +14,12 @@ use crate::{
     world::{Outcome, World},
 };
 
-/// Run both worlds of a seed, that of its shards and that of its quorum. If a promise breaks, the answer is about the one
+/// Run the worlds of a seed: that of its shards, and perhaps one of a quorum. If a promise breaks, the answer is about the one
 /// in which it did.
 #[must_use]
 pub fn seed(seed: u64, keeps_lines: bool) -> Outcome {
     let mut outcome = run(&swarm::plan(seed), keeps_lines, None);
-    if outcome.violation.is_some() {
-        return outcome;
-    }
+    let Some(seed) = swarm::quorum(seed).filter(|_| outcome.violation.is_none()) else { return outcome };
     let mut council = Council::new(seed, keeps_lines);
     let failed = guarded(|| while council.step() {});
     let at = council.elapsed();

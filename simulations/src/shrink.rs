@@ -1,4 +1,4 @@
-//! Makes a failing plan small: whatever can go goes, as long as the same promise breaks.
+//! Makes a failing plan small: whatever can go goes, as long as the same promise breaks in the same way.
 //!
 //! Steps go first, in ever smaller groups; then clusters, namespaces and shards, then noise, then what workflows do, then
 //! time. What went makes other things superfluous, so it begins again until nothing more goes.
@@ -47,6 +47,12 @@ pub fn shrink(plan: &Plan, goes_on: &mut dyn FnMut(&Plan, u64) -> bool) -> Optio
     }
 }
 
+/// The promise, and the first words of what was found, without names and numbers.
+fn cause(violation: &Violation) -> (&'static str, Vec<&str>) {
+    let words = violation.finding.text.split_whitespace();
+    (violation.promise, words.filter(|word| 1 < word.len() && !word.contains(char::is_numeric)).take(6).collect())
+}
+
 struct Search<'a> {
     best: Shrunk,
     goes_on: &'a mut dyn FnMut(&Plan, u64) -> bool,
@@ -68,7 +74,7 @@ impl Search<'_> {
         self.best.tries += 1;
         let outcome = run::run(&plan, false, None);
         let is_smaller = outcome.happenings <= self.best.happenings;
-        let same = |broken: &Violation| is_smaller && broken.promise == self.best.violation.promise;
+        let same = |broken: &Violation| is_smaller && cause(broken) == cause(&self.best.violation);
         match outcome.violation.filter(same) {
             Some(violation) => {
                 self.best.plan = plan;
@@ -206,6 +212,8 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
             | What::Skew(cluster, _)
             | What::Drift(cluster, ..)
             | What::Stall(cluster, _)
+            | What::ForgetOffers(cluster)
+            | What::Doubt(cluster)
             | What::Full(cluster, _) => renumbered(cluster),
             What::Cut(from, to, _)
             | What::Clog(from, to, _)
@@ -242,7 +250,10 @@ fn drop_namespace(plan: &mut Plan, gone: usize) {
 fn program(what: &mut What) -> Option<&mut Program> {
     match what {
         What::Client(wish) => match &mut wish.call {
-            Ask::Start(program) | Ask::SignalWithStart(program) | Ask::Join(program) => Some(program),
+            Ask::Start(program)
+            | Ask::SignalWithStart(program)
+            | Ask::Join(program)
+            | Ask::UpdateWithStart(program) => Some(program),
             _ => None,
         },
         _ => None,
@@ -274,6 +285,8 @@ fn lasts(what: &mut What) -> Option<&mut Duration> {
         | What::Leave(_)
         | What::Remove(_)
         | What::BackUp(_)
+        | What::ForgetOffers(_)
+        | What::Doubt(_)
         | What::Break(..)
         | What::Skew(..) => None,
     }

@@ -93,6 +93,8 @@ pub(crate) fn names(what: &What) -> (Vec<usize>, Option<usize>) {
         | What::Skew(cluster, _)
         | What::Drift(cluster, ..)
         | What::Stall(cluster, _)
+        | What::ForgetOffers(cluster)
+        | What::Doubt(cluster)
         | What::Full(cluster, _) => (vec![*cluster], None),
         What::Cut(from, to, _)
         | What::Clog(from, to, _)

@@ -18,7 +18,11 @@ use replicator::{
 };
 
 use super::{AtRest, Checker, Fact, Finding, Seen, state_of};
-use crate::{store::Store, trace::name};
+use crate::{
+    program::{Extra, Program},
+    store::Store,
+    trace::name,
+};
 
 /// Everything that anybody was told.
 pub(super) struct Acknowledged {
@@ -157,7 +161,9 @@ impl Told {
         let mut told = Self::default();
         for run in store.runs() {
             let state = state_of(store, run)?;
-            if state.execution.start.first_run == run.run {
+            // Where ids are used again, a request is only known while its run is the current one.
+            let program = Program::of_input(state.execution.start.attributes.input.as_ref());
+            if state.execution.start.first_run == run.run && program.option(Extra::Reuse).is_none() {
                 let key = (run.workflow.clone(), state.execution.start.request_id.clone());
                 told.starts.entry(key).or_default().push(run.run);
             }

@@ -16,14 +16,13 @@ impl Checker for Dispatched {
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
-        let Seen::Dispatched { cluster, dispatch, store } = seen else { return Ok(()) };
+        let Seen::Dispatched { cluster, dispatch, state } = seen else { return Ok(()) };
         let found = |text: String| Finding::of(&dispatch.run, format!("cluster {cluster} offers {text}"));
-        let stored = store.run(&dispatch.run).ok_or_else(|| found("a task of a run that it does not have".into()))?;
-        let state = MutableState::decode(stored).map_err(|_| found("a task of a run that cannot be read".into()))?;
+        let state = state.ok_or_else(|| found("a task of a run that it does not have".into()))?;
         if state.execution.phase != Phase::Running {
             return Err(found(format!("a task of a run that is {:?}", state.execution.phase)));
         }
-        if !is_wanted(&state, dispatch) {
+        if !is_wanted(state, dispatch) {
             return Err(found(format!("{:?} {}, which is not pending", dispatch.queue, dispatch.scheduled)));
         }
         Ok(())

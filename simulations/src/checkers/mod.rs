@@ -4,14 +4,19 @@
 mod acknowledged;
 pub(crate) mod agreement;
 mod alone;
+mod answers;
 mod archived;
 mod batched;
 mod booked;
 mod branches;
+mod chained;
 mod confirmed;
+mod described;
 mod dispatched;
+mod given_again;
 mod granted;
 mod kin;
+mod listed;
 pub(crate) mod namespaces;
 mod one_open_run;
 mod operated;
@@ -20,12 +25,17 @@ mod over;
 mod pinned;
 mod planned;
 mod rebuilt;
+mod removed;
 mod repeated;
+mod replay;
+mod retried;
 mod ruled;
 mod scheduled;
 mod tasks;
 mod timers;
 mod unbroken;
+mod unstuck;
+mod verdict;
 mod watermark;
 mod zombies;
 
@@ -38,12 +48,15 @@ use replicator::{
     ids::{EventId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{Dispatch, Report, Transaction},
     namespace::Namespace,
+    time::Timestamp,
     workflow::MutableState,
 };
 
 use crate::{plan::Plan, program::Errand, store::Store};
 
+pub use answers::Exchange;
 pub use granted::Attempt;
+pub use replay::Replay;
 
 /// Something that checkers are shown.
 pub enum Seen<'a> {
@@ -57,6 +70,27 @@ pub enum Seen<'a> {
         runs: &'a [MutableState],
         /// Everything that rests there.
         store: &'a Store,
+    },
+    /// A cluster has decided something about an ordinary workflow, and that is durable.
+    Decided {
+        /// The run before, unless it is new.
+        before: Option<&'a MutableState>,
+        /// The run now.
+        after: &'a MutableState,
+        /// What its history says.
+        replay: &'a Replay<'a>,
+    },
+    /// A shard has answered a request.
+    Answered {
+        /// Both, and the run.
+        exchange: &'a Exchange<'a>,
+    },
+    /// A cluster has removed a run.
+    Gone {
+        /// The run as it was stored last.
+        state: &'a MutableState,
+        /// The cluster's time.
+        now: Timestamp,
     },
     /// A cluster's store was lost, and a copy took its place.
     Restored {
@@ -127,8 +161,8 @@ pub enum Seen<'a> {
         cluster: usize,
         /// The task.
         dispatch: &'a Dispatch,
-        /// Everything that rests there.
-        store: &'a Store,
+        /// Its run, as it is stored.
+        state: Option<&'a MutableState>,
     },
     /// A worker got an attempt.
     Granted {
@@ -281,6 +315,11 @@ fn state_of(store: &Store, run: &RunKey) -> Result<MutableState, Finding> {
     MutableState::decode(stored).map_err(|_| Finding::of(run, "it cannot be read".into()))
 }
 
+/// Whether workers decide what a run does. Schedules, batch jobs and the like have histories of their own kind.
+fn is_ordinary(state: &MutableState) -> bool {
+    state.run.workflow.workflow.as_str().starts_with("order-")
+}
+
 /// Looks after one promise.
 trait Checker {
     /// The promise.
@@ -328,6 +367,14 @@ impl Checkers {
             Box::new(pinned::Pinned::new(plan)),
             Box::new(ruled::Ruled { has_rule: plan.has_rule }),
             Box::new(kin::Kin::new(plan.may_conflict())),
+            Box::new(answers::Answers),
+            Box::new(chained::Chained::new(plan)),
+            Box::new(described::Described::default()),
+            Box::new(given_again::GivenAgain::default()),
+            Box::new(listed::Listed::default()),
+            Box::new(removed::Removed::new(plan)),
+            Box::new(retried::Retried::default()),
+            Box::new(unstuck::Unstuck),
         ])
     }
 
@@ -355,6 +402,20 @@ impl Checkers {
         let promised =
             |checker: &mut Box<dyn Checker + Send>| checker.see(seen).map_err(|finding| (checker.promise(), finding));
         self.0.iter_mut().try_for_each(promised)
+    }
+
+    /// Look at what a cluster has decided about a run, with its history.
+    pub(crate) fn decided(
+        &mut self,
+        before: Option<&MutableState>,
+        after: &MutableState,
+        store: &Store,
+    ) -> Result<(), (&'static str, Finding)> {
+        if !is_ordinary(after) {
+            return Ok(());
+        }
+        let replay = Replay::of(after, store).map_err(|text| (replay::PROMISE, Finding::of(&after.run, text)))?;
+        self.see(&Seen::Decided { before, after, replay: &replay })
     }
 
     /// Look at all clusters once everything is at rest.

@@ -1,7 +1,7 @@
 //! The quorum in a world of its own: members of clusters and witnesses, that fail, sleep, are cut off, lose their disks
 //! and come back, while operators want things. Messages are lost, late and doubled, and no two clocks run alike.
 //!
-//! Every seed has one such world beside the one of its shards. A cluster is here what the quorum sees of it: where it
+//! Some seeds have such a world beside the one of their shards. A cluster is here what the quorum sees of it: where it
 //! believes namespaces to be, and for which it may answer.
 
 mod copies;

@@ -80,6 +80,8 @@ impl Script {
             has_build_ids: false,
             is_eager: false,
             has_rule: false,
+            is_varied: false,
+            memory: None,
             archives: false,
             duration: Duration::from_secs(1),
             steps: vec![Step { at: Duration::ZERO, what: What::Register(0) }],

@@ -17,7 +17,7 @@ use replicator::{
     workflow::MutableState,
 };
 
-use super::{Event, World, calls::Purpose, clients::signal};
+use super::{Event, World, calls::Purpose, requests::signal};
 use crate::{checkers::Seen, plan::workflow_name, trace::Place};
 
 /// A job that a host carries out.

@@ -21,6 +21,7 @@ use replicator::{
 use super::{
     Event, World,
     batches::Part,
+    exchanges::Arrived,
     handlers::Trip,
     number_of,
     shards::NodeId,
@@ -39,6 +40,8 @@ pub(super) struct Call {
     /// Taken when it arrives.
     request: Option<Request>,
     purpose: Purpose,
+    /// While a shard has it.
+    pub(super) arrived: Option<Box<Arrived>>,
 }
 
 /// What the answer is for.
@@ -75,7 +78,7 @@ impl World {
     /// Ask a cluster for something.
     pub(super) fn call(&mut self, from: usize, to: usize, request: Request, purpose: Purpose) {
         let id = CallId(self.fresh());
-        self.calls.insert(id, Call { from, request: Some(request), purpose });
+        self.calls.insert(id, Call { from, request: Some(request), purpose, arrived: None });
         if let Verdict::Deliver(time) = self.network.send(self.now, from, to) {
             self.after(time, Event::Request(id, to));
         }
@@ -96,13 +99,17 @@ impl World {
         if let Some(node) = self.nodes.get_mut(&node_id) {
             node.callers.insert(number, id);
         }
-        let routings = self.routings(to);
+        self.note_arrival(id, node_id, number, &request);
+        let (routings, writes) = (self.routings(to), self.clusters[to].writing.len());
         self.tell(node_id, |core, now| {
             if let Some(routings) = routings {
                 core.know_routings(routings);
             }
             core.handle_request(now, number, request);
         });
+        if let Some(arrived) = self.calls.get_mut(&id).and_then(|call| call.arrived.as_mut()) {
+            arrived.has_own_write = writes < self.clusters[to].writing.len();
+        }
     }
 
     /// The cluster that gets what a workflow wants of another one. If that is in another namespace, it is where the caller
@@ -151,6 +158,14 @@ impl World {
     /// A caller hears the answer, or that there is none.
     pub(super) fn on_answer(&mut self, id: CallId, reply: Option<Reply>) {
         let Some(call) = self.calls.remove(&id) else { return };
+        if let Some(arrived) = call.arrived.filter(|_| self.plan.is_varied) {
+            self.tell(arrived.node, |core, _| core.handle_gone(&arrived.request.workflow, arrived.id));
+            // The shard owes no answer to a question or to a caller that waited for somebody else.
+            let is_excused = self.plan.is_paired || arrived.waits_for_worker() || !arrived.request.call.promises();
+            if let Some(node) = self.nodes.get_mut(&arrived.node).filter(|_| is_excused) {
+                node.callers.remove(&arrived.id);
+            }
+        }
         match call.purpose {
             Purpose::Order(order) => self.on_order_answered(order, reply),
             Purpose::Batch(part, is_noted) => self.on_part_answered(part, is_noted, reply),

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use replicator::shard::Shard;
+
 use super::{Event, World};
 use crate::{plan::What, random::Range, trace::Place};
 
@@ -63,6 +65,11 @@ impl World {
                 let ticks = (time.as_nanos() / DRIFT_TICK.as_nanos()) as u32;
                 self.on_drift(cluster, millionths, ticks);
             }
+            What::ForgetOffers(cluster) => {
+                self.clusters[cluster].matching.forget();
+                self.tell_all(cluster, Shard::offer_again);
+            }
+            What::Doubt(cluster) => self.tell_all(cluster, Shard::doubt),
             What::Stall(cluster, time) => {
                 let here = &mut self.clusters[cluster];
                 here.stalled_until = here.stalled_until.max(now + time);

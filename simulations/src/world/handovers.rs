@@ -29,6 +29,8 @@ pub(super) struct Running {
     cluster: usize,
     terms: Terms,
     core: Handover,
+    /// Whether an operator has stopped it.
+    is_aborted: bool,
 }
 
 /// What happens to a handover.
@@ -73,7 +75,7 @@ impl World {
             max_pause: MAX_PAUSE,
         };
         let core = Handover::new(self.local(cluster), terms.clone());
-        let running = Running { id: self.fresh(), cluster, terms, core };
+        let running = Running { id: self.fresh(), cluster, terms, core, is_aborted: false };
         self.after(TICK, Event::Handover(number, running.id, News::Tick));
         self.handovers.insert(number, running);
         self.go_on(number);
@@ -83,6 +85,7 @@ impl World {
     pub(super) fn abort_handover(&mut self, number: usize) {
         if let Some(running) = self.handovers.get_mut(&number) {
             running.core.abort();
+            running.is_aborted = true;
             self.go_on(number);
         }
     }
@@ -179,6 +182,9 @@ impl World {
         let Some(running) = self.handovers.remove(&number) else { return };
         let place = Place::Cluster(running.cluster);
         self.note(place, "handover", None, format_args!("of namespace {number}: {outcome:?}"));
+        if !running.is_aborted {
+            self.check_handover(outcome);
+        }
         self.coverage.hit(match outcome {
             Outcome::Moved { .. } => "path: handover, moved",
             Outcome::Kept { .. } => "path: handover, kept",

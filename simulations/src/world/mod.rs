@@ -8,19 +8,24 @@ mod archive;
 mod batches;
 mod calls;
 mod clients;
+mod edits;
 mod endings;
+mod exchanges;
 mod faults;
 mod handlers;
 mod handovers;
 mod namespaces;
 mod paths;
+mod promptness;
 mod removals;
+mod requests;
 mod rest;
 mod restore;
 mod rollouts;
 mod schedules;
 mod shards;
 mod silence;
+mod status;
 mod storage;
 mod streams;
 mod updates;
@@ -29,6 +34,7 @@ mod workers;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fmt,
+    sync::Arc,
     time::Duration,
 };
 
@@ -70,6 +76,8 @@ pub struct World {
     steps: VecDeque<What>,
     /// Whether hosts may take shards from each other.
     has_rivals: bool,
+    /// Whether nothing breaks in this world.
+    is_faultless: bool,
     now: Timestamp,
     agenda: Agenda<Event>,
     clusters: Vec<Cluster>,
@@ -97,6 +105,8 @@ pub struct World {
     is_calm: bool,
     /// Runs that no cluster had any more when a store was restored.
     lost_runs: BTreeSet<RunId>,
+    /// Until when a worker may have a workflow task of each run.
+    busy_until: BTreeMap<RunId, Timestamp>,
     next_id: u64,
     at_this_moment: u64,
     trace: Trace,
@@ -134,6 +144,10 @@ struct Cluster {
     unasked: BTreeSet<usize>,
     /// Where each stored run stands.
     runs: BTreeMap<RunKey, Standing>,
+    /// How many runs it has removed.
+    removed: u64,
+    /// The stored runs, decoded.
+    states: BTreeMap<RunKey, Arc<MutableState>>,
     random: Random,
 }
 
@@ -264,6 +278,8 @@ enum Event {
     Wake(usize),
     /// Faults end.
     Heal,
+    /// Is anything late, and do shards say how they stand? This changes nothing.
+    Inspect,
     /// Is everything at rest?
     Look,
     /// Clients signal what waits for signals.
@@ -275,7 +291,7 @@ impl World {
     #[must_use]
     pub fn new(mut plan: Plan, keeps_lines: bool) -> Self {
         let seed = plan.seed;
-        let has_rivals = plan.has_rivals();
+        let (has_rivals, is_faultless) = (plan.has_rivals(), plan.is_faultless());
         let checkers = Checkers::new(&plan);
         let steps = std::mem::take(&mut plan.steps);
         let clusters: Vec<Cluster> = (0..plan.clusters()).map(|number| Cluster::new(&plan, number)).collect();
@@ -290,6 +306,7 @@ impl World {
         let mut world = Self {
             steps: VecDeque::new(),
             has_rivals,
+            is_faultless,
             now: BEGIN,
             agenda: Agenda::default(),
             nodes: BTreeMap::new(),
@@ -313,6 +330,7 @@ impl World {
             is_healed: false,
             is_calm: false,
             lost_runs: BTreeSet::new(),
+            busy_until: BTreeMap::new(),
             next_id: 0,
             at_this_moment: 0,
             trace: Trace::new(BEGIN, keeps_lines),
@@ -327,6 +345,7 @@ impl World {
             world.start_cluster(cluster);
         }
         world.agenda.put(BEGIN + world.plan.duration, Event::Heal);
+        world.agenda.put(BEGIN, Event::Inspect);
         for step in steps {
             world.agenda.put(BEGIN + step.at, Event::Step);
             world.steps.push_back(step.what);
@@ -404,6 +423,7 @@ impl World {
             Event::Retire(node) => self.end_node(node),
             Event::Wake(cluster) => self.wake(cluster),
             Event::Heal => self.heal(),
+            Event::Inspect => self.inspect(),
             Event::Look => self.look(),
             Event::Nudge => self.nudge(),
         }
@@ -534,6 +554,8 @@ impl Cluster {
             backup: None,
             unasked: BTreeSet::new(),
             runs: BTreeMap::new(),
+            removed: 0,
+            states: BTreeMap::new(),
             random: Random::of(plan.seed, "cluster", number as u64),
         }
     }

@@ -13,7 +13,7 @@ use replicator::{
     ids::NamespaceId,
     namespace::{
         Federation, Namespace,
-        merge::{Known, merge},
+        merge::{Known, merge, passed_on},
         replication,
         update::update,
     },
@@ -22,6 +22,7 @@ use replicator::{
 
 use super::{Event, Tenant, World, first_version};
 use crate::{
+    checkers::Finding,
     network::Verdict,
     plan::{Kind, tenant_name},
     trace::{Place, name},
@@ -94,7 +95,11 @@ impl World {
         let merged = merge(Known { by_id: old, by_name: old }, task, &name(cluster).into());
         if let Some(new) = merged.expect("told by a cluster of ours") {
             let (active, version) = (new.active.clone(), new.failover_version);
+            let is_passed_on = passed_on(old, &new, task).is_some();
             here.records.insert(id, new);
+            if let Some(number) = self.tenant_of(id).filter(|_| is_passed_on) {
+                self.publish(cluster, number);
+            }
             self.note(Place::Cluster(cluster), "learns", None, format_args!("active in {active} under {version}"));
             self.announce(cluster, id);
             self.resume_if_asked(cluster, id);
@@ -133,6 +138,9 @@ impl World {
         let mut request = UpdateNamespaceRequest::default();
         request.update_info.get_or_insert_default().description = format!("as of {}", self.now.0);
         self.update(by, id, &request);
+        if self.plan.is_varied {
+            self.change_settings(by, id);
+        }
         self.announce(by, id);
         self.publish(by, number);
     }
@@ -233,7 +241,11 @@ impl World {
         let mut request = UpdateNamespaceRequest::default();
         request.replication_config.get_or_insert_default().active_cluster_name = name(to).into();
         self.update(decides, id, &request);
-        let version = self.clusters[decides].records[&id].failover_version;
+        let record = &self.clusters[decides].records[&id];
+        let version = record.failover_version;
+        if record.failover_history.last().is_none_or(|(_, last)| *last != version) {
+            self.find(super::edits::PROMISE, Finding::of_all(format!("the record does not list failover {version}")));
+        }
         self.note(
             Place::Cluster(decides),
             "failover",

@@ -22,6 +22,7 @@ use crate::{
         namespaces::told,
     },
     plan::{Ask, Wish},
+    program::{Do, Program},
     trace::{Place, name},
 };
 
@@ -65,39 +66,30 @@ impl World {
                 let Ok(workflow) = name.trim_start_matches("order-").parse() else { continue };
                 let wish = |call| Wish { from: tenant.active, namespace: number, workflow, call };
                 if is_schedule {
-                    if self.has_acted(tenant.active, run) && !self.waits_for(&run.workflow, Some(&Ask::Unschedule)) {
+                    if self.has_acted(tenant.active, run) && !self.waits_for(&run.workflow, &Ask::Unschedule) {
                         wishes.push(wish(Ask::Unschedule));
                     }
                     continue;
                 }
-                // Who still waits for an answer may wait for that.
-                for (begins, ends) in [(Ask::Pause, Ask::Unpause), (Ask::Rest, Ask::GoOn)] {
-                    let is_ruled = self.plan.has_rule && begins == Ask::Pause;
-                    if (is_ruled || self.was_asked(&run.workflow, &begins))
-                        && !self.waits_for(&run.workflow, Some(&ends))
-                    {
-                        wishes.push(wish(ends));
-                    }
-                }
-                if !self.waits_for(&run.workflow, None) {
-                    wishes.push(wish(if self.has_lost_child(tenant.active, run) {
-                        Ask::Terminate
-                    } else {
-                        Ask::Signal
-                    }));
-                }
+                let state = &self.clusters[tenant.active].states[run];
+                let wanted = [
+                    (Ask::Unpause, state.activities.table.iter().any(|(_, activity)| activity.control.pause.is_some())),
+                    (Ask::GoOn, state.execution.options.pause.is_some()),
+                    (Ask::Terminate, self.has_lost_child(tenant.active, run)),
+                    (Ask::Signal, waits_for_signal(state)),
+                ];
+                let wanted =
+                    wanted.into_iter().filter(|(call, is_wanted)| *is_wanted && !self.waits_for(&run.workflow, call));
+                wishes.extend(wanted.map(|(call, _)| wish(call)));
             }
         }
         wishes.into_iter().for_each(|wish| self.order(wish));
-        // A run cannot end while it has a signal that its worker has not seen. So slow workers get time between two.
-        let healed_for = self.now.since(super::BEGIN + self.plan.duration);
-        self.after(if healed_for < SLOW_AFTER { NUDGE_EVERY } else { NUDGE_LATER }, Event::Nudge);
+        self.after(NUDGE_EVERY, Event::Nudge);
     }
 
     /// Whether a run waits for a child that was lost with a store before any peer had it. An operator has to end it.
     fn has_lost_child(&self, cluster: usize, run: &RunKey) -> bool {
-        let stored = self.clusters[cluster].store.run(run).filter(|_| self.is_calm);
-        let Some(state) = stored.and_then(|stored| MutableState::decode(stored).ok()) else { return false };
+        let Some(state) = self.clusters[cluster].states.get(run).filter(|_| self.is_calm) else { return false };
         state.ties.table.iter().any(|(_, tie)| {
             matches!(&tie.what, What::Child(Child { started: Some((_, child)), .. }) if self.lost_runs.contains(child))
         })
@@ -115,7 +107,7 @@ impl World {
             if let Err((promise, finding)) = self.checkers.rest(&at_rest) {
                 self.find(promise, finding);
             }
-            return;
+            return self.check_quiet();
         };
         let healed_for = self.now.since(super::BEGIN + self.plan.duration);
         if healed_for > CALM_AFTER && !std::mem::replace(&mut self.is_calm, true) {
@@ -130,6 +122,9 @@ impl World {
 
     /// What is not at rest.
     fn unrest(&self) -> Option<String> {
+        if !self.steps.is_empty() {
+            return Some("the plan has more steps".into());
+        }
         if let Some(number) = self.handovers.keys().next() {
             return Some(format!("namespace {number} is being handed over"));
         }
@@ -204,6 +199,9 @@ impl World {
             if !node.core.is_ready() {
                 return Some(format!("{}/{} is not ready", name(node.cluster), node.shard));
             }
+            if self.plan.is_varied && !node.callers.is_empty() {
+                return Some(format!("{}/{} owes a caller its answer", name(node.cluster), node.shard));
+            }
             if node.core.is_recovering() {
                 let wanted: Vec<_> = node.core.seeding().collect();
                 return Some(format!("{}/{} is catching up, and wants {wanted:?}", name(node.cluster), node.shard));
@@ -229,6 +227,17 @@ impl World {
     }
 }
 
+/// Whether a run waits for nothing but a signal. A signal to any other run could wake one that is stuck by a mistake.
+fn waits_for_signal(state: &MutableState) -> bool {
+    let Program(steps) = Program::of_input(state.execution.start.attributes.input.as_ref());
+    let mut own = steps.iter().take_while(|step| **step != Do::Again);
+    state.workflow_task.pending.is_none()
+        && !state.execution.backoff_pending
+        && state.timers.table.is_empty()
+        && state.activities.table.is_empty()
+        && own.any(|step| matches!(step, Do::Signals(wanted) if state.signals.count < i64::from(*wanted)))
+}
+
 /// What a reason is about: the workflow that it begins with.
 fn reason_of(reason: &str) -> Finding {
     let first = reason.split(' ').next().filter(|word| word.starts_with("order-"));
@@ -239,9 +248,6 @@ fn reason_of(reason: &str) -> Finding {
 const CALM_AFTER: Duration = Duration::from_secs(30);
 /// How often clients signal what waits.
 const NUDGE_EVERY: Duration = Duration::from_secs(1);
-/// How often they get them once so much time has passed.
-const NUDGE_LATER: Duration = Duration::from_secs(10);
-const SLOW_AFTER: Duration = Duration::from_secs(60);
 /// How often it is looked whether everything is at rest.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Everything must be at rest so long after the last fault. Retries of what failed before may be a minute apart.

@@ -50,6 +50,7 @@ impl World {
         let runs: Vec<MutableState> = here.store.runs().map(|run| stored(&here.store, run)).collect();
         let before = std::mem::take(&mut here.runs);
         here.runs = runs.iter().map(|state| (state.run.clone(), Standing::of(state))).collect();
+        here.states = runs.iter().map(|state| (state.run.clone(), state.clone().into())).collect();
         let seen = Seen::Restored { cluster, runs: &runs, store: &here.store, lost: &lost };
         if let Err((promise, finding)) = self.checkers.see(&seen) {
             self.find(promise, finding);

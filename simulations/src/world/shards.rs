@@ -26,6 +26,7 @@ use super::{
 use crate::{
     checkers::Seen,
     plan::tenant_name,
+    program::mistakes::LARGEST,
     random::Range,
     trace::{Place, name},
 };
@@ -59,10 +60,14 @@ impl World {
         let id = NodeId(self.fresh());
         let seed = self.plan.seed ^ (id.0 << 20);
         let mut core = Shard::new(ShardId(shard), self.clusters[cluster].topology.clone(), seed);
-        let limits = RunLimits { other_namespaces: true, ..RunLimits::default() };
+        let limits = RunLimits { other_namespaces: true, blob: LARGEST, ..RunLimits::default() };
         core.limit_runs(Limits { usual: limits, ..Limits::default() }.into());
         let endpoints = (0..self.plan.namespaces.len() as u32).map(|number| (tenant_name(number), number.to_string()));
         core.know_endpoints(std::sync::Arc::new(endpoints.collect()));
+        if let Some(bytes) = self.plan.memory {
+            core.limit_cache(bytes);
+            core.limit_tail(bytes);
+        }
         if self.has_rivals {
             core = core.with_rivals();
         }
@@ -110,6 +115,16 @@ impl World {
         self.drain(id);
     }
 
+    /// The same for every shard of a cluster.
+    pub(super) fn tell_all(&mut self, cluster: usize, input: fn(&mut Shard, Timestamp)) {
+        self.clusters[cluster].owners.clone().into_iter().flatten().for_each(|owner| self.tell(owner, input));
+    }
+
+    /// Whether a host still has its shard, so that the store shows what it knows.
+    pub(super) fn is_owner(&self, id: NodeId) -> bool {
+        self.nodes.get(&id).is_some_and(|node| node.range == self.clusters[node.cluster].store.range(node.shard))
+    }
+
     pub(super) fn on_timeout(&mut self, id: NodeId, arming: u64) {
         if self.nodes.get(&id).is_some_and(|node| node.armed.1 == arming) {
             self.tell(id, |core, now| core.handle_timeout(now));
@@ -146,6 +161,7 @@ impl World {
                 Output::Commit(transaction) => self.write(id, transaction),
                 Output::Reply(request, reply) => {
                     if let Some(call) = node.callers.remove(&request) {
+                        self.show_exchange(call, cluster, &reply);
                         self.reply(call, cluster, reply);
                     }
                 }
@@ -160,7 +176,7 @@ impl World {
                 Output::Dispatch(dispatch) => self.dispatch(id, cluster, dispatch),
                 Output::Withdraw(run, scheduled) => self.clusters[cluster].matching.withdraw(&run, scheduled),
                 Output::Frame(key, frame) => self.send_frame(id, key, *frame),
-                Output::Notify(_) => {}
+                Output::Notify(notification) => self.check_notification(id, cluster, &notification),
                 Output::Handover(namespace, progress) => {
                     if progress == HandoverProgress::Drained {
                         self.on_drained(id, namespace);
@@ -209,10 +225,13 @@ impl World {
 
     fn dispatch(&mut self, id: NodeId, cluster: usize, dispatch: Dispatch) {
         let here = &self.clusters[cluster];
-        let shard = self.nodes[&id].shard;
         // What another host has taken over stands as that one left it.
-        if self.nodes[&id].range == here.store.range(shard) {
-            let seen = Seen::Dispatched { cluster, dispatch: &dispatch, store: &here.store };
+        if self.is_owner(id) {
+            let seen = Seen::Dispatched {
+                cluster,
+                dispatch: &dispatch,
+                state: here.states.get(&dispatch.run).map(AsRef::as_ref),
+            };
             if let Err((promise, finding)) = self.checkers.see(&seen) {
                 self.find(promise, finding);
             }
@@ -242,6 +261,7 @@ impl World {
             }
             other => self.note(place, "reports", subject.as_ref(), format_args!("{other:?}")),
         }
+        self.check_report(report);
         self.show(&Seen::Reported { cluster, report });
     }
 

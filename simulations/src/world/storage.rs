@@ -1,14 +1,16 @@
 //! What happens between a shard and its store: how long writes and reads take, in which order they finish, which are
 //! lost, and which have an unknown outcome.
 
+use std::sync::Arc;
+
 use replicator::{
-    ids::WorkflowId,
+    ids::{RunKey, WorkflowId},
     io::{CommitOutcome, Load, LoadId, Loaded, RunChange, Transaction, TransactionId},
-    task::{Category, HistoryTask, TaskKind},
+    task::{Category, HistoryTask, ReplicationTask, TaskKind},
     workflow::MutableState,
 };
 
-use super::{Event, Standing, World, paths, shards::NodeId};
+use super::{Event, INCREMENT, Standing, World, first_version, paths, shards::NodeId};
 use crate::{
     checkers::{Finding, Seen},
     trace::{Place, name},
@@ -90,7 +92,7 @@ impl World {
         let outcome = self.clusters[cluster].store.write(transaction);
         let place = Place::Shard(cluster, transaction.shard.0);
         let subject = workflow_of(transaction);
-        let (now, id) = (self.now, transaction.id.0);
+        let (now, local, id) = (self.now, self.local(cluster), transaction.id.0);
         self.trace.note(now, place, "durable", subject.as_ref(), format_args!("{id} {outcome:?}"));
         match outcome {
             CommitOutcome::ConditionFailed => {
@@ -108,6 +110,7 @@ impl World {
         for write in &transaction.runs {
             if matches!(write.change, RunChange::Delete { .. }) {
                 here.runs.remove(&write.run);
+                here.removed += 1;
                 continue;
             }
             let stored = here.store.run(&write.run).expect("it was just written");
@@ -124,7 +127,18 @@ impl World {
             self.coverage.hit("path: run removed that another cluster may have open");
         }
         let seen = Seen::Committed { cluster, transaction, runs: &runs, store: &here.store };
-        if let Err((promise, finding)) = self.checkers.see(&seen) {
+        let mut judged = self.checkers.see(&seen);
+        for run in transaction.removed() {
+            let Some(state) = here.states.remove(run) else { continue };
+            judged = judged.and_then(|()| self.checkers.see(&Seen::Gone { state: &state, now: local }));
+        }
+        for after in runs.into_iter().map(Arc::new) {
+            let before = here.states.insert(after.run.clone(), after.clone());
+            if is_decided_here(cluster, transaction, &after.run) {
+                judged = judged.and_then(|()| self.checkers.decided(before.as_deref(), &after, &here.store));
+            }
+        }
+        if let Err((promise, finding)) = judged {
             self.find(promise, finding);
         }
         outcome
@@ -246,6 +260,20 @@ impl std::fmt::Display for Summary<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a transaction has news of a run for all peers. One that follows a peer has none.
+fn is_decided_here(cluster: usize, transaction: &Transaction, run: &RunKey) -> bool {
+    transaction.tasks.iter().any(|task| match &task.kind {
+        TaskKind::Replication(ReplicationTask::History(stretch)) if stretch.to.is_none() => {
+            task.run == *run || stretch.new_run.as_ref().is_some_and(|(next, _)| *next == run.run)
+        }
+        // A cluster passes some attempts of others on.
+        TaskKind::Replication(ReplicationTask::SyncActivity { to: None, .. }) => {
+            task.run == *run && task.version.0 % INCREMENT == first_version(cluster).0
+        }
+        _ => false,
+    })
 }
 
 /// The workflow that a transaction is about.

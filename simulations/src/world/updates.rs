@@ -1,4 +1,5 @@
-//! What workers say about updates: they accept each, and complete some at once and the others with their next task.
+//! What workers say about updates: they reject bad ones. Of the others they complete some at once, and the rest with
+//! their next task.
 
 use prost::Name;
 use proto::temporal::api::{
@@ -6,7 +7,7 @@ use proto::temporal::api::{
     enums::v1::CommandType,
     history::v1::{HistoryEvent, history_event::Attributes as Event},
     protocol::v1::Message,
-    update::v1::{Acceptance, Meta, Outcome, Response, outcome},
+    update::v1::{Acceptance, Meta, Outcome, Rejection, Response, outcome},
 };
 use replicator::{history::event::brings_update, io::StartedWorkflowTask};
 
@@ -16,6 +17,7 @@ use crate::program;
 pub(super) fn answer_updates(task: &StartedWorkflowTask, history: &[&HistoryEvent]) -> (Vec<Command>, Vec<Message>) {
     let Open { admitted, accepted } = Open::of(history);
     let sent = task.messages.iter().map(|message| message.protocol_instance_id.clone());
+    let (bad, sent): (Vec<_>, Vec<_>) = sent.partition(|id| id.ends_with(program::BAD_UPDATE));
     let new = admitted.into_iter().chain(sent).enumerate().flat_map(|(number, id)| {
         let accepted = Acceptance {
             accepted_request_message_id: format!("{id}/request"),
@@ -26,7 +28,13 @@ pub(super) fn answer_updates(task: &StartedWorkflowTask, history: &[&HistoryEven
         [Some(accepted), (number % 2 == 0).then(|| complete(&id))].into_iter().flatten()
     });
     let messages: Vec<Message> = accepted.iter().map(|id| complete(id)).chain(new).collect();
-    (messages.iter().map(place).collect(), messages)
+    let commands = messages.iter().map(place).collect();
+    let rejection = Rejection {
+        rejected_request: Some(Default::default()),
+        failure: Some(program::failure("it is bad")),
+        ..Default::default()
+    };
+    (commands, bad.iter().map(|id| message(id, "rejected", &rejection)).chain(messages).collect())
 }
 
 /// Updates without an outcome, as the history tells.

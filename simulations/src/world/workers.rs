@@ -6,8 +6,9 @@ use std::time::Duration;
 use proto::temporal::api::{
     command::v1::command,
     common::v1::Payloads,
-    enums::v1::WorkflowTaskFailedCause,
+    enums::v1::{EventType, QueryResultType, WorkflowTaskFailedCause},
     history::v1::history_event::Attributes,
+    query::v1::WorkflowQueryResult,
     taskqueue::v1::{StickyExecutionAttributes, TaskQueue},
     workflowservice::v1 as api,
 };
@@ -21,7 +22,7 @@ use replicator::{
 use super::{
     Event, World,
     calls::Purpose,
-    clients::signal,
+    requests::signal,
     rollouts::{self, Worker},
     updates::answer_updates,
 };
@@ -30,7 +31,7 @@ use crate::{
     checkers::{Attempt, Fact, Seen},
     network::Verdict,
     plan::workflow_name,
-    program::{self, Errand, Program},
+    program::{self, Errand, Program, mistakes},
     random::Range,
     trace::{Place, name},
 };
@@ -57,6 +58,9 @@ pub(super) struct Job {
     tries: u32,
     /// What will be true when it is acknowledged.
     fact: Option<Fact>,
+    /// The heartbeats that the worker sends first.
+    beats: u64,
+    worker: Worker,
 }
 
 impl World {
@@ -64,12 +68,18 @@ impl World {
     pub(super) fn offer_later(&mut self, cluster: usize, run: RunKey, scheduled: EventId, ticket: u64) {
         let incarnation = self.clusters[cluster].incarnation;
         let delay = self.random.workers.duration(self.plan.workers.poll);
+        self.note_busy(&run, delay + STICKY_TIME);
         if self.random.workers.chance(self.plan.workers.repeat) {
             self.coverage.hit("path: offer repeated");
             let again = delay + self.random.workers.duration(Range::millis(0, 200));
             self.after(again, Event::Offer(cluster, incarnation, run.clone(), scheduled, ticket));
         }
         self.after(delay, Event::Offer(cluster, incarnation, run, scheduled, ticket));
+    }
+
+    fn note_busy(&mut self, run: &RunKey, time: Duration) {
+        let until = self.busy_until.entry(run.run).or_default();
+        *until = (*until).max(self.now + time + PUT_OFF * 2);
     }
 
     pub(super) fn on_offer(&mut self, cluster: usize, incarnation: u64, run: &RunKey, scheduled: EventId, ticket: u64) {
@@ -82,7 +92,7 @@ impl World {
             return self.carry_on(cluster, run, scheduled, ticket);
         }
         let request_id = format!("poll-{}", self.fresh());
-        let identity = format!("worker of {}", name(cluster));
+        let identity = request_id.clone();
         let queue = |name: &String| Some(TaskQueue { name: name.clone(), ..TaskQueue::default() });
         let worker = self.worker_for(cluster, &dispatch);
         let call = match &dispatch.queue {
@@ -131,16 +141,32 @@ impl World {
             Some(Ok(response)) => {
                 here.matching.remove(&run, scheduled, ticket);
                 self.show_grant(cluster, &run, scheduled, &request_id, &response);
-                self.hand_over(cluster, run, response, worker);
+                self.hand_over(cluster, run, response, worker, request_id);
             }
         }
     }
 
-    fn take_eagerly(&mut self, cluster: usize, run: &RunKey, task: StartedActivity) {
+    fn take_eagerly(&mut self, cluster: usize, run: &RunKey, task: StartedActivity, identity: String) {
         self.coverage.hit("path: activity taken eagerly");
         let (scheduled, response) = (task.scheduled, Response::ActivityTask(Box::new(task)));
         self.show_grant(cluster, run, scheduled, "the worker that scheduled it", &response);
-        self.hand_over(cluster, run.clone(), response, Worker::default());
+        self.hand_over(cluster, run.clone(), response, Worker::default(), identity);
+    }
+
+    /// A worker has got a workflow task with the answer to another call.
+    pub(super) fn go_on_with(
+        &mut self,
+        cluster: usize,
+        task: Box<StartedWorkflowTask>,
+        worker: Worker,
+        identity: String,
+    ) {
+        self.hand_over(cluster, task.view.run.clone(), Response::WorkflowTask(task), worker, identity);
+    }
+
+    /// Whether a worker does something unusual. `chance`: in a million.
+    fn varies(&mut self, chance: u32) -> bool {
+        self.plan.is_varied && !self.is_healed && self.random.workers.chance(chance)
     }
 
     fn show_grant(&mut self, cluster: usize, run: &RunKey, scheduled: EventId, request_id: &str, response: &Response) {
@@ -151,7 +177,10 @@ impl World {
     }
 
     /// What was taken goes to its worker, who may never get it.
-    fn hand_over(&mut self, cluster: usize, run: RunKey, response: Response, worker: Worker) {
+    fn hand_over(&mut self, cluster: usize, run: RunKey, response: Response, worker: Worker, identity: String) {
+        if matches!(response, Response::WorkflowTask(_)) {
+            self.note_busy(&run, program::WORKFLOW_TASK_TIME);
+        }
         let region = self.random.workers.index(self.clusters.len());
         let way = self.network.send(self.now, cluster, region);
         let vanishes = self.random.workers.chance(self.plan.workers.vanish);
@@ -168,16 +197,19 @@ impl World {
             _ => None,
         };
         let (work, time) = match response {
-            Response::WorkflowTask(task) => {
-                (self.think(cluster, &run, &task, worker), self.random.workers.duration(self.plan.workers.think))
-            }
+            Response::WorkflowTask(task) => (
+                self.think(cluster, &run, &task, &worker, identity),
+                self.random.workers.duration(self.plan.workers.think),
+            ),
             Response::ActivityTask(task) => {
-                (self.act(&run, &task), self.random.workers.duration(self.plan.workers.act))
+                (self.act(&run, &task, identity), self.random.workers.duration(self.plan.workers.act))
             }
             _ => return,
         };
         let (call, fact) = work;
-        let job = Job { region, to: region, run, before, call, tries: 0, fact };
+        let beats =
+            if claim_of(&call).is_some() && self.varies(300_000) { 1 + self.random.workers.below(3) } else { 0 };
+        let job = Job { region, to: region, run, before, call, tries: 0, fact, beats, worker };
         self.after(way + time, Event::Work(Box::new(job)));
     }
 
@@ -187,12 +219,12 @@ impl World {
         cluster: usize,
         run: &RunKey,
         task: &StartedWorkflowTask,
-        worker: Worker,
+        worker: &Worker,
+        identity: String,
     ) -> (Call, Option<Fact>) {
         let branch = &task.view.histories.current().branch;
         let stored = self.clusters[cluster].store.events(branch, EventId::FIRST, task.view.next_event_id);
         let history: Vec<_> = stored.flat_map(|batch| batch.iter()).chain(&task.transient).collect();
-        let identity = format!("worker of {}", name(cluster));
         if self.random.workers.chance(self.plan.workers.fail) {
             let cause = WorkflowTaskFailedCause::WorkflowWorkerUnhandledFailure.into();
             let failed = api::RespondWorkflowTaskFailedRequest { cause, identity, ..Default::default() };
@@ -203,6 +235,12 @@ impl World {
             _ => None,
         };
         let (mut commands, messages) = answer_updates(task, &history);
+        let signals = history.iter().filter(|event| event.event_type() == EventType::WorkflowExecutionSignaled).count();
+        let answer = || WorkflowQueryResult {
+            result_type: QueryResultType::Answered.into(),
+            answer: Some(program::payloads(signals.to_string().into_bytes())),
+            ..Default::default()
+        };
         commands.extend(Program::of_input(input.as_ref()).decide(history));
         if commands
             .iter()
@@ -220,7 +258,19 @@ impl World {
             worker_task_queue: Some(TaskQueue { name: format!("sticky-{}", name(cluster)), ..TaskQueue::default() }),
             schedule_to_start_timeout: Some(proto_duration(STICKY_TIME)),
         });
+        // Some mistakes end the run. The callers of a Nexus handler count on its own end.
+        let is_handler = self.clusters[cluster]
+            .states
+            .get(run)
+            .is_none_or(|state| !state.execution.start.attributes.completion_callbacks.is_empty());
+        let is_careless =
+            !is_handler && self.varies(60_000) && mistakes::spoil(&mut commands, &mut self.random.workers);
         let completion = api::RespondWorkflowTaskCompletedRequest {
+            query_results: task.queries.keys().map(|id| (id.clone(), answer())).collect(),
+            return_new_workflow_task: self.varies(500_000),
+            force_create_new_workflow_task: self.varies(30_000),
+            #[allow(deprecated, reason = "older workers still send it")]
+            binary_checksum: if is_careless { mistakes::CARELESS.into() } else { String::new() },
             commands,
             messages,
             identity,
@@ -235,16 +285,17 @@ impl World {
         (Call::CompleteWorkflowTask(task.claim.clone(), Box::new(completion)), Some(fact))
     }
 
-    fn act(&mut self, run: &RunKey, task: &StartedActivity) -> (Call, Option<Fact>) {
+    fn act(&mut self, run: &RunKey, task: &StartedActivity, identity: String) -> (Call, Option<Fact>) {
         let attempt = task.attempt;
         let activity = ActivityClaim::Task { scheduled: task.scheduled, attempt, version: task.version };
-        let identity = "worker".to_owned();
         if attempt > 1 {
             self.coverage.hit("path: activity retried");
         }
-        if self.random.workers.chance(self.plan.workers.fail) {
+        let is_tried = task.poll.activity_id.ends_with("try");
+        if self.random.workers.chance(self.plan.workers.fail) || is_tried && self.varies(600_000) {
             let failure = Some(Box::new(program::failure("it did not work")));
-            return (Call::FailActivity { activity, failure, last_heartbeat: None, identity }, None);
+            let last_heartbeat = self.varies(300_000).then(|| program::payloads(identity.clone().into_bytes()));
+            return (Call::FailActivity { activity, failure, last_heartbeat, identity }, None);
         }
         if self.random.workers.chance(self.plan.workers.fail) {
             let details = Some(program::payloads(b"halfway".to_vec()));
@@ -278,7 +329,7 @@ impl World {
                 self.show(&Seen::Asked { workflow, request_id });
                 Request { workflow: workflow.clone(), run: None, call: signal(workflow, request_id) }
             }
-            None => Request { workflow: job.run.workflow.clone(), run: Some(job.run.run), call: job.call.clone() },
+            None => Request { workflow: job.run.workflow.clone(), run: Some(job.run.run), call: job.next_call() },
         };
         let (from, to) = (job.region, job.to);
         self.call(from, to, request, Purpose::Job(Box::new(job)));
@@ -293,12 +344,30 @@ impl World {
                 }
                 return self.on_work(job);
             }
+            Some(Ok(Response::Heartbeat { cancel_requested, .. })) if 0 < job.beats => {
+                self.coverage.hit("path: activity goes on after a heartbeat");
+                job.beats -= 1;
+                if let Some((activity, identity)) = claim_of(&job.call).filter(|_| cancel_requested) {
+                    self.coverage.hit("path: activity cancelled");
+                    (job.call, job.fact, job.beats) =
+                        (Call::CancelActivity { activity, details: None, identity }, None, 0);
+                }
+                Range::millis(1, 1_200)
+            }
             Some(Ok(response)) => {
-                if let Some(fact) = &job.fact {
+                let is_forgotten = matches!(response, Response::WorkflowTaskCompleted { reset_to: Some(_), .. });
+                if let Some(fact) = job.fact.as_ref().filter(|_| !is_forgotten) {
                     self.show(&Seen::Acknowledged { fact });
                 }
-                if let Response::WorkflowTaskCompleted { activities, .. } = response {
-                    activities.into_iter().for_each(|task| self.take_eagerly(job.to, &job.run, task));
+                if let Response::WorkflowTaskCompleted { activities, next, .. } = response
+                    && let Call::CompleteWorkflowTask(_, completion) = job.call
+                {
+                    activities
+                        .into_iter()
+                        .for_each(|task| self.take_eagerly(job.to, &job.run, task, completion.identity.clone()));
+                    if let Some(task) = next {
+                        self.go_on_with(job.to, task, job.worker, completion.identity);
+                    }
                 }
                 return;
             }
@@ -324,6 +393,26 @@ impl World {
     pub(super) fn heal_workers(&mut self) {
         self.plan.workers.vanish = 0;
         self.plan.workers.fail = 0;
+    }
+}
+
+impl Job {
+    fn next_call(&self) -> Call {
+        let Some((activity, identity)) = claim_of(&self.call).filter(|_| 0 < self.beats) else {
+            return self.call.clone();
+        };
+        let details = Some(program::payloads(format!("{identity}: {} to go", self.beats).into_bytes()));
+        Call::HeartbeatActivity { activity, details, identity }
+    }
+}
+
+/// The attempt that a call ends, and its worker.
+fn claim_of(call: &Call) -> Option<(ActivityClaim, String)> {
+    match call {
+        Call::CompleteActivity { activity, identity, .. } | Call::FailActivity { activity, identity, .. } => {
+            Some((activity.clone(), identity.clone()))
+        }
+        _ => None,
     }
 }
 

@@ -5,6 +5,9 @@
 
 #![allow(deprecated, reason = "commands still name their namespace so")]
 
+mod extras;
+pub(crate) mod mistakes;
+
 use std::{fmt, time::Duration};
 
 use prost::Message;
@@ -31,6 +34,9 @@ use replicator::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::plan::{tenant_name, workflow_name};
+
+pub use extras::Extra;
+pub(crate) use extras::{NOTE, json};
 
 /// The queue that every worker polls.
 pub const QUEUE: &str = "errands";
@@ -70,6 +76,8 @@ pub enum Do {
     Lattice(u32),
     /// The workflow has a schedule, and ends with this run of it.
     Repeat(u32),
+    /// A less usual step, or an option of the start. The number chooses among its variants.
+    Extra(Extra, u32),
     /// Fail.
     Fail,
 }
@@ -96,6 +104,9 @@ impl fmt::Display for Abroad {
 }
 
 const APART: u32 = 10_000;
+
+/// Workers reject an update whose id ends so.
+pub(crate) const BAD_UPDATE: &str = "-bad";
 
 /// Type of the activities that nobody would notice.
 pub const ORDINARY: &str = "errand";
@@ -189,6 +200,7 @@ impl Program {
                 }
                 Do::Signals(count) => facts.signals >= *count,
                 Do::Repeat(_) => true,
+                Do::Extra(extra, variant) => extra.decide(number, *variant, &facts, &mut commands),
                 Do::Mark => {
                     if facts.markers <= self.0[..number].iter().filter(|step| **step == Do::Mark).count() {
                         let attributes =
@@ -265,7 +277,7 @@ impl Program {
                     "nexus" => Do::Operation(Abroad::read(number)),
                     "repeat" => Do::Repeat(number),
                     "fail" => Do::Fail,
-                    _ => return None,
+                    name => Do::Extra(Extra::named(name)?, number),
                 })
             })
             .collect::<Option<Vec<Do>>>()
@@ -304,6 +316,7 @@ impl fmt::Display for Program {
                 Do::TellIn(there) => write!(f, "tell-in:{there} ")?,
                 Do::Operation(there) => write!(f, "nexus:{there} ")?,
                 Do::Repeat(runs) => write!(f, "repeat:{runs} ")?,
+                Do::Extra(extra, variant) => write!(f, "{}:{variant} ", extra.name())?,
                 Do::Fail => f.write_str("fail ")?,
             }
         }
@@ -325,7 +338,7 @@ struct Facts<'a> {
     ended: Vec<(i64, bool)>,
     /// Names of timers that were started.
     timers: Vec<&'a str>,
-    /// Names of timers that fired.
+    /// Names of timers that fired or were cancelled.
     fired: Vec<&'a str>,
     /// The run, as its first event names it.
     run: &'a str,
@@ -333,8 +346,12 @@ struct Facts<'a> {
     begun: Vec<(i64, &'a str)>,
     /// Such events of which the end is known.
     over: Vec<i64>,
-    /// Scheduled events of operations that were asked to stop.
+    /// Scheduled events of operations and activities that were asked to stop.
     stopped: Vec<i64>,
+    /// Events that began children which have started.
+    children: Vec<i64>,
+    /// Keys of the memo that were changed.
+    noted: Vec<&'a str>,
 }
 
 impl<'a> Facts<'a> {
@@ -369,6 +386,17 @@ impl<'a> Facts<'a> {
                 {
                     facts.over.extend(event::of_tie(attributes).map(|(begun, _)| begun.0));
                 }
+                Some(Event::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(a)) => {
+                    facts.begun.push((event.event_id, &a.reason))
+                }
+                Some(Event::ChildWorkflowExecutionStartedEventAttributes(a)) => {
+                    facts.children.push(a.initiated_event_id)
+                }
+                Some(Event::ActivityTaskCancelRequestedEventAttributes(a)) => facts.stopped.push(a.scheduled_event_id),
+                Some(Event::WorkflowPropertiesModifiedEventAttributes(a)) => {
+                    facts.noted.extend(a.upserted_memo.iter().flat_map(|memo| memo.fields.keys()).map(String::as_str));
+                }
+                Some(Event::TimerCanceledEventAttributes(a)) => facts.fired.push(&a.timer_id),
                 Some(Event::TimerStartedEventAttributes(a)) => facts.timers.push(&a.timer_id),
                 Some(Event::TimerFiredEventAttributes(a)) => facts.fired.push(&a.timer_id),
                 Some(Event::NexusOperationScheduledEventAttributes(a)) => {
@@ -545,6 +573,7 @@ fn again(rest: &Program) -> Command {
         workflow_type: Some(WorkflowType { name: "errand".into() }),
         task_queue: Some(queue()),
         input: Some(rest.to_input()),
+        memo: Some(extras::memo("continued")),
         workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIME)),
         ..ContinueAsNewWorkflowExecutionCommandAttributes::default()
     };
@@ -613,7 +642,7 @@ mod tests {
 
     #[test]
     fn a_program_is_read_as_it_is_written() {
-        let text = "act:2 timer:300 signals:1 mark again act:1 pay:7 pass:3 lattice:4 child:2 tell:5 child-in:10002 tell-in:3 nexus:10001 fail end";
+        let text = "act:2 timer:300 signals:1 mark again act:1 pay:7 pass:3 lattice:4 child:2 tell:5 child-in:10002 tell-in:3 nexus:10001 race:2 retry:3 fail end";
         assert_eq!(Program::parse(text).unwrap().to_string(), text);
         assert_eq!(Program::parse("dance"), None);
     }

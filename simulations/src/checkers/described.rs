@@ -1,0 +1,175 @@
+//! What a cluster says of a run is what its history says.
+
+use proto::temporal::api::{
+    enums::v1::{EventType, PendingActivityState as State, PendingNexusOperationState},
+    history::v1::history_event::Attributes as E,
+    workflow::v1::PendingActivityInfo,
+    workflowservice::v1::DescribeWorkflowExecutionResponse,
+};
+use replicator::{
+    namespace::Namespace,
+    time::Timestamp,
+    workflow::{MutableState, activity::Activity, describe::describe},
+};
+
+use super::{
+    Checker, Finding, Replay, Seen,
+    verdict::{Verdict, require, same},
+};
+use crate::program::NOTE;
+
+/// Describes a run after some decisions, so that runs of which no client asks are looked at, too.
+#[derive(Default)]
+pub(super) struct Described {
+    decisions: u32,
+}
+
+impl Checker for Described {
+    fn promise(&self) -> &'static str {
+        "a run is described as its history tells"
+    }
+
+    fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
+        let Seen::Decided { after, replay, .. } = seen else { return Ok(()) };
+        self.decisions += 1;
+        if !self.decisions.is_multiple_of(5) {
+            return Ok(());
+        }
+        let namespace = Namespace::local(after.run.workflow.namespace, "", "".into(), Default::default());
+        check(&describe(after, &namespace, replay.began.0), after, replay).map_err(|text| Finding::of(&after.run, text))
+    }
+}
+
+pub(super) fn check(told: &DescribeWorkflowExecutionResponse, state: &MutableState, replay: &Replay<'_>) -> Verdict {
+    let (info, more) =
+        told.workflow_execution_info.as_ref().zip(told.workflow_extended_info.as_ref()).ok_or("it has no info")?;
+    let (start, time) = (replay.start()?, |time: Option<_>| time.map(Timestamp::from));
+    same("its id", info.execution.as_ref().map(|named| &named.workflow_id), Some(&start.workflow_id))?;
+    same("its type", &info.r#type, &start.workflow_type)?;
+    same("its queue", Some(&info.task_queue), start.task_queue.as_ref().map(|queue| &queue.name))?;
+    same("its first run", &info.first_run_id, &start.first_execution_run_id)?;
+    same(
+        "its parent",
+        (&info.parent_namespace_id, &info.parent_execution),
+        (&start.parent_workflow_namespace_id, &start.parent_workflow_execution),
+    )?;
+    same("its root", info.root_execution.as_ref(), start.root_workflow_execution.as_ref().or(info.execution.as_ref()))?;
+    same("its length", info.history_length, replay.events.len() as i64)?;
+    require(info.history_length < info.history_size_bytes && 0 < info.state_transition_count, "it has a size")?;
+    same("its start", time(info.start_time).zip(time(info.execution_time)), Some(replay.began))?;
+    same("its first start", time(more.original_start_time), replay.event(1).map(|(_, time)| time))?;
+    same(
+        "its close",
+        (time(info.close_time), info.execution_duration.is_some()),
+        (replay.close.map(|(_, time)| time), replay.close.is_some()),
+    )?;
+    same(
+        "its expiry",
+        [time(more.run_expiration_time.filter(|end| 0 < end.seconds)), time(more.execution_expiration_time)],
+        replay.expires,
+    )?;
+    same("its memo", &info.memo.iter().flat_map(|memo| &memo.fields).collect(), &replay.memo)?;
+    let note = info.search_attributes.as_ref().and_then(|all| all.indexed_fields.get(NOTE));
+    same(
+        "its search attribute",
+        note.map(|note| &note.data),
+        replay.attributes.get(&NOTE.to_owned()).map(|note| &note.data),
+    )?;
+    require(
+        replay.seen == 0
+            || info.auto_reset_points.as_ref().is_some_and(|all| all.points.len() <= 20 && !all.points.is_empty()),
+        "it has a point to be reset to",
+    )?;
+    // The answer knows of events that wait behind a workflow task, and the history does not.
+    if !state.local.buffered.is_empty() {
+        let waits =
+            state.local.buffered.iter().any(|event| event.event_type() == EventType::WorkflowExecutionCancelRequested);
+        return same("whether it is to stop", more.cancel_requested, replay.is_cancelled || waits);
+    }
+    same(
+        "its status",
+        (info.status(), more.cancel_requested, more.pause_info.is_some()),
+        (replay.status(), replay.is_cancelled, replay.is_paused),
+    )?;
+    same("its priority", info.priority.as_ref().map_or(0, |priority| priority.priority_key), replay.priority)?;
+    require(
+        replay.joined.iter().all(|id| more.request_id_infos.contains_key(*id)),
+        "it names the requests that joined it",
+    )?;
+    if replay.close.is_some() { Ok(()) } else { check_pending(told, state, replay) }
+}
+
+fn check_pending(told: &DescribeWorkflowExecutionResponse, state: &MutableState, replay: &Replay<'_>) -> Verdict {
+    if let Some((_, started)) = replay.task {
+        same(
+            "whether its task has started",
+            told.pending_workflow_task.map(|task| task.started_time.is_some()),
+            Some(started != 0),
+        )?;
+    }
+    let children = told.pending_children.iter().map(|child| (child.initiated_id, child.run_id.is_empty()));
+    require(children.eq(replay.children.iter().map(|(id, started)| (*id, *started == 0))), "it names its children")?;
+    same("its operations", told.pending_nexus_operations.len(), replay.operations.len())?;
+    for (told, (id, is_started)) in told.pending_nexus_operations.iter().zip(&replay.operations) {
+        let Some((E::NexusOperationScheduledEventAttributes(wanted), _)) = replay.event(*id) else { continue };
+        same(
+            "an operation",
+            [&told.endpoint, &told.service, &told.operation],
+            [&wanted.endpoint, &wanted.service, &wanted.operation],
+        )?;
+        same(
+            "its state",
+            (told.scheduled_event_id, told.state() == PendingNexusOperationState::Started),
+            (*id, *is_started),
+        )?;
+    }
+    same("its activities", told.pending_activities.len(), replay.activities.len())?;
+    for ((told, known), (_, stored)) in
+        told.pending_activities.iter().zip(replay.activities.values()).zip(state.activities.table.iter())
+    {
+        same(
+            "an activity",
+            (&told.activity_id, &told.activity_type),
+            (&known.scheduled.activity_id, &known.scheduled.activity_type),
+        )?;
+        same(
+            "its attempts",
+            Some(told.maximum_attempts),
+            known.scheduled.retry_policy.as_ref().map(|policy| policy.maximum_attempts),
+        )?;
+        same(
+            "whether it is to stop",
+            told.state() == State::CancelRequested,
+            known.cancel_requested != 0 && stored.started.is_some(),
+        )?;
+        check_attempt(told, stored)?;
+    }
+    Ok(())
+}
+
+/// No event tells of an attempt. Other checkers hold what is stored of it to what its worker did.
+fn check_attempt(told: &PendingActivityInfo, stored: &Activity) -> Verdict {
+    let (is_paused, beat) = (stored.control.pause.is_some(), stored.heartbeat.as_ref());
+    same(
+        "its attempt",
+        (told.attempt, &told.last_worker_identity),
+        (stored.attempt - stored.control.passed, &stored.last_worker_identity),
+    )?;
+    same("whether it waits", matches!(told.state(), State::Scheduled | State::Paused), stored.started.is_none())?;
+    same("its pause", (told.paused, told.pause_info.is_some()), (is_paused, is_paused))?;
+    require(
+        told.state() == State::CancelRequested
+            || is_paused == matches!(told.state(), State::Paused | State::PauseRequested),
+        "its state shows a pause",
+    )?;
+    same("its progress", told.heartbeat_details.as_ref(), beat.and_then(|beat| beat.details.as_ref()))?;
+    same("its last failure", told.last_failure.as_ref(), stored.last_failure.as_deref())?;
+    let times =
+        [told.scheduled_time, told.last_started_time, told.last_heartbeat_time, told.last_attempt_complete_time];
+    let started = stored.started.as_ref().map(|start| start.time);
+    same(
+        "its times",
+        times.map(|time| time.map(Timestamp::from)),
+        [Some(stored.scheduled_time), started, beat.map(|beat| beat.time), stored.last_attempt_complete_time],
+    )
+}

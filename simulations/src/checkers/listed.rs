@@ -1,0 +1,76 @@
+//! Lists show every run as it is, open or closed, in every cluster and after every transaction.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use proto::temporal::api::common::v1::{Memo, SearchAttributes};
+use replicator::{
+    ids::{EventId, RunId},
+    io::{VisibilityRecord, VisibilityWrite},
+    workflow::MutableState,
+};
+
+use super::{
+    Checker, Finding, Seen, is_ordinary,
+    verdict::{Verdict, same},
+};
+use crate::{program::NOTE, store::Store};
+
+/// The lists of all clusters.
+#[derive(Default)]
+pub(super) struct Listed(BTreeMap<(usize, RunId), (Box<VisibilityRecord>, Memo, SearchAttributes)>);
+
+impl Checker for Listed {
+    fn promise(&self) -> &'static str {
+        "lists show runs as they are"
+    }
+
+    fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
+        match seen {
+            Seen::Restored { cluster, runs, .. } => {
+                runs.iter().for_each(|state| self.put(*cluster, state.visibility()))
+            }
+            Seen::Committed { cluster, transaction, runs, store } => {
+                transaction.visibility.iter().for_each(|write| self.put(*cluster, write.clone()));
+                for state in *runs {
+                    self.check(*cluster, state)
+                        .and_then(|()| check_size(state, store))
+                        .map_err(|text| Finding::of(&state.run, text))?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Listed {
+    fn put(&mut self, cluster: usize, VisibilityWrite::Put(record): VisibilityWrite) {
+        let memo = Memo::decode(record.memo.clone()).unwrap_or_default();
+        let attributes = SearchAttributes::decode(record.search_attributes.clone()).unwrap_or_default();
+        self.0.insert((cluster, record.run.run), (record, memo, attributes));
+    }
+
+    fn check(&self, cluster: usize, state: &MutableState) -> Verdict {
+        let (record, memo, attributes) = self.0.get(&(cluster, state.run.run)).ok_or("it is not listed")?;
+        let (close, attributes) = (state.execution.close(), &attributes.indexed_fields);
+        same("its status", record.status, state.status().into())?;
+        same("its close time", record.close_time, close.map(|close| close.time))?;
+        same("its length", record.history_length, close.map_or(0, |close| close.event.0))?;
+        if !is_ordinary(state) {
+            return Ok(());
+        }
+        same("its memo", &memo.fields, &state.execution.memo)?;
+        same("its search attribute", attributes.get(NOTE), state.execution.search_attributes.get(NOTE))?;
+        let is_paused = state.pause().is_some()
+            || state.activities.table.iter().any(|(_, activity)| activity.control.pause.is_some());
+        same("whether something is paused", attributes.contains_key("TemporalPauseInfo"), is_paused)
+    }
+}
+
+/// Lists show the size of a closed run.
+fn check_size(state: &MutableState, store: &Store) -> Verdict {
+    let Some(close) = state.execution.close() else { return Ok(()) };
+    let batches = store.history(&state.histories.current().branch, EventId::FIRST, close.event.next());
+    same("its size", state.local.history_size, batches.iter().map(|batch| batch.len() as i64).sum())
+}

@@ -1,0 +1,88 @@
+//! A run never depends on luck to go on. After every decision, a worker gets what it has not seen, and a timer stands
+//! before every deadline. A later signal would hide it if not.
+
+use replicator::{
+    task::TaskKey,
+    time::{Timestamp, duration},
+    workflow::{MutableState, activity::Activity, execution::Phase},
+};
+
+use super::{
+    Checker, Finding, Replay, Seen,
+    verdict::{Verdict, require},
+};
+
+/// This needs no memory.
+pub(super) struct Unstuck;
+
+impl Checker for Unstuck {
+    fn promise(&self) -> &'static str {
+        "a run has a task for all that it waits for"
+    }
+
+    fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
+        if let Seen::Committed { runs, .. } = seen {
+            let has_diverged =
+                |state: &&MutableState| 1 < state.histories.all().len() || state.local.gave_way.is_some();
+            let hidden = runs.iter().filter(has_diverged).find(|state| state.local.outstanding.diverged.is_none());
+            return hidden
+                .map_or(Ok(()), |state| Err(Finding::of(&state.run, "operators cannot find its conflict".into())));
+        }
+        let Seen::Decided { after, replay, .. } = seen else { return Ok(()) };
+        check(after, replay).map_err(|text| Finding::of(&after.run, text))
+    }
+}
+
+fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
+    let tasks = &state.local.outstanding;
+    if state.execution.phase != Phase::Running {
+        return require(state.is_open() || tasks.retention.is_some(), "retention will remove it");
+    }
+    let is_by = |task: Option<TaskKey>, time: Timestamp| {
+        [task, tasks.run_timeout, tasks.execution_timeout].iter().flatten().any(|task| task.fire_time <= time)
+    };
+    require(replay.expires.iter().flatten().all(|end| is_by(None, *end)), "the run will time out")?;
+    let start = state.workflow_task.pending.as_ref().map(|task| (task, task.started.as_ref()));
+    match start {
+        Some((task, Some(start))) => {
+            require(
+                is_by(tasks.workflow_task_start_to_close.map(|task| task.key), start.time + task.timeout),
+                "its workflow task will time out",
+            )?;
+        }
+        Some((_, None)) => require(tasks.workflow_task.is_some(), "its workflow task is offered")?,
+        None => require(
+            replay.news <= replay.seen || replay.is_paused || is_by(tasks.backoff, replay.began.1),
+            "a worker will see its last events",
+        )?,
+    }
+    if !state.local.buffered.is_empty() {
+        // The history does not show yet what has ended.
+        return require(start.is_some_and(|(_, start)| start.is_some()), "events wait only for a started task");
+    }
+    let calls = replay.children.values().any(|started| *started == 0) || !replay.calls.is_empty();
+    require(!calls || tasks.call.is_some(), "it will call other workflows after a restart, too")?;
+    require(!replay.is_paused || tasks.backoff.is_none(), "no timer tries to begin a paused run")?;
+    require(replay.timers.values().all(|due| is_by(tasks.user_timer, *due)), "its timers will fire")?;
+    for (_, activity) in state.activities.table.iter() {
+        require(deadlines(activity).all(|due| is_by(tasks.activity_timeout, due)), "its activities will time out")?;
+        let waits = activity.started.is_none() && activity.control.pause.is_none() && !replay.is_paused;
+        require(activity.task.is_some() == waits, "exactly the activities that wait are offered")?;
+    }
+    Ok(())
+}
+
+/// When an attempt times out.
+pub(super) fn deadlines(activity: &Activity) -> impl Iterator<Item = Timestamp> {
+    let (options, started) = (&activity.attributes, activity.started.as_ref().map(|start| start.time));
+    let alive = started.and(started.max(activity.heartbeat.as_ref().map(|beat| beat.time)));
+    let waits = (started.is_none() && activity.control.pause.is_none()).then_some(activity.scheduled_time);
+    let all = [
+        (Some(activity.first_scheduled_time), options.schedule_to_close_timeout),
+        (waits, options.schedule_to_start_timeout),
+        (started, options.start_to_close_timeout),
+        (alive, options.heartbeat_timeout),
+    ];
+    all.into_iter()
+        .filter_map(|(since, timeout)| Some(since? + Some(duration(timeout.as_ref())).filter(|time| !time.is_zero())?))
+}

@@ -1,0 +1,237 @@
+//! The less usual things that programs do, and the options with which they are started.
+
+use std::time::Duration;
+
+use proto::temporal::api::{
+    command::v1::{self as api, Command, command::Attributes},
+    common::v1::{Memo, Payload, RetryPolicy, SearchAttributes},
+    enums::v1::{CommandType, ParentClosePolicy, WorkflowIdConflictPolicy, WorkflowIdReusePolicy},
+    workflowservice::v1::StartWorkflowExecutionRequest,
+};
+use replicator::time::proto_duration;
+
+use super::{Do, Errand, Facts, Program, activity, child, child_name, command, is_over, retry_policy, timer};
+
+/// A less usual step, or an option of the start.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Extra {
+    /// A long timer and an activity run beside a short timer, and are cancelled when that fires.
+    Race,
+    /// An activity with few attempts or little time. The program goes on however it ends.
+    Try,
+    /// Change the memo and a search attribute.
+    Note,
+    /// Start a child, and do not wait for its end.
+    Leave,
+    /// Start a child, ask it to cancel itself, and wait for its end.
+    Stop,
+    /// Wait for a child that fails, times out or continues as new.
+    Adopt,
+    /// The workflow has so many attempts.
+    Retry,
+    /// A run times out after so many seconds.
+    Limit,
+    /// The chain of runs times out after twice as many seconds.
+    Expire,
+    /// The first task comes after so many half seconds.
+    Delay,
+    /// The id may be used again: after any end (1), after a bad end (2), or at once (3).
+    Reuse,
+    /// The client takes the first task with the start.
+    Eager,
+}
+
+impl Extra {
+    /// Those that a worker carries out.
+    pub const STEPS: [Self; 6] = [Self::Race, Self::Try, Self::Note, Self::Leave, Self::Stop, Self::Adopt];
+    /// Those that belong to the start.
+    pub const OPTIONS: [Self; 6] = [Self::Retry, Self::Limit, Self::Expire, Self::Delay, Self::Reuse, Self::Eager];
+
+    pub(super) fn name(self) -> &'static str {
+        ["race", "try", "note", "leave", "stop", "adopt", "retry", "limit", "expire", "delay", "reuse", "eager"]
+            [self as usize]
+    }
+
+    pub(super) fn named(name: &str) -> Option<Self> {
+        Self::STEPS.into_iter().chain(Self::OPTIONS).find(|extra| extra.name() == name)
+    }
+
+    /// Add the commands of the step. Answers whether it is done.
+    pub(super) fn decide(self, step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+        match self {
+            Self::Race => race(step, variant, facts, commands),
+            Self::Try => attempt(step, variant, facts, commands).is_some_and(|(_, is_over)| is_over),
+            Self::Note => note(step, variant, facts, commands),
+            Self::Leave => start_child(step, "timer:2500", variant, facts, commands),
+            Self::Stop => {
+                start_child(step, "timer:2500", variant, facts, commands) && stop_child(step, facts, commands)
+            }
+            Self::Adopt => {
+                let program = ["fail", "retry:2 fail", "limit:1 timer:2000", "again"][variant as usize % 4];
+                start_child(step, program, variant, facts, commands) && child(step, 0, "", facts, commands)
+            }
+            Self::Retry | Self::Limit | Self::Expire | Self::Delay | Self::Reuse | Self::Eager => true,
+        }
+    }
+}
+
+impl Program {
+    /// The number of an option, if the program has it.
+    #[must_use]
+    pub fn option(&self, wanted: Extra) -> Option<u32> {
+        self.0.iter().find_map(|step| match step {
+            Do::Extra(extra, number) if *extra == wanted => Some(*number),
+            _ => None,
+        })
+    }
+
+    /// The fields of a start that the program decides.
+    #[must_use]
+    pub fn start(&self) -> StartWorkflowExecutionRequest {
+        let time =
+            |option, unit| self.option(option).map(|number| proto_duration(Duration::from_millis(unit) * number));
+        let (reuse, conflict) = match self.option(Extra::Reuse) {
+            None => (WorkflowIdReusePolicy::RejectDuplicate, WorkflowIdConflictPolicy::Unspecified),
+            Some(1) => (WorkflowIdReusePolicy::AllowDuplicate, WorkflowIdConflictPolicy::Unspecified),
+            Some(2) => (WorkflowIdReusePolicy::AllowDuplicateFailedOnly, WorkflowIdConflictPolicy::Unspecified),
+            Some(_) => (WorkflowIdReusePolicy::AllowDuplicate, WorkflowIdConflictPolicy::TerminateExisting),
+        };
+        let attempts = |number: u32| RetryPolicy { maximum_attempts: number.cast_signed(), ..retry_policy() };
+        StartWorkflowExecutionRequest {
+            input: Some(self.to_input()),
+            cron_schedule: self.schedule().into(),
+            retry_policy: self.option(Extra::Retry).map(attempts),
+            workflow_run_timeout: time(Extra::Limit, 1_000),
+            workflow_execution_timeout: time(Extra::Expire, 2_000),
+            workflow_start_delay: time(Extra::Delay, 500),
+            request_eager_execution: self.option(Extra::Eager).is_some(),
+            memo: self.option(Extra::Note).map(|_| memo("started")),
+            search_attributes: self.option(Extra::Note).map(|_| noted("[\"started\"]")),
+            workflow_id_reuse_policy: reuse.into(),
+            workflow_id_conflict_policy: conflict.into(),
+            ..Default::default()
+        }
+    }
+}
+
+fn race(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+    let (timer_id, long) = (format!("{step}.long"), [50, 3_600_000][variant as usize % 2]);
+    let short = Duration::from_millis(100) * (1 + variant);
+    let is_long_over = timer(timer_id.clone(), short + Duration::from_millis(long), facts, commands);
+    let activity = attempt(step, 0, facts, commands);
+    if !timer(format!("{step}.short"), short, facts, commands) {
+        return false;
+    }
+    if !is_long_over {
+        let cancel = Attributes::CancelTimerCommandAttributes(api::CancelTimerCommandAttributes { timer_id });
+        commands.push(command(CommandType::CancelTimer, cancel));
+    }
+    let Some((scheduled_event_id, false)) = activity else { return true };
+    if !facts.stopped.contains(&scheduled_event_id) {
+        let cancel = api::RequestCancelActivityTaskCommandAttributes { scheduled_event_id };
+        commands.push(command(
+            CommandType::RequestCancelActivityTask,
+            Attributes::RequestCancelActivityTaskCommandAttributes(cancel),
+        ));
+    }
+    variant.is_multiple_of(3)
+}
+
+/// Schedule an activity once. Answers its scheduled event and whether it is over.
+fn attempt(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> Option<(i64, bool)> {
+    let id = format!("{step}.try");
+    if let Some((event, _)) = facts.scheduled.iter().find(|(_, name)| *name == id) {
+        return Some((*event, facts.ended.iter().any(|(ended, _)| ended == event)));
+    }
+    let mut wanted = activity(id, Errand::Plain);
+    if let Some(Attributes::ScheduleActivityTaskCommandAttributes(activity)) = &mut wanted.attributes {
+        let time = |millis| Some(proto_duration(Duration::from_millis(millis)));
+        let retry = activity.retry_policy.get_or_insert_default();
+        match variant {
+            0 => {}
+            1..4 => retry.maximum_attempts = variant.cast_signed(),
+            4 => retry.non_retryable_error_types = vec!["simulated".into()],
+            5 => retry.non_retryable_error_types = vec!["TemporalTimeout:Heartbeat".into()],
+            6 => retry.maximum_interval = time(150),
+            7 => activity.retry_policy = Some(RetryPolicy { maximum_attempts: 3, ..Default::default() }),
+            8 => activity.schedule_to_start_timeout = time(30),
+            9 => (activity.start_to_close_timeout, retry.maximum_attempts) = (time(200), 2),
+            _ => activity.schedule_to_close_timeout = time(500),
+        }
+    }
+    commands.push(wanted);
+    None
+}
+
+fn note(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+    let key = format!("step {step}");
+    if !facts.noted.contains(&key.as_str()) {
+        let memo = api::ModifyWorkflowPropertiesCommandAttributes { upserted_memo: Some(memo(&key)) };
+        commands.push(command(
+            CommandType::ModifyWorkflowProperties,
+            Attributes::ModifyWorkflowPropertiesCommandAttributes(memo),
+        ));
+        if let Some(value) = ["[]", "[\"noted\"]"].get(variant as usize % 3) {
+            let upsert = api::UpsertWorkflowSearchAttributesCommandAttributes { search_attributes: Some(noted(value)) };
+            commands.push(command(
+                CommandType::UpsertWorkflowSearchAttributes,
+                Attributes::UpsertWorkflowSearchAttributesCommandAttributes(upsert),
+            ));
+        }
+    }
+    true
+}
+
+/// Answers whether the child has started, or never will.
+fn start_child(step: usize, program: &str, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+    let name = child_name(facts.run, step);
+    if let Some((event, _)) = facts.begun.iter().find(|(_, begun)| *begun == name) {
+        return facts.children.contains(event) || facts.over.contains(event);
+    }
+    child(step, 0, "", facts, commands);
+    let last = commands.last_mut().and_then(|last| last.attributes.as_mut());
+    if let Some(Attributes::StartChildWorkflowExecutionCommandAttributes(child)) = last {
+        let start = Program::parse(program).unwrap_or_default().start();
+        let policies = [ParentClosePolicy::Terminate, ParentClosePolicy::Abandon, ParentClosePolicy::RequestCancel];
+        child.parent_close_policy = policies[variant as usize % 3].into();
+        (child.input, child.retry_policy, child.workflow_run_timeout) =
+            (start.input, start.retry_policy, start.workflow_run_timeout);
+        (child.memo, child.search_attributes) = (Some(memo("child")), Some(noted("[\"child\"]")));
+    }
+    false
+}
+
+fn stop_child(step: usize, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+    let reason = format!("stop {step}");
+    let is_told = is_over(&reason, facts);
+    if is_told.is_none() {
+        let workflow_id = child_name(facts.run, step);
+        let cancel = api::RequestCancelExternalWorkflowExecutionCommandAttributes {
+            workflow_id,
+            reason,
+            child_workflow_only: true,
+            ..Default::default()
+        };
+        commands.push(command(
+            CommandType::RequestCancelExternalWorkflowExecution,
+            Attributes::RequestCancelExternalWorkflowExecutionCommandAttributes(cancel),
+        ));
+    }
+    is_told == Some(true) && child(step, 0, "", facts, commands)
+}
+
+pub(super) fn memo(key: &str) -> Memo {
+    Memo { fields: [(key.into(), json("true"))].into() }
+}
+
+fn noted(value: &'static str) -> SearchAttributes {
+    SearchAttributes { indexed_fields: [(NOTE.into(), json(value))].into() }
+}
+
+/// JSON as a payload.
+pub(crate) fn json(text: &'static str) -> Payload {
+    Payload { metadata: [("encoding".into(), "json/plain".into())].into(), data: text.into(), ..Payload::default() }
+}
+
+/// The search attribute that programs set. Every namespace has it.
+pub(crate) const NOTE: &str = "TemporalChangeVersion";

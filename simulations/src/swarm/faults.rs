@@ -1,0 +1,49 @@
+//! What breaks.
+
+use std::time::Duration;
+
+use super::{pick, scaled};
+use crate::{
+    plan::{Plan, Step, What},
+    random::{Random, Range},
+};
+
+/// Which faults a world knows is drawn, too: where everything breaks all the time, little is ever reached.
+pub(super) fn add_faults(plan: &mut Plan, random: &mut Random) {
+    let clusters = plan.shards.len();
+    let kinds: Vec<u64> = (0..12).filter(|_| random.chance(500_000)).collect();
+    if kinds.is_empty() {
+        return;
+    }
+    let most = scaled(plan, pick(random, [4, 12, 40])).max(3);
+    let count = 2 + random.below(most);
+    for _ in 0..count {
+        let at = random.duration(Range(Duration::from_millis(500), plan.duration));
+        let times = pick(random, [Range::millis(1, 100), Range::millis(100, 2_000), Range::millis(1_000, 12_000)]);
+        let time = random.duration(times);
+        let (one, other) = (random.index(clusters), 1 + random.index(clusters - 1));
+        let other = (one + other) % clusters;
+        let what = match *random.pick(&kinds) {
+            0 => What::Crash(one, time),
+            1 => What::Pause(one, time),
+            2 => What::Move(one, 1 + random.below(u64::from(plan.shards[one])) as u32, time.min(LONGEST_LINGER)),
+            3 => What::Cut(one, other, time),
+            4 => What::Clog(one, other, time),
+            5 => What::Slow(one, other, 2 + random.below(20) as u32, time),
+            6 => What::Break(one, other),
+            7 => What::Skew(one, random.below(4_000) as i64 - 2_000),
+            8 => What::Stall(one, time),
+            9 => What::Drift(one, random.below(200_000) as i64 - 100_000, time),
+            10 => What::Disconnect(one, other, time),
+            _ => What::Full(one, time),
+        };
+        // A partition in both directions as often as in one.
+        if let (What::Cut(..), true) = (&what, random.chance(500_000)) {
+            plan.steps.push(Step { at, what: What::Cut(other, one, time) });
+        }
+        plan.steps.push(Step { at, what });
+    }
+}
+
+/// Two hosts do not believe for long that they have the same shard.
+const LONGEST_LINGER: Duration = Duration::from_secs(3);

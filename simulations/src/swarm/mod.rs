@@ -1,0 +1,117 @@
+//! Draws a plan from a seed. Every seed is another kind of world: how many clusters and shards, how far apart, how fast
+//! its disks are, what its users do, what breaks and how often.
+
+mod faults;
+mod large;
+mod operators;
+mod shapes;
+mod small;
+mod staged;
+mod users;
+
+use std::time::Duration;
+
+use crate::{
+    plan::{Kind, Plan},
+    random::Random,
+};
+
+/// Every seed from here on draws a large world and a quorum. Of the lower seeds only a few do.
+pub const LARGE: u64 = 9_000_000_000_000_000;
+
+/// The plan of a seed.
+#[must_use]
+pub fn plan(seed: u64) -> Plan {
+    match seed.checked_sub(LARGE) {
+        Some(seed) => large::plan(seed),
+        None if Random::of(seed, "size", 0).chance(5_000) => large::plan(seed),
+        None => small::plan(seed),
+    }
+}
+
+/// The seed of the quorum that is played beside the world of a seed, if one is.
+#[must_use]
+pub fn quorum(seed: u64) -> Option<u64> {
+    seed.checked_sub(LARGE).or_else(|| Random::of(seed, "size", 1).chance(100_000).then_some(seed))
+}
+
+/// A world in which nothing happens yet. It has one of these numbers of clusters.
+fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
+    let kind = match random.below(10) {
+        0..2 => Kind::Heard,
+        2..5 => Kind::HandedOver,
+        _ => Kind::Forced,
+    };
+    let is_calm = kind == Kind::Heard;
+    let clusters = *random.pick(clusters);
+    let shards = shapes::draw_shards(random, clusters);
+    let namespaces = (0..1 + random.index(2)).map(|_| random.index(clusters)).collect();
+    Plan {
+        seed,
+        kind,
+        old_wire: (0..clusters).map(|_| !is_calm && random.chance(80_000)).collect(),
+        shards,
+        namespaces,
+        late: Vec::new(),
+        network: shapes::draw_network(random, is_calm),
+        store: shapes::draw_store(random, is_calm),
+        workers: shapes::draw_workers(random),
+        backlog: (!is_calm && random.chance(150_000)).then(|| pick(random, [32, 64, 200])),
+        retention: None,
+        is_paired: false,
+        has_versions: false,
+        has_build_ids: false,
+        is_eager: false,
+        has_rule: false,
+        archives: false,
+        is_varied: false,
+        memory: None,
+        duration: DURATION,
+        steps: Vec::new(),
+    }
+}
+
+/// The share of a number that fits the length of a world. A large world gets all of it.
+fn scaled(plan: &Plan, number: u64) -> u64 {
+    number * plan.duration.as_secs() / DURATION.as_secs()
+}
+
+fn pick<T: Copy, const N: usize>(random: &mut Random, list: [T; N]) -> T {
+    *random.pick(&list)
+}
+
+/// The first workflow of a ring.
+const RING: u32 = 80;
+/// The workflow that ends while a cluster is away.
+const RETURN: u32 = 98;
+/// The workflow that has a schedule.
+const SCHEDULE: u32 = 97;
+/// The first schedule that starts workflows.
+const SCHEDULES: u32 = 90;
+/// The first number of activities without a workflow.
+const ACTIVITIES: u32 = 190;
+/// The first workflow number of batch jobs.
+const BATCHES: u32 = 170;
+/// The workflow that is updated where the new active cluster does not hear of it.
+const UNHEARD: u32 = 96;
+/// The first workflow that has children.
+const FAMILY: u32 = 100;
+
+/// The workflows that call others in another namespace.
+const NEIGHBOUR: u32 = 110;
+/// The first of the callers of Nexus handlers.
+const CALLERS: u32 = 210;
+/// The workflow of a split, none of the others.
+const SPLIT: u32 = 99;
+/// How long clients and faults go on in a large world.
+const DURATION: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::plan;
+
+    #[test]
+    fn every_seed_is_a_plan() {
+        assert!((0..5_000).all(|seed| !plan(seed).steps.is_empty()));
+    }
+}

@@ -1,0 +1,136 @@
+//! What operators do to namespaces and clusters.
+
+use std::time::Duration;
+
+use super::{pick, scaled};
+use crate::{
+    plan::{Ask, Kind, Plan, Step, What, Wish},
+    program::Do,
+    random::{Random, Range},
+};
+
+pub(super) fn add_failovers(plan: &mut Plan, random: &mut Random) {
+    let count = 1 + random.below(scaled(plan, 6).max(2));
+    for _ in 0..count {
+        let at = random.duration(Range(Duration::from_secs(1), plan.duration));
+        let namespace = random.index(plan.namespaces.len());
+        let clusters = plan.shards.len();
+        let kind = plan.kind;
+        let fail_over = |random: &mut Random| {
+            let to = random.index(clusters);
+            if kind == Kind::HandedOver || kind == Kind::Forced && random.chance(200_000) {
+                return What::HandOver { namespace, to };
+            }
+            let by = if random.chance(300_000) { random.index(clusters) } else { to };
+            What::FailOver { namespace, to, by }
+        };
+        plan.steps.push(Step { at, what: fail_over(random) });
+        // Who began it does not want it any more.
+        if plan.kind == Kind::HandedOver && random.chance(100_000) {
+            let at = at + random.duration(Range::micros(0, 200_000));
+            plan.steps.push(Step { at, what: What::AbortHandover(namespace) });
+        }
+        // Another operator at the same time.
+        if random.chance(200_000) {
+            let at = at + random.duration(Range::micros(0, 50_000));
+            plan.steps.push(Step { at, what: fail_over(random) });
+        }
+        // Back within seconds. Where clusters must hear each other first, not before they had the time to.
+        if random.chance(400_000) {
+            let soonest = if plan.kind == Kind::Heard { 1_500 } else { 10 };
+            let at = at + random.duration(Range::millis(soonest, 4_000));
+            plan.steps.push(Step { at, what: fail_over(random) });
+        }
+    }
+}
+
+pub(super) fn add_edits(plan: &mut Plan, random: &mut Random) {
+    let (clusters, most) = (plan.shards.len(), pick(random, [1, 1, 6]));
+    for _ in 0..random.below(most) {
+        let namespace = random.index(plan.namespaces.len());
+        let at = random.duration(Range(Duration::ZERO, plan.duration));
+        // Now and then in two clusters at once.
+        for _ in 0..1 + u64::from(random.chance(300_000)) {
+            let by = random.index(clusters);
+            plan.steps.push(Step { at, what: What::Edit { namespace, by } });
+        }
+    }
+}
+
+/// A cluster that no namespace begins in comes later than the others.
+pub(super) fn add_late(plan: &mut Plan, random: &mut Random) {
+    let cluster = random.index(plan.clusters());
+    if random.chance(150_000) && !plan.namespaces.contains(&cluster) {
+        plan.late.push(cluster);
+        let at = random.duration(Range(Duration::from_secs(5), plan.duration));
+        plan.steps.push(Step { at, what: What::Join(cluster) });
+    }
+}
+
+/// A cluster is taken out of every namespace, and is added again with what it still has of them.
+pub(super) fn add_leaving(plan: &mut Plan, random: &mut Random) {
+    let cluster = random.index(plan.clusters());
+    if random.chance(100_000) && !plan.late.contains(&cluster) {
+        let at = random.duration(Range(Duration::from_secs(3), plan.duration));
+        let away = random.duration(Range::millis(500, scaled(plan, 30_000)));
+        plan.steps.push(Step { at, what: What::Leave(cluster) });
+        plan.steps.push(Step { at: at + away, what: What::Join(cluster) });
+    }
+}
+
+/// A namespace is removed while workflows run there.
+pub(super) fn add_removal(plan: &mut Plan, random: &mut Random) {
+    // A workflow that wants something of a namespace which is not there gets no further.
+    let is_called = |namespace: usize| {
+        let programs = plan.steps.iter().filter_map(|step| match &step.what {
+            What::Client(Wish { call: Ask::Start(program), .. }) => Some(program),
+            _ => None,
+        });
+        let mut steps = programs.flat_map(|program| &program.0);
+        steps
+            .any(|step| matches!(step, Do::ChildIn(there) | Do::TellIn(there) if there.namespace as usize == namespace))
+    };
+    let namespace = random.index(plan.namespaces.len());
+    if random.chance(80_000) && !is_called(namespace) {
+        let at = random.duration(Range(plan.duration / 4, plan.duration));
+        plan.steps.push(Step { at, what: What::Remove(namespace) });
+    }
+}
+
+/// Runs are removed soon after their end, while clusters are away that have them open.
+pub(super) fn add_retention(plan: &mut Plan, random: &mut Random) {
+    if random.chance(200_000) {
+        // Of three clusters one may be cut off from another alone, and go on with a run that ended there. What is over is known
+        // to be so if that does not last for longer than runs are kept.
+        let shortest = if plan.clusters() == 2 { 500 } else { 15_000 };
+        plan.retention = Some(pick(random, [500, 2_000, 6_000, 15_000]).max(shortest));
+    }
+}
+
+/// A store is lost, and a copy takes its place. Whoever is told everything anew needs our newest fields for that.
+pub(super) fn add_restore(plan: &mut Plan, random: &mut Random) {
+    if !random.chance(200_000) || plan.old_wire.contains(&true) {
+        return;
+    }
+    let cluster = random.index(plan.clusters());
+    let backup = random.duration(Range(Duration::from_secs(6), plan.duration));
+    let ages = pick(random, [Range::millis(1, 300), Range::millis(300, 10_000)]);
+    let age = random.duration(ages);
+    let down = random.duration(Range::millis(10, 5_000));
+    plan.steps.push(Step { at: backup, what: What::BackUp(cluster) });
+    plan.steps.push(Step { at: backup + age, what: What::Restore(cluster, down) });
+}
+
+/// Whether both clusters keep what they hear, so that the standby can confirm it.
+pub(super) fn may_be_paired(plan: &Plan) -> bool {
+    let forgets = |step: &Step| match &step.what {
+        What::Restore(..) | What::Leave(_) | What::Join(_) | What::Remove(_) => true,
+        What::Client(wish) => wish.call == Ask::Delete,
+        _ => false,
+    };
+    plan.clusters() == 2
+        && plan.retention.is_none()
+        && plan.late.is_empty()
+        && !plan.old_wire.contains(&true)
+        && !plan.steps.iter().any(forgets)
+}

@@ -1,0 +1,184 @@
+//! Small worlds: a workflow or two and one theme, for a few seconds. Most of what happens is close to a failover.
+
+use std::time::Duration;
+
+use super::{empty, faults, operators, pick, staged, users};
+use crate::{
+    plan::{Ask, Kind, Plan, Step, What, Wish},
+    program::{Do, Extra, Program},
+    random::{Random, Range},
+};
+
+pub(super) fn plan(seed: u64) -> Plan {
+    let random = &mut Random::of(seed, "small", 0);
+    let mut plan = empty(seed, &[2, 2, 2, 3], random);
+    (plan.duration, plan.is_varied) = (DURATION, true);
+    plan.memory = random.chance(200_000).then(|| pick(random, [0, 4_000]));
+    plan.archives = random.chance(100_000);
+    plan.backlog = plan.backlog.map(|rows| rows / 2);
+    let is_calm = plan.kind == Kind::Heard || plan.kind == Kind::HandedOver && random.chance(400_000);
+    if is_calm {
+        plan.network = super::shapes::draw_network(random, true);
+        plan.store = super::shapes::draw_store(random, true);
+        plan.backlog = None;
+    }
+    if is_calm || random.chance(600_000) {
+        plan.old_wire.fill(false);
+    }
+    plan.steps
+        .extend((0..plan.namespaces.len()).map(|number| Step { at: Duration::ZERO, what: What::Register(number) }));
+    operators::add_failovers(&mut plan, random);
+    operators::add_edits(&mut plan, random);
+    if !is_calm {
+        add_troubles(&mut plan, random);
+    }
+    if plan.old_wire.contains(&true) {
+        plan.backlog = None;
+    } else {
+        add_membership(&mut plan, random);
+    }
+    add_workflow(&mut plan, 0, random);
+    add_theme(&mut plan, random);
+    if is_restored(&plan) {
+        plan.steps.retain(|step| !matches!(&step.what, What::Client(wish) if wish.call == Ask::Delete));
+    }
+    users::add_versions(&mut plan, random);
+    plan.steps.sort_by_key(|step| step.at);
+    plan.is_paired = operators::may_be_paired(&plan) && random.chance(200_000);
+    plan
+}
+
+/// When namespaces move.
+fn moves(plan: &Plan) -> Vec<(Duration, usize)> {
+    let moved = |step: &Step| match step.what {
+        What::FailOver { namespace, .. } | What::HandOver { namespace, .. } => Some((step.at, namespace)),
+        _ => None,
+    };
+    plan.steps.iter().filter_map(moved).collect()
+}
+
+fn is_restored(plan: &Plan) -> bool {
+    plan.steps.iter().any(|step| matches!(step.what, What::Restore(..)))
+}
+
+fn add_troubles(plan: &mut Plan, random: &mut Random) {
+    staged::add_silences(plan, random);
+    faults::add_faults(plan, random);
+    for (moved, _) in moves(plan) {
+        let at = moved.saturating_sub(random.duration(Range::millis(0, 1_000)));
+        let (one, time) = (random.index(plan.clusters()), random.duration(Range::millis(500, 4_000)));
+        let others = (0..plan.clusters()).filter(|other| *other != one);
+        let troubles = match random.below(10) {
+            0..4 if plan.may_conflict() => {
+                others.flat_map(|other| [What::Cut(one, other, time), What::Cut(other, one, time)]).collect()
+            }
+            4 => vec![What::ForgetOffers(one)],
+            5 => vec![What::Doubt(one)],
+            _ => Vec::new(),
+        };
+        plan.steps.extend(troubles.into_iter().map(|what| Step { at, what }));
+    }
+}
+
+/// Clusters come, go and forget.
+fn add_membership(plan: &mut Plan, random: &mut Random) {
+    if plan.may_conflict() {
+        operators::add_restore(plan, random);
+    }
+    operators::add_late(plan, random);
+    if !is_restored(plan) {
+        operators::add_leaving(plan, random);
+        operators::add_retention(plan, random);
+    }
+}
+
+fn add_theme(plan: &mut Plan, random: &mut Random) {
+    let is_new = !plan.old_wire.contains(&true);
+    let (is_whole, is_forced) = (is_new && !is_restored(plan), plan.may_conflict());
+    let add: fn(&mut Plan, &mut Random) = match random.below(28) {
+        0 => users::add_ring,
+        1 => users::add_schedule,
+        2 => users::add_schedules,
+        3 => users::add_batches,
+        4 => users::add_activities,
+        5 => users::add_families,
+        6..9 => users::add_operations,
+        9 if is_new && plan.late.is_empty() => users::add_neighbours,
+        10 if is_whole => operators::add_removal,
+        11 if is_forced => staged::add_unheard_updates,
+        12..15 if is_forced && 2 < plan.clusters() => staged::add_splits,
+        12..15 if is_forced && is_whole => staged::add_return,
+        15..19 => |plan, random| add_workflow(plan, 1, random),
+        _ => return,
+    };
+    // Each adds something only now and then.
+    let before = plan.steps.len();
+    for _ in 0..30 {
+        if plan.steps.len() == before {
+            add(plan, random);
+        }
+    }
+}
+
+/// A workflow that is under way when its namespace moves, and clients of every region that want something of it.
+fn add_workflow(plan: &mut Plan, workflow: u32, random: &mut Random) {
+    let (moved, namespace) = *random.pick(&moves(plan));
+    let lead = pick(random, [100, 1_500, 3_000]);
+    let start = moved.saturating_sub(random.duration(Range::millis(0, lead)));
+    let mut calls = vec![(start, draw_start(random))];
+    let wanted: Vec<&Ask> = (0..3).flat_map(|_| *random.pick(&WANTS)).collect();
+    let spread = lead + pick(random, [100, 1_000, 3_000]);
+    for _ in 0..2 + random.below(12) {
+        let call = match random.below(16) {
+            0 => draw_start(random),
+            1..5 => Ask::Signal,
+            5..8 => Ask::Describe,
+            _ => (*random.pick(&wanted)).clone(),
+        };
+        calls.push((start + random.duration(Range::millis(0, spread)), call));
+    }
+    for (at, call) in calls {
+        let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
+        plan.steps.push(Step { at, what: What::Client(wish) });
+    }
+}
+
+fn draw_start(random: &mut Random) -> Ask {
+    let mut steps = users::draw_program(random).0;
+    steps.truncate(2);
+    for _ in 0..random.below(3) {
+        let extra = Do::Extra(pick(random, Extra::STEPS), random.below(12) as u32);
+        steps.insert(random.index(steps.len() + 1), extra);
+    }
+    match random.below(8) {
+        0 => steps.push(Do::Fail),
+        1..5 => steps.push(Do::Signals(1 + random.below(4) as u32)),
+        _ => {}
+    }
+    for option in Extra::OPTIONS {
+        if random.chance(120_000) {
+            steps.insert(0, Do::Extra(option, 1 + random.below(3) as u32));
+        }
+    }
+    pick(random, [Ask::Start, Ask::Start, Ask::Start, Ask::SignalWithStart, Ask::Join, Ask::UpdateWithStart])(Program(
+        steps,
+    ))
+}
+
+/// What clients want of a workflow. A world has three of these groups.
+const WANTS: [&[Ask]; 12] = [
+    &[Ask::Signal, Ask::Signal],
+    &[Ask::Signal, Ask::Query],
+    &[Ask::Query, Ask::Unstick],
+    &[Ask::Update, Ask::Update],
+    &[Ask::AwaitUpdate, Ask::BadUpdate],
+    &[Ask::Pause, Ask::Unpause, Ask::Anew],
+    &[Ask::Retune, Ask::Prioritize],
+    &[Ask::Rest, Ask::GoOn],
+    &[Ask::Reset, Ask::ResetFirst],
+    &[Ask::Cancel],
+    &[Ask::Terminate],
+    &[Ask::Delete],
+];
+
+const DURATION: Duration = Duration::from_secs(8);

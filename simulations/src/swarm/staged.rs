@@ -1,0 +1,150 @@
+//! Coincidences that chance alone seldom brings about.
+
+use std::time::Duration;
+
+use super::{CALLERS, RETURN, SPLIT, UNHEARD, pick, scaled};
+use crate::{
+    plan::{Ask, Plan, Step, What, Wish},
+    program::{Abroad, Do, Program},
+    random::{Random, Range},
+};
+
+/// Chance alone seldom brings it about that runs end and are removed while a cluster is away that has them open, and that this
+/// cluster becomes the active one when it is back.
+pub(super) fn add_return(plan: &mut Plan, random: &mut Random) {
+    if !random.chance(250_000) {
+        return;
+    }
+    plan.retention = Some(500);
+    let begin = 3_000 + random.below(scaled(plan, 40_000));
+    let namespace = random.index(plan.namespaces.len());
+    let active = random.index(2);
+    let away = 1 - active;
+    let mut at = |milliseconds: u64, what| {
+        plan.steps.push(Step { at: Duration::from_millis(begin + milliseconds), what });
+    };
+    let asks = |from, call| What::Client(Wish { from, namespace, workflow: RETURN, call });
+    // One run ends, or two go on in the next one. A quick one is followed after a rest, and then nothing but its predecessor
+    // tells of the third one.
+    let program = match random.below(2) {
+        0 => vec![Do::Signals(1)],
+        _ => vec![Do::Signals(1), Do::Again, Do::Signals(1), Do::Again, Do::Signals(9)],
+    };
+    let back = pick(random, [4_100, 8_000]);
+    at(0, What::FailOver { namespace, to: active, by: active });
+    at(500, asks(active, Ask::Start(Program(program))));
+    if random.chance(500_000) {
+        at(2_000, What::Leave(away));
+        at(back, What::Join(away));
+    } else {
+        let time = Duration::from_millis(back - 2_000);
+        at(2_000, What::Cut(active, away, time));
+        at(2_000, What::Cut(away, active, time));
+    }
+    // Now and then the cluster that is away was the active one.
+    if random.chance(300_000) {
+        at(1_900, What::FailOver { namespace, to: away, by: away });
+        at(2_200, What::FailOver { namespace, to: active, by: active });
+    }
+    at(3_350, asks(active, Ask::Signal));
+    at(3_450, asks(active, Ask::Signal));
+    at(back + pick(random, [100, 2_000]), What::FailOver { namespace, to: away, by: away });
+}
+
+/// Chance alone seldom brings it about that two regions begin the same id, and that the run that lost is written to again.
+pub(super) fn add_splits(plan: &mut Plan, random: &mut Random) {
+    if !random.chance(300_000) {
+        return;
+    }
+    let begin = 3_000 + random.below(scaled(plan, 45_000));
+    let namespace = random.index(plan.namespaces.len());
+    let [a, b, c] = [0, 1, 2].map(|place| (place + namespace) % plan.shards.len());
+    let mut steps = Vec::new();
+    let mut at = |milliseconds: u64, what| {
+        let at = Duration::from_millis(begin + milliseconds);
+        steps.push(Step { at, what });
+    };
+    let cut = |one, other| What::Cut(one, other, Duration::from_millis(2_500));
+    let moves = |to, by| What::FailOver { namespace, to, by };
+    let asks = |from, call| What::Client(Wish { from, namespace, workflow: SPLIT, call });
+    let program = || Program(vec![Do::Timer(Duration::from_millis(1_000)), Do::Signals(3), Do::Again, Do::Signals(9)]);
+    at(0, moves(a, a));
+    let both = |one, other| [cut(one, other), cut(other, one)];
+    both(a, b).into_iter().for_each(|cut| at(1_000, cut));
+    at(1_050, asks(a, Ask::Start(program())));
+    if random.chance(500_000) {
+        // `c` moves it to `b` and back to `a`, which has not heard what `b` began: the first run is the newer one again.
+        at(1_300, moves(b, c));
+        at(1_700, asks(b, Ask::Start(program())));
+        at(2_000, moves(a, c));
+        (0..3).for_each(|signal| at(2_400 + signal * 300, asks(a, Ask::Signal)));
+    } else {
+        // All three are on their own. `c` continues what `a` began, and `b` begins another one under a higher version.
+        [both(a, c), both(b, c)].into_iter().flatten().for_each(|cut| at(1_400, cut));
+        at(1_450, moves(c, c));
+        at(1_450, moves(b, b));
+        at(1_500, moves(c, b));
+        at(1_550, moves(b, b));
+        at(1_600, asks(b, Ask::Start(program())));
+        [a, c, a, c].into_iter().for_each(|region| at(1_700, asks(region, Ask::Signal)));
+    }
+    plan.steps.extend(steps);
+}
+
+/// Chance alone seldom brings it about that a worker accepts an update where the new active cluster does not hear of it.
+pub(super) fn add_unheard_updates(plan: &mut Plan, random: &mut Random) {
+    if !random.chance(250_000) {
+        return;
+    }
+    let begin = 3_000 + random.below(scaled(plan, 45_000));
+    let namespace = random.index(plan.namespaces.len());
+    let [a, b] = [0, 1].map(|place| (place + namespace) % plan.clusters());
+    let asks = |from, call| What::Client(Wish { from, namespace, workflow: UNHEARD, call });
+    let cut = |one, other| What::Cut(one, other, Duration::from_millis(2_500));
+    let alone = (0..plan.clusters()).filter(|other| *other != a).flat_map(|other| [cut(a, other), cut(other, a)]);
+    let alone: Vec<_> = alone.map(|cut| (2_500, cut)).collect();
+    let steps = [
+        (0, What::FailOver { namespace, to: a, by: a }),
+        (1_000, asks(a, Ask::Start(Program(vec![Do::Signals(3)])))),
+        (2_550, What::FailOver { namespace, to: b, by: b }),
+        (2_600, asks(a, Ask::Update)),
+        (2_700, asks(b, Ask::Signal)),
+        (2_800, asks(a, Ask::Update)),
+    ];
+    let steps = steps.into_iter().chain(alone);
+    let steps = steps.map(|(at, what)| Step { at: Duration::from_millis(begin + at), what });
+    plan.steps.extend(steps);
+}
+
+/// Nor that a handler calls back while its caller is taken to a cluster that hears nothing: the callback goes to the branch
+/// that loses, or comes before the caller's events.
+pub(super) fn add_unheard_operations(plan: &mut Plan, random: &mut Random) {
+    let (begin, a, b) = (3_000 + random.below(scaled(plan, 40_000)), 0, 1);
+    let asks = |from, number, call| What::Client(Wish { from, namespace: 0, workflow: CALLERS - number, call });
+    let start = || Ask::Start(Program(vec![Do::Operation(Abroad { namespace: 1, number: 2 })]));
+    let steps = [
+        (0, What::FailOver { namespace: 0, to: a, by: a }),
+        (0, What::FailOver { namespace: 1, to: *random.pick(&[a, b]), by: a }),
+        (1_500, asks(a, 1, start())),
+        (2_600, asks(a, 2, start())),
+        (3_500, What::FailOver { namespace: 0, to: b, by: b }),
+        (4_000, asks(b, 1, Ask::Signal)),
+    ];
+    let apart = (2_500, What::Disconnect(a, b, Duration::from_secs(8)));
+    plan.steps.extend(
+        steps.into_iter().chain([apart]).map(|(at, what)| Step { at: Duration::from_millis(begin + at), what }),
+    );
+}
+
+/// Chance alone seldom cuts the link in the very moment in which a namespace moves.
+pub(super) fn add_silences(plan: &mut Plan, random: &mut Random) {
+    let handovers = plan.steps.iter().filter_map(|step| match step.what {
+        What::HandOver { namespace, .. } => Some((step.at, namespace)),
+        _ => None,
+    });
+    let silences = handovers.filter_map(|(at, namespace)| {
+        let time = random.duration(Range(Duration::from_secs(2), Duration::from_secs(14)));
+        random.chance(100_000).then_some(Step { at, what: What::CutAtSwitch { namespace, time } })
+    });
+    plan.steps.extend(silences.collect::<Vec<Step>>());
+}

@@ -1,0 +1,328 @@
+//! The workflows that clients start, and what they want of them.
+
+use std::time::Duration;
+
+use super::{
+    ACTIVITIES, BATCHES, CALLERS, FAMILY, NEIGHBOUR, RING, SCHEDULE, SCHEDULES, pick, scaled,
+    staged::add_unheard_operations,
+};
+use crate::{
+    plan::{Ask, Plan, Step, What, Wish},
+    program::{Abroad, Do, HANDLERS, Program},
+    random::{Random, Range},
+};
+
+pub(super) fn add_clients(plan: &mut Plan, random: &mut Random) {
+    let workflows = u32::try_from(2 + random.index(14)).expect("few");
+    let until = plan.duration.as_millis() as u64;
+    for workflow in 0..workflows {
+        let namespace = random.index(plan.namespaces.len());
+        let mut wish = |random: &mut Random, at: u64, call| {
+            let from = random.index(plan.shards.len());
+            let what = What::Client(Wish { from, namespace, workflow, call });
+            plan.steps.push(Step { at: Duration::from_millis(at) + random.duration(Range::micros(0, 999)), what });
+        };
+        let start = random.below(until * 3 / 4);
+        let program = draw_program(random);
+        let first = if random.chance(200_000) { Ask::SignalWithStart } else { Ask::Start };
+        wish(random, start, first(program.clone()));
+        // Another client starts the same id, perhaps in another region, perhaps at the same time.
+        if random.chance(250_000) {
+            let soon = pick(random, [5, 500, 20_000]);
+            let later = start + random.below(soon);
+            let other = draw_program(random);
+            wish(random, later, Ask::Start(other));
+        }
+        let signals = random.below(12);
+        let spread = *random.pick(&[50, 2_000, 20_000]);
+        for _ in 0..signals {
+            let at = start + random.below(spread);
+            wish(random, at, Ask::Signal);
+        }
+        let calls = [(60_000, Ask::Cancel), (60_000, Ask::Terminate), (60_000, Ask::Reset), (40_000, Ask::Delete)];
+        for (chance, call) in calls {
+            if random.chance(chance) {
+                let at = start + random.below(10_000);
+                wish(random, at, call);
+            }
+        }
+    }
+}
+
+pub(super) fn draw_program(random: &mut Random) -> Program {
+    let steps = 1 + random.index(6);
+    let step = |random: &mut Random| match random.below(12) {
+        0..4 => Do::Activities(1 + random.below(3) as u32),
+        4..6 => Do::Timer(Duration::from_millis(*random.pick(&[1, 100, 1_000, 8_000]))),
+        6..8 => Do::Signals(1 + random.below(4) as u32),
+        8 => Do::Mark,
+        9 => Do::Pay(1 + random.below(100) as u32),
+        10 => Do::Lattice(1 + random.below(8) as u32),
+        _ => Do::Again,
+    };
+    let mut program: Vec<Do> = (0..steps).map(|_| step(random)).collect();
+    if random.chance(50_000) {
+        program.push(Do::Fail);
+    }
+    Program(program)
+}
+
+/// Some workflows are updated soon after they start.
+pub(super) fn add_updates(plan: &mut Plan, random: &mut Random) {
+    let is_start = |call: &Ask| matches!(call, Ask::Start(_) | Ask::SignalWithStart(_));
+    let starts = plan.steps.iter().filter_map(|step| match &step.what {
+        What::Client(wish) if is_start(&wish.call) => Some((step.at, wish.namespace, wish.workflow)),
+        _ => None,
+    });
+    let starts: Vec<_> = starts.collect();
+    for (start, namespace, workflow) in starts.into_iter().filter(|_| random.chance(250_000)).collect::<Vec<_>>() {
+        for _ in 0..=random.below(4) {
+            let at = start + random.duration(Range::millis(0, 8_000));
+            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call: Ask::Update };
+            plan.steps.push(Step { at, what: What::Client(wish) });
+        }
+    }
+}
+
+/// When clients start workflows: the moment, the namespace and the workflow.
+pub(super) fn starts(plan: &Plan) -> Vec<(Duration, usize, u32)> {
+    let starts = plan.steps.iter().filter_map(|step| match &step.what {
+        What::Client(wish) if matches!(wish.call, Ask::Start(_)) => Some((step.at, wish.namespace, wish.workflow)),
+        _ => None,
+    });
+    starts.collect()
+}
+
+/// Clients that would start a workflow which is there join it.
+pub(super) fn add_joins(plan: &mut Plan, random: &mut Random) {
+    let joins = if random.chance(300_000) { 2 + random.below(12) } else { 0 };
+    let starts = starts(plan);
+    // Every workflow may be started by a signal.
+    if starts.is_empty() {
+        return;
+    }
+    for _ in 0..joins {
+        let (start, namespace, workflow) = *random.pick(&starts);
+        let call = Ask::Join(Program(vec![Do::Signals(1)]));
+        let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
+        plan.steps.push(Step { at: start + random.duration(Range::millis(0, 3_000)), what: What::Client(wish) });
+    }
+}
+
+/// Operators hold up activities of some workflows.
+pub(super) fn add_pauses(plan: &mut Plan, random: &mut Random) {
+    if !random.chance(200_000) {
+        return;
+    }
+    for (start, namespace, workflow) in starts(plan).into_iter().filter(|_| random.chance(400_000)).collect::<Vec<_>>()
+    {
+        let mut at = start;
+        for _ in 0..1 + random.below(4) {
+            at += random.duration(Range::millis(0, 3_000));
+            let call = random.pick(&[Ask::Pause, Ask::Pause, Ask::Unpause, Ask::Anew]).clone();
+            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
+            plan.steps.push(Step { at, what: What::Client(wish) });
+        }
+    }
+}
+
+/// Workers have versions, and operators move some workflows between them.
+pub(super) fn add_versions(plan: &mut Plan, random: &mut Random) {
+    plan.has_versions = !plan.old_wire.contains(&true) && random.chance(200_000);
+    if !plan.has_versions {
+        let is_new = !plan.old_wire.contains(&true);
+        plan.has_build_ids = is_new && random.chance(100_000);
+        plan.has_rule = is_new && !plan.has_build_ids && random.chance(100_000);
+        plan.is_eager = random.chance(200_000);
+        return;
+    }
+    for (mut at, namespace, workflow) in starts(plan) {
+        while random.chance(300_000) {
+            at += random.duration(Range::millis(0, 3_000));
+            let call = Ask::Pin(random.chance(700_000).then(|| random.below(3) as u32));
+            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
+            plan.steps.push(Step { at, what: What::Client(wish) });
+        }
+    }
+}
+
+/// Operators pause some workflows.
+pub(super) fn add_rests(plan: &mut Plan, random: &mut Random) {
+    if !random.chance(200_000) {
+        return;
+    }
+    for (start, namespace, workflow) in starts(plan).into_iter().filter(|_| random.chance(400_000)).collect::<Vec<_>>()
+    {
+        let mut at = start;
+        for call in [Ask::Rest, Ask::GoOn, Ask::Rest].into_iter().take(1 + random.index(3)) {
+            at += random.duration(Range::millis(0, 4_000));
+            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
+            plan.steps.push(Step { at, what: What::Client(wish) });
+        }
+    }
+}
+
+/// Workflows that signal each other in a ring, from activities, until each has had its turns.
+pub(super) fn add_ring(plan: &mut Plan, random: &mut Random) {
+    if !random.chance(200_000) {
+        return;
+    }
+    let (namespace, members, laps) =
+        (random.index(plan.namespaces.len()), 2 + random.below(3) as u32, 1 + random.below(4) as u32);
+    let start = Duration::from_millis(2_000 + random.below(scaled(plan, 40_000)));
+    for member in 0..members {
+        let next = RING + (member + 1) % members;
+        let program = Program((1..=laps).flat_map(|lap| [Do::Signals(lap), Do::Pass(next)]).collect());
+        let from = random.index(plan.clusters());
+        let call = if member == 0 { Ask::SignalWithStart(program) } else { Ask::Start(program) };
+        // The others are there before the first has something to pass on.
+        let at = start + if member == 0 { Duration::from_secs(1) } else { random.duration(Range::millis(0, 500)) };
+        let wish = Wish { from, namespace, workflow: RING + member, call };
+        plan.steps.push(Step { at, what: What::Client(wish) });
+    }
+}
+
+/// A workflow that is repeated by its schedule, whatever happens, until it has had its runs.
+pub(super) fn add_schedule(plan: &mut Plan, random: &mut Random) {
+    if random.chance(125_000) {
+        let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
+        let program = Program(vec![Do::Repeat(2 + random.below(8) as u32), Do::Activities(1)]);
+        let at = random.duration(Range(Duration::from_secs(2), plan.duration));
+        let wish = Wish { from, namespace, workflow: SCHEDULE, call: Ask::Start(program) };
+        plan.steps.push(Step { at, what: What::Client(wish) });
+    }
+}
+
+/// Schedules that start workflows a few times.
+pub(super) fn add_schedules(plan: &mut Plan, random: &mut Random) {
+    let schedules = if random.chance(150_000) { 1 + random.below(2) as u32 } else { 0 };
+    for number in 0..schedules {
+        let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
+        let at = random.duration(Range::millis(2_000, scaled(plan, 30_000)));
+        let wish = Wish { from, namespace, workflow: SCHEDULES + number, call: Ask::Schedule };
+        plan.steps.push(Step { at, what: What::Client(wish) });
+    }
+}
+
+/// Jobs that signal several workflows.
+pub(super) fn add_batches(plan: &mut Plan, random: &mut Random) {
+    let jobs = if random.chance(150_000) { 1 + random.below(2) as u32 } else { 0 };
+    for number in 0..jobs {
+        let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
+        let at = random.duration(Range(Duration::from_secs(2), plan.duration));
+        let wish = Wish { from, namespace, workflow: BATCHES + number, call: Ask::Batch };
+        plan.steps.push(Step { at, what: What::Client(wish) });
+    }
+}
+
+/// Activities without a workflow.
+pub(super) fn add_activities(plan: &mut Plan, random: &mut Random) {
+    let activities = if random.chance(200_000) { 1 + random.below(4) as u32 } else { 0 };
+    for number in 0..activities {
+        let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
+        let at = random.duration(Range(Duration::from_secs(2), plan.duration));
+        let wish = Wish { from, namespace, workflow: ACTIVITIES + number, call: Ask::Activity };
+        plan.steps.push(Step { at, what: What::Client(wish) });
+    }
+}
+
+/// Workflows that start others, and signal each other and those of clients.
+pub(super) fn add_families(plan: &mut Plan, random: &mut Random) {
+    let families = if random.chance(250_000) { 1 + random.below(3) as u32 } else { 0 };
+    let namespace = random.index(plan.namespaces.len());
+    for family in 0..families {
+        let step = |random: &mut Random| match random.below(8) {
+            0..3 => Do::Child(1 + random.below(2) as u32),
+            3 => Do::Tell(FAMILY + random.below(3) as u32),
+            4 => Do::Tell(random.below(6) as u32),
+            5 => Do::Activities(1),
+            6 => Do::Timer(Duration::from_millis(*random.pick(&[1, 1_000, 8_000]))),
+            _ => Do::Again,
+        };
+        let program = Program((0..1 + random.index(6)).map(|_| step(random)).collect());
+        let from = random.index(plan.clusters());
+        let wish = |call| What::Client(Wish { from, namespace, workflow: FAMILY + family, call });
+        let at = random.duration(Range(Duration::from_secs(2), plan.duration));
+        plan.steps.push(Step { at, what: wish(Ask::Start(program)) });
+        for call in [Ask::Cancel, Ask::Terminate, Ask::Reset] {
+            if random.chance(60_000) {
+                plan.steps.push(Step { at: at + random.duration(Range::millis(0, 10_000)), what: wish(call) });
+            }
+        }
+    }
+}
+
+/// Workflows and clients that call Nexus handlers, of their own namespace and of others.
+pub(super) fn add_operations(plan: &mut Plan, random: &mut Random) {
+    // A caller waits for ever for a handler that is lost for good.
+    let may_lose = plan.steps.iter().any(|step| matches!(step.what, What::Restore(..) | What::Remove(_)));
+    if may_lose || plan.old_wire.contains(&true) || !random.chance(250_000) {
+        return;
+    }
+    let namespaces = plan.namespaces.len();
+    if plan.may_conflict() && 1 < namespaces && plan.late.is_empty() && random.chance(300_000) {
+        add_unheard_operations(plan, random);
+    }
+    let moved = |step: &Step| match step.what {
+        What::FailOver { namespace, .. } | What::HandOver { namespace, .. } => Some((step.at, namespace)),
+        _ => None,
+    };
+    let moves: Vec<_> = plan.steps.iter().filter_map(moved).collect();
+    for workflow in CALLERS..CALLERS + 1 + random.below(scaled(plan, 8).max(2)) as u32 {
+        let handler = |random: &mut Random| random.index(HANDLERS.len()) as u32;
+        let step = |random: &mut Random| match random.below(6) {
+            0 => Do::Timer(Duration::from_secs(1)),
+            _ => Do::Operation(Abroad { namespace: random.index(namespaces) as u32, number: handler(random) }),
+        };
+        let (begin, ends) = match random.below(8) {
+            0 => (Ask::Activity, vec![Ask::CancelActivity]),
+            1 | 2 => (Ask::Operation(handler(random)), vec![Ask::TerminateOperation]),
+            _ => (
+                Ask::Start(Program((0..1 + random.index(4)).map(|_| step(random)).collect())),
+                vec![Ask::Cancel, Ask::Terminate, Ask::Signal],
+            ),
+        };
+        // Most are under way when their namespace moves.
+        let (end, namespace) = match !moves.is_empty() && random.chance(800_000) {
+            true => *random.pick(&moves),
+            false => (random.duration(Range(Duration::from_secs(2), plan.duration)), random.index(namespaces)),
+        };
+        let lead = *random.pick(&[100, 1_000, 3_000]);
+        let (at, from) = (end.saturating_sub(random.duration(Range::millis(0, lead))), random.index(plan.clusters()));
+        let wish = |call| What::Client(Wish { from, namespace, workflow, call });
+        plan.steps.push(Step { at, what: wish(begin) });
+        if random.chance(400_000) {
+            let at = at + random.duration(Range::millis(0, 3_000));
+            plan.steps.push(Step { at, what: wish(random.pick(&ends).clone()) });
+        }
+    }
+}
+
+/// Workflows that start and signal others in another namespace, which moves by itself.
+pub(super) fn add_neighbours(plan: &mut Plan, random: &mut Random) {
+    if plan.namespaces.len() < 2 || !random.chance(250_000) {
+        return;
+    }
+    for workflow in NEIGHBOUR..NEIGHBOUR + 1 + random.below(3) as u32 {
+        let namespace = random.index(2);
+        let step = |random: &mut Random| {
+            let there = |number| Abroad { namespace: 1 - namespace as u32, number };
+            match random.below(6) {
+                0..3 => Do::ChildIn(there(1 + random.below(2) as u32)),
+                3 => Do::TellIn(there(NEIGHBOUR + random.below(3) as u32)),
+                4 => Do::TellIn(there(random.below(6) as u32)),
+                _ => Do::Timer(Duration::from_millis(*random.pick(&[1, 1_000, 8_000]))),
+            }
+        };
+        let program = Program((0..1 + random.index(4)).map(|_| step(random)).collect());
+        let from = random.index(plan.clusters());
+        let wish = |call| What::Client(Wish { from, namespace, workflow, call });
+        let at = random.duration(Range(Duration::from_secs(2), plan.duration));
+        plan.steps.push(Step { at, what: wish(Ask::Start(program)) });
+        for call in [Ask::Cancel, Ask::Terminate, Ask::Reset] {
+            if random.chance(60_000) {
+                plan.steps.push(Step { at: at + random.duration(Range::millis(0, 10_000)), what: wish(call) });
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Shows the checkers each request with its reply, and with the run as it was stored before and after.
+
+use std::sync::Arc;
+
+use replicator::{
+    ids::{RunId, RunKey, WorkflowKey},
+    io::{Call, Failure, Reply, Request, RequestId},
+    time::Timestamp,
+    workflow::MutableState,
+};
+
+use super::{Cluster, World, calls::CallId, shards::NodeId};
+use crate::checkers::{Exchange, Seen};
+
+/// A request that a shard has not answered yet.
+pub(super) struct Arrived {
+    pub(super) node: NodeId,
+    pub(super) id: RequestId,
+    pub(super) request: Request,
+    /// When it came, by the cluster's clock.
+    pub(super) time: Timestamp,
+    /// Whether it began a write at once. Then nothing else was decided with it.
+    pub(super) has_own_write: bool,
+    before: Option<Arc<MutableState>>,
+    /// The number of the cluster's removed runs then.
+    removed: u64,
+}
+
+impl Arrived {
+    pub(super) fn waits_for_worker(&self) -> bool {
+        matches!(self.request.call, Call::Update(_) | Call::UpdateWithStart(..) | Call::Query { .. })
+    }
+}
+
+impl Cluster {
+    pub(super) fn state(&self, workflow: &WorkflowKey, run: Option<RunId>) -> Option<&Arc<MutableState>> {
+        let run = run.or_else(|| self.store.current(workflow))?;
+        self.states.get(&RunKey { workflow: workflow.clone(), run })
+    }
+}
+
+impl World {
+    pub(super) fn note_arrival(&mut self, call: CallId, node: NodeId, id: RequestId, request: &Request) {
+        let Some(cluster) = self.nodes.get(&node).map(|node| node.cluster) else { return };
+        let (here, time) = (&self.clusters[cluster], self.local(cluster));
+        let before = here.state(&request.workflow, request.run).cloned();
+        let arrived =
+            Arrived { node, id, request: request.clone(), time, has_own_write: false, before, removed: here.removed };
+        self.calls.entry(call).and_modify(|call| call.arrived = Some(Box::new(arrived)));
+    }
+
+    pub(super) fn show_exchange(&mut self, call: CallId, cluster: usize, reply: &Reply) {
+        let Some(arrived) = self.calls.get_mut(&call).and_then(|call| call.arrived.take()) else { return };
+        let (here, request, before) = (&self.clusters[cluster], &arrived.request, arrived.before.as_deref());
+        let is_put_off = matches!(
+            reply,
+            Err(Failure::NotActive { .. } | Failure::Unavailable(_) | Failure::ResourceExhausted { .. })
+        );
+        let is_removed =
+            self.tenant_of(request.workflow.namespace).is_none_or(|number| self.namespaces[number].is_removed);
+        // An answer that waits for a partner may be about an earlier state.
+        if is_put_off
+            || is_removed
+            || self.plan.is_paired
+            || arrived.removed != here.removed
+            || !self.is_owner(arrived.node)
+        {
+            return;
+        }
+        let named = here.state(&request.workflow, request.run).map(AsRef::as_ref);
+        let after = before.and_then(|before| here.states.get(&before.run)).map(AsRef::as_ref).or(named);
+        let record = |state: Option<&MutableState>| state.map(|state| (state.run.run, state.local.record));
+        let exchange = Exchange {
+            call: &request.call,
+            reply,
+            now: arrived.time,
+            is_alone: arrived.has_own_write || record(before) == record(named),
+            before,
+            after,
+            current: here.state(&request.workflow, None).map(AsRef::as_ref),
+            store: &here.store,
+        };
+        if let Err((promise, finding)) = self.checkers.see(&Seen::Answered { exchange: &exchange }) {
+            self.find(promise, finding);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Where nothing breaks, nothing is late: answers, timers, replication and failovers. Retries and timeouts hide many
+//! mistakes from the other checkers, and this one sees them.
+
+use std::time::Duration;
+
+use replicator::{
+    io::Report,
+    namespace::handover::Outcome,
+    task::{TaskKind, TimerTask},
+};
+
+use super::{Event, World, exchanges::Arrived};
+use crate::{checkers::Finding, trace::name};
+
+impl World {
+    /// Look at all clusters, and change nothing.
+    pub(super) fn inspect(&mut self) {
+        if self.must_be_prompt()
+            && let Some(finding) = self.late_answer().or_else(|| self.late_timer()).or_else(|| self.late_peer())
+        {
+            self.find(PROMPT, finding);
+        }
+        self.check_standings();
+        self.after(EVERY, Event::Inspect);
+    }
+
+    /// Large worlds have queues of work, and a shard without memory reads all the time.
+    fn must_be_prompt(&self) -> bool {
+        self.is_faultless && self.plan.is_varied && self.plan.memory.is_none() && 3 < self.plan.store.page
+    }
+
+    /// This holds during and after a handover, too, whether or not it was given up.
+    fn late_answer(&self) -> Option<Finding> {
+        let mut waiting = self.calls.values().filter_map(|call| call.arrived.as_ref()).filter(|_| !self.plan.is_paired);
+        let late = waiting
+            .find(|call| SOON < self.now.since(call.time) && (!call.waits_for_worker() || self.is_forsaken(call)))?;
+        Some(Finding {
+            subject: Some(late.request.workflow.workflow.clone()),
+            text: "a request is not answered".into(),
+        })
+    }
+
+    /// Whether a call waits for a worker, and none has a task of its run or will get one.
+    fn is_forsaken(&self, call: &Arrived) -> bool {
+        let Some(tenant) = self.tenant_of(call.request.workflow.namespace).map(|number| &self.namespaces[number])
+        else {
+            return false;
+        };
+        let here = &self.clusters[tenant.active];
+        let is_idle = here.state(&call.request.workflow, None).is_some_and(|state| {
+            let is_held = state.is_paused() || state.execution.backoff_pending || !state.updates.open.is_empty();
+            // A speculative task is not stored. It is over a while after its offer.
+            let has_task = state.workflow_task.pending.is_some()
+                || self.busy_until.get(&state.run.run).is_some_and(|until| self.now < *until);
+            !is_held && !has_task
+        });
+        is_idle && tenant.moved + SOON < call.time
+    }
+
+    fn late_timer(&self) -> Option<Finding> {
+        self.namespaces.iter().filter(|tenant| SOON < self.now.since(tenant.moved)).find_map(|tenant| {
+            let tasks = self.clusters[tenant.active].store.tasks().map(|(_, task)| task);
+            // The archive refuses even here.
+            let mut timers =
+                tasks.filter(|task| matches!(task.kind, TaskKind::Timer(timer) if timer != TimerTask::Archive));
+            let late = timers
+                .find(|task| task.run.workflow.namespace == tenant.id && SOON < self.now.since(task.key.fire_time))?;
+            Some(Finding::of(&late.run, format!("{:?} is overdue in {}", late.kind, name(tenant.active))))
+        })
+    }
+
+    fn late_peer(&self) -> Option<Finding> {
+        let mut lags = self.nodes.values().flat_map(|node| node.core.lags());
+        let late = lags.find(|lag| lag.since.is_some_and(|since| 2 * SOON < self.now.since(since)))?;
+        Some(Finding::of_all(format!("a peer does not acknowledge: {late:?}")))
+    }
+
+    pub(super) fn check_report(&mut self, report: &Report) {
+        let is_trouble = match report {
+            Report::Applied { written, .. } => SOON < self.now.since(*written),
+            Report::Promoted { unheard, .. } => 0 < *unheard,
+            Report::Ready { .. } | Report::Released { .. } | Report::Refused { .. } => false,
+            _ => true,
+        };
+        if is_trouble && self.must_be_prompt() {
+            self.find(PROMPT, Finding::of_all(format!("a shard reports {report:?}")));
+        }
+    }
+
+    /// A handover that nobody stopped has ended.
+    pub(super) fn check_handover(&mut self, outcome: &Outcome) {
+        if self.must_be_prompt() && !matches!(outcome, Outcome::Moved { .. }) {
+            self.find(PROMPT, Finding::of_all(format!("a handover ends as {outcome:?}")));
+        }
+    }
+}
+
+const PROMPT: &str = "nothing is late where nothing breaks";
+const SOON: Duration = Duration::from_millis(750);
+const EVERY: Duration = Duration::from_millis(250);

@@ -1,0 +1,224 @@
+//! The requests of clients, as messages.
+
+use std::time::Duration;
+
+use proto::temporal::api::{
+    common::v1::{WorkflowExecution, WorkflowType},
+    enums::v1::{QueryRejectCondition, UpdateWorkflowExecutionLifecycleStage as Stage, WorkflowIdConflictPolicy},
+    update::{
+        self,
+        v1::{Input, Meta, WaitPolicy},
+    },
+    workflow::v1::OnConflictOptions,
+    workflowservice::v1::{
+        self as api, pause_activity_request, reset_activity_request, unpause_activity_request,
+        update_activity_options_request,
+    },
+};
+use replicator::{
+    activity,
+    ids::{EventId, RunId, WorkflowKey},
+    io::Call,
+    nexus,
+    time::{Timestamp, proto_duration},
+};
+
+use super::{batches, schedules};
+use crate::{
+    plan::Ask,
+    program::{self, BAD_UPDATE, Program, WORKFLOW_TASK_TIME},
+};
+
+/// The request id of an order.
+pub(super) fn request_id(number: usize) -> String {
+    format!("request-{number}")
+}
+
+pub(super) fn request(ask: &Ask, key: &WorkflowKey, number: usize, point: Option<(RunId, EventId)>) -> Call {
+    let workflow_id = key.workflow.to_string();
+    let execution = Some(WorkflowExecution { workflow_id: workflow_id.clone(), run_id: String::new() });
+    let (identity, request_id) = ("client".to_owned(), request_id(number));
+    match ask {
+        Ask::Start(program) => Call::Start(start(program, key, &request_id)),
+        Ask::Join(program) => {
+            let mut start = start(program, key, &request_id);
+            start.set_workflow_id_conflict_policy(WorkflowIdConflictPolicy::UseExisting);
+            start.on_conflict_options = Some(OnConflictOptions { attach_request_id: true, ..Default::default() });
+            Call::Start(start)
+        }
+        Ask::SignalWithStart(program) => with_signal(*start(program, key, &request_id)),
+        Ask::UpdateWithStart(program) => {
+            let mut start = start(program, key, &request_id);
+            start.set_workflow_id_conflict_policy(WorkflowIdConflictPolicy::UseExisting);
+            (start.request_eager_execution, start.workflow_start_delay) = (false, None);
+            Call::UpdateWithStart(start, update(execution, request_id, Stage::Accepted))
+        }
+        Ask::Signal => signal(key, &request_id),
+        Ask::Update => Call::Update(update(execution, request_id, Stage::Accepted)),
+        Ask::AwaitUpdate => Call::Update(update(execution, request_id, Stage::Completed)),
+        Ask::BadUpdate => Call::Update(update(execution, request_id + BAD_UPDATE, Stage::Accepted)),
+        Ask::Describe => Call::Describe,
+        Ask::Unstick => Call::ResetSticky,
+        Ask::Retune => retune(number),
+        Ask::Prioritize => {
+            let mut request = api::UpdateWorkflowExecutionOptionsRequest::default();
+            let options = request.workflow_execution_options.get_or_insert_default();
+            options.priority.get_or_insert_default().priority_key = 1 + number as i32 % 3;
+            request.update_mask.get_or_insert_default().paths = vec!["priority.priority_key".into()];
+            Call::UpdateOptions(Box::new(request))
+        }
+        Ask::Query => {
+            let conditions =
+                [QueryRejectCondition::None, QueryRejectCondition::NotOpen, QueryRejectCondition::NotCompletedCleanly];
+            let query_reject_condition = conditions[number % 3].into();
+            let question = api::QueryWorkflowRequest {
+                query: Some(Default::default()),
+                query_reject_condition,
+                ..Default::default()
+            };
+            Call::Query { question: Box::new(question), deadline: Timestamp::MAX }
+        }
+        Ask::Cancel => Call::RequestCancel(Box::new(api::RequestCancelWorkflowExecutionRequest {
+            workflow_execution: execution,
+            identity,
+            request_id,
+            ..Default::default()
+        })),
+        Ask::Reset | Ask::ResetFirst => Call::Reset(Box::new(api::ResetWorkflowExecutionRequest {
+            workflow_execution: execution,
+            reason: "it went wrong".into(),
+            workflow_task_finish_event_id: point.map_or(0, |(_, event)| event.0),
+            request_id,
+            ..Default::default()
+        })),
+        Ask::Delete => Call::Delete,
+        Ask::Pause => Call::PauseActivity(Box::new(api::PauseActivityRequest {
+            activity: Some(pause_activity_request::Activity::Type(program::ORDINARY.into())),
+            identity,
+            request_id,
+            ..Default::default()
+        })),
+        Ask::Unpause => Call::UnpauseActivity(Box::new(api::UnpauseActivityRequest {
+            activity: Some(unpause_activity_request::Activity::UnpauseAll(true)),
+            reset_attempts: number.is_multiple_of(2),
+            ..Default::default()
+        })),
+        Ask::Rest => {
+            Call::Pause(Box::new(api::PauseWorkflowExecutionRequest { identity, request_id, ..Default::default() }))
+        }
+        Ask::GoOn => {
+            Call::Unpause(Box::new(api::UnpauseWorkflowExecutionRequest { identity, request_id, ..Default::default() }))
+        }
+        Ask::Anew => Call::ResetActivity(Box::new(api::ResetActivityRequest {
+            activity: Some(reset_activity_request::Activity::MatchAll(true)),
+            keep_paused: true,
+            reset_heartbeat: number.is_multiple_of(2),
+            jitter: Some(proto_duration(Duration::from_secs(1))),
+            ..Default::default()
+        })),
+        Ask::Batch => batches::request(&workflow_id),
+        Ask::Activity => {
+            let id = workflow_id.trim_start_matches(activity::PREFIX);
+            Call::StartActivityExecution(Box::new(program::alone(id, identity, request_id)))
+        }
+        Ask::CancelActivity => Call::CancelActivityExecution(Box::default()),
+        Ask::Operation(handler) => {
+            let handler = program::HANDLERS[*handler as usize % program::HANDLERS.len()];
+            Call::StartOperation(Box::new(api::StartNexusOperationExecutionRequest {
+                operation_id: workflow_id.trim_start_matches(nexus::PREFIX).into(),
+                endpoint: crate::plan::tenant_name(0),
+                operation: handler.into(),
+                schedule_to_close_timeout: (handler == program::NEVER).then(|| proto_duration(program::OPERATION_TIME)),
+                request_id,
+                ..Default::default()
+            }))
+        }
+        Ask::Pin(build) => super::rollouts::pin(*build),
+        Ask::TerminateOperation => Call::TerminateOperation(Box::default()),
+        Ask::Schedule => Call::CreateSchedule(Box::new(schedules::request(&workflow_id, identity, request_id))),
+        Ask::Terminate | Ask::Unschedule => Call::Terminate(Box::new(api::TerminateWorkflowExecutionRequest {
+            workflow_execution: execution,
+            identity,
+            ..Default::default()
+        })),
+    }
+}
+
+/// An update whose caller waits until it has reached a stage.
+fn update(
+    execution: Option<WorkflowExecution>,
+    update_id: String,
+    stage: Stage,
+) -> Box<api::UpdateWorkflowExecutionRequest> {
+    let meta = Meta { update_id, identity: "client".to_owned() };
+    let input = Input { name: "go".into(), ..Default::default() };
+    Box::new(api::UpdateWorkflowExecutionRequest {
+        workflow_execution: execution,
+        wait_policy: Some(WaitPolicy { lifecycle_stage: stage.into() }),
+        request: Some(update::v1::Request { meta: Some(meta), input: Some(input), ..Default::default() }),
+        ..Default::default()
+    })
+}
+
+/// The call that signals a workflow.
+pub(super) fn signal(key: &WorkflowKey, request_id: &str) -> Call {
+    Call::Signal(Box::new(api::SignalWorkflowExecutionRequest {
+        workflow_execution: Some(WorkflowExecution { workflow_id: key.workflow.to_string(), run_id: String::new() }),
+        signal_name: "go".into(),
+        identity: "client".to_owned(),
+        request_id: request_id.to_owned(),
+        ..Default::default()
+    }))
+}
+
+fn start(program: &Program, key: &WorkflowKey, request_id: &str) -> Box<api::StartWorkflowExecutionRequest> {
+    Box::new(api::StartWorkflowExecutionRequest {
+        workflow_id: key.workflow.to_string(),
+        workflow_type: Some(WorkflowType { name: "errand".into() }),
+        task_queue: Some(program::queue()),
+        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIME)),
+        identity: "client".into(),
+        request_id: request_id.into(),
+        ..program.start()
+    })
+}
+
+fn with_signal(start: api::StartWorkflowExecutionRequest) -> Call {
+    Call::SignalWithStart(Box::new(api::SignalWithStartWorkflowExecutionRequest {
+        workflow_id: start.workflow_id,
+        workflow_type: start.workflow_type,
+        task_queue: start.task_queue,
+        input: start.input,
+        workflow_task_timeout: start.workflow_task_timeout,
+        workflow_run_timeout: start.workflow_run_timeout,
+        workflow_execution_timeout: start.workflow_execution_timeout,
+        workflow_start_delay: start.workflow_start_delay,
+        retry_policy: start.retry_policy,
+        memo: start.memo,
+        search_attributes: start.search_attributes,
+        identity: start.identity,
+        request_id: start.request_id,
+        workflow_id_reuse_policy: start.workflow_id_reuse_policy,
+        workflow_id_conflict_policy: start.workflow_id_conflict_policy,
+        signal_name: "go".into(),
+        ..Default::default()
+    }))
+}
+
+/// Other options for all activities, or those with which they were scheduled.
+fn retune(number: usize) -> Call {
+    let mut request = api::UpdateActivityOptionsRequest {
+        activity: Some(update_activity_options_request::Activity::MatchAll(true)),
+        restore_original: number.is_multiple_of(3),
+        ..Default::default()
+    };
+    if !request.restore_original {
+        let options = request.activity_options.get_or_insert_default();
+        options.heartbeat_timeout = Some(proto_duration(Duration::from_millis(1_500)));
+        options.retry_policy.get_or_insert_default().backoff_coefficient = 3.0;
+        options.priority.get_or_insert_default().priority_key = 2;
+        let paths = ["heartbeat_timeout", "retry_policy.backoff_coefficient", "priority"];
+        request.update_mask.get_or_insert_default().paths = paths.map(Into::into).into();
+    }
+    Call::UpdateActivityOptions(Box::new(request))
+}
