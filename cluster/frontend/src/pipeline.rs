@@ -112,7 +112,7 @@ impl Frontend {
         let mut is_told = false;
         for _ in 0..2 {
             let outcome = match &elsewhere {
-                Some(cluster) => self.forward(caller, cluster, namespace.id).await.map_err(Error::from),
+                Some(cluster) => Box::pin(self.forward(caller, cluster, namespace.id)).await.map_err(Error::from),
                 None => self.here_soon(caller, namespace, is_told).await,
             };
             match outcome.as_ref().err().and_then(active_elsewhere) {
@@ -180,7 +180,7 @@ impl Frontend {
     async fn handle(&self, caller: &Caller, namespace: Option<&Arc<Namespace>>) -> Result<Bytes, Error> {
         versions::check(caller)?;
         match (&self.hosts, namespace) {
-            (Some(hosts), Some(namespace)) => self.at_home(hosts, caller, namespace).await,
+            (Some(hosts), Some(namespace)) => Box::pin(self.at_home(hosts, caller, namespace)).await,
             _ => self.at_service(caller, namespace).await,
         }
     }

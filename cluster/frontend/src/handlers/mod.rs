@@ -38,7 +38,7 @@ mod visibility;
 mod worker;
 mod workflow_rule;
 
-use std::sync::Arc;
+use std::{pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
@@ -72,7 +72,7 @@ pub(crate) async fn run(
             let sizes = Sizes::of(&frontend.limits, &namespace.name);
             on_namespace(frontend, Call { caller, namespace, sizes }).await
         }
-        None => on_cluster(frontend, caller).await,
+        None => Box::pin(on_cluster(frontend, caller)).await,
     }
 }
 
@@ -95,10 +95,14 @@ async fn on_cluster(frontend: &Frontend, caller: &Caller) -> Result<Bytes, Error
     }
 }
 
-async fn on_namespace(frontend: &Frontend, call: Call<'_>) -> Result<Bytes, Error> {
+fn on_namespace<'a>(
+    frontend: &'a Frontend,
+    call: Call<'a>,
+) -> Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send + 'a>> {
+    // Each handler has a box of its own. Otherwise every call would take, and copy, the memory of the largest one.
     macro_rules! call {
         ($handler:path) => {
-            $handler(frontend, call, decode(call.caller)?).await.map(Answer::into_bytes)
+            Box::pin(async move { $handler(frontend, call, decode(call.caller)?).await.map(Answer::into_bytes) })
         };
     }
     match call.caller.rpc.name {
@@ -182,7 +186,7 @@ async fn on_namespace(frontend: &Frontend, call: Call<'_>) -> Result<Bytes, Erro
         "SetWorkerDeploymentManager" => call!(deployment::set_manager),
         "UpdateWorkerDeploymentVersionMetadata" => call!(deployment::update_metadata),
         "UpdateWorkerDeploymentVersionComputeConfig" | "ValidateWorkerDeploymentVersionComputeConfig" => {
-            Err(Error::invalid(deployment::NO_COMPUTE))
+            Box::pin(async { Err(Error::invalid(deployment::NO_COMPUTE)) })
         }
         "GetWorkerBuildIdCompatibility" => call!(build_ids::sets),
         "UpdateWorkerBuildIdCompatibility" => call!(build_ids::update_sets),
@@ -211,7 +215,7 @@ async fn on_namespace(frontend: &Frontend, call: Call<'_>) -> Result<Bytes, Erro
         "ListClosedWorkflowExecutions" => call!(visibility::list_closed),
         "ScanWorkflowExecutions" => call!(visibility::scan),
         "CountWorkflowExecutions" => call!(visibility::count),
-        name => Err(Error::Internal(format!("{name} has no handler"))),
+        name => Box::pin(async move { Err(Error::Internal(format!("{name} has no handler"))) }),
     }
 }
 
