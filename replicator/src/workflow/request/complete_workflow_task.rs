@@ -11,7 +11,9 @@ use proto::temporal::api::{
 };
 
 use super::{
-    find, queries, start_activity,
+    find, queries,
+    savepoint::Savepoint,
+    start_activity,
     start_workflow_task::{self, INLINE},
     terminate, updates, view,
 };
@@ -52,11 +54,14 @@ pub(super) fn handle(
     }
     // Only commands and messages can be refused once the completion is written.
     let may_be_refused = !completion.commands.is_empty() || !completion.messages.is_empty();
-    let before = may_be_refused.then(|| draft.runs[&run].clone());
+    let before =
+        draft.runs.get_mut(&run).filter(|_| may_be_refused).map(|run| Savepoint::of(run, &completion.messages));
     match complete(draft, run, &task, completion) {
         Ok(response) => Ok(response),
         Err(refusal) => {
-            draft.runs.insert(run, before.expect("a command or message was refused"));
+            before
+                .expect("a command or message was refused")
+                .restore(draft.runs.get_mut(&run).expect("the run is loaded"));
             let mut transition = draft.transition(run).expect("the run is loaded");
             let mut replies = Vec::new();
             let failure = refuse(&mut transition, &task, &refusal, &completion.identity, &mut replies);

@@ -25,6 +25,7 @@ mod queries;
 mod query;
 mod reset;
 mod reset_sticky;
+mod savepoint;
 mod schedule;
 mod signal;
 mod signal_with_start;

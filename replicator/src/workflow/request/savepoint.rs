@@ -1,0 +1,39 @@
+//! A run as it was before a completion that may be refused half-way.
+//!
+//! A run remembers all its signals and updates, so a copy of these for each completion would be quadratic. They are left
+//! out: until a completion can no longer be refused, it changes no signal, and only the updates that its messages name.
+
+use alloc::{boxed::Box, string::String, vec::Vec};
+use core::mem::{swap, take};
+
+use proto::temporal::api::protocol::v1::Message;
+
+use crate::workflow::{draft::Run, update::Update};
+
+pub(super) struct Savepoint {
+    run: Box<Run>,
+    updates: Vec<(String, Option<Update>)>,
+}
+
+impl Savepoint {
+    pub(super) fn of(run: &mut Run, messages: &[Message]) -> Self {
+        let (signals, all) = (take(&mut run.state.signals.requests), take(&mut run.state.updates.table));
+        let named = messages.iter().map(|message| &message.protocol_instance_id);
+        let savepoint =
+            Self { run: Box::new(run.clone()), updates: named.map(|id| (id.clone(), all.get(id).cloned())).collect() };
+        (run.state.signals.requests, run.state.updates.table) = (signals, all);
+        savepoint
+    }
+
+    pub(super) fn restore(mut self, run: &mut Run) {
+        swap(run, &mut self.run);
+        run.state.signals.requests = self.run.state.signals.requests;
+        run.state.updates.table = self.run.state.updates.table;
+        for (id, update) in self.updates {
+            match update {
+                Some(update) => run.state.updates.table.insert(id, update),
+                None => run.state.updates.table.remove(&id),
+            };
+        }
+    }
+}
