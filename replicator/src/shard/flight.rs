@@ -110,6 +110,7 @@ impl Shard {
                 }
             }
             self.advance(now, &key);
+            self.slots.on_written(&key);
         }
         for (category, key) in flight.completed {
             match category {

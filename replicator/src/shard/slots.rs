@@ -4,7 +4,7 @@
 //! something waits, stays ([`Slot::is_idle`]). It still counts, so others are dropped for it.
 
 use alloc::{
-    collections::{BTreeMap, btree_map},
+    collections::{BTreeMap, VecDeque, btree_map},
     vec::Vec,
 };
 use core::ops::RangeFrom;
@@ -21,6 +21,8 @@ pub(super) struct Slots {
     slots: BTreeMap<WorkflowKey, Slot>,
     /// All of them, the least recently used first.
     by_use: BTreeMap<u64, WorkflowKey>,
+    /// The workflows that ended last, the oldest first.
+    finished: VecDeque<WorkflowKey>,
     /// Uses so far; orders slots.
     uses: u64,
     /// Sum of what slots weighed when they were last weighed.
@@ -34,7 +36,15 @@ pub(super) struct Slots {
 impl Slots {
     /// None yet.
     pub(super) fn new() -> Self {
-        Self { slots: BTreeMap::new(), by_use: BTreeMap::new(), uses: 0, weight: 0, limit: LIMIT, evicted: 0 }
+        Self {
+            slots: BTreeMap::new(),
+            by_use: BTreeMap::new(),
+            finished: VecDeque::new(),
+            uses: 0,
+            weight: 0,
+            limit: LIMIT,
+            evicted: 0,
+        }
     }
 
     /// A workflow, if it is in memory.
@@ -129,6 +139,22 @@ impl Slots {
         dropped
     }
 
+    /// A workflow was written. If it is over, callers fetch its result soon and then seldom ask again. So only the last few
+    /// of these stay, however much room there is.
+    pub(super) fn on_written(&mut self, key: &WorkflowKey) {
+        let is_over = |slot: &Slot| slot.runs.values().all(|run| !run.state.is_open());
+        if !self.slots.get(key).is_some_and(is_over) {
+            return;
+        }
+        self.finished.push_back(key.clone());
+        if FINISHED < self.finished.len()
+            && let Some(oldest) = self.finished.pop_front()
+            && self.slots.get(&oldest).is_some_and(|slot| slot.is_idle() && is_over(slot))
+        {
+            self.remove(&oldest);
+        }
+    }
+
     /// Drop what was loaded of all; what waits stays.
     pub(super) fn unload(&mut self) {
         for slot in self.slots.values_mut() {
@@ -174,6 +200,9 @@ impl Shard {
         }
     }
 }
+
+/// Workflows that are over and stay in memory.
+const FINISHED: usize = 128;
 
 /// More than one, so that a slot that cannot be dropped does not hold up the rest.
 const LOOKS: usize = 8;
@@ -222,6 +251,13 @@ mod tests {
         slots.weigh(&key(1));
         slots.unload();
         assert_eq!((slots.len(), slots.weight(), slots.by_use.len()), (0, 0, 0));
+    }
+
+    #[test]
+    fn only_the_last_workflows_that_are_over_stay() {
+        let mut slots = of(FINISHED + 2);
+        (0..FINISHED + 2).for_each(|number| slots.on_written(&key(number)));
+        assert_eq!((slots.len(), slots.get(&key(1)).is_some()), (FINISHED, false));
     }
 
     fn of(count: usize) -> Slots {
