@@ -376,7 +376,9 @@ impl Member {
     /// # Errors
     ///
     /// When it makes no sense. It was ignored.
-    pub fn handle_packet(&mut self, packet: &wire::Packet) -> Result<(), Malformed> {
+    pub fn handle_packet(&mut self, now: Steady, packet: &wire::Packet) -> Result<(), Malformed> {
+        // A promise counts from now. Counted from the last tick, it could end before the lease that it is a part of.
+        self.now = self.now.max(now);
         if packet.to != self.me.id.0 || packet.group == 0 || packet.from == self.me.id.0 {
             return Ok(());
         }

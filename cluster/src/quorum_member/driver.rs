@@ -161,7 +161,7 @@ impl Driver {
         match event {
             Event::Packets(packets) => {
                 for packet in packets {
-                    if let Err(malformed) = self.member.handle_packet(&packet) {
+                    if let Err(malformed) = self.member.handle_packet(Steady((self.parts.steady)()), &packet) {
                         warn!(%malformed, from = packet.from, "a packet of the quorum is ignored");
                     }
                 }

@@ -160,8 +160,13 @@ impl Host {
         }
     }
 
-    pub(super) fn hear(&mut self, _: Timestamp, packet: &proto::meridian::quorum::v1::Packet) -> Result<(), Malformed> {
-        self.with(|member| member.handle_packet(packet)).unwrap_or(Ok(()))
+    pub(super) fn hear(
+        &mut self,
+        now: Timestamp,
+        packet: &proto::meridian::quorum::v1::Packet,
+    ) -> Result<(), Malformed> {
+        let steady = self.clock(now);
+        self.with(|member| member.handle_packet(steady, packet)).unwrap_or(Ok(()))
     }
 
     pub(super) fn written(&mut self, bytes: Bytes) {
