@@ -94,6 +94,9 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
         IncomingKind::Deletion { is_gone: true, .. } if !draft.runs.contains_key(&id) => Received::Duplicate,
         IncomingKind::Deletion { removal, .. } => match removal.as_deref() {
             Some(removal) if removal.is_over => receive_end(draft, id, removal),
+            Some(removal) if !draft.runs.contains_key(&id) => {
+                supersede(draft, id, removal.last().version).unwrap_or_else(|| Received::Deleted(removal.clone()))
+            }
             removal => receive_deletion(draft, id, removal),
         },
         IncomingKind::Reference { versions, last, new_run } => {
@@ -154,7 +157,6 @@ fn receive_deletion(draft: &Draft<'_>, id: RunId, removal: Option<&Removal>) -> 
     let run = draft.runs.get(&id);
     let here = run.map(|run| run.state.histories.current().versions.last());
     match (removal, run.zip(here)) {
-        (Some(removal), None) => Received::Deleted(removal.clone()),
         (Some(removal), Some((_, here))) if removal.covers(here) => Received::Deleted(removal.clone()),
         (None, Some((run, here))) if !run.state.is_open() && draft.require_active().is_err() => {
             Received::Deleted(Removal::after(here))
@@ -196,8 +198,12 @@ fn receive_end(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received 
 /// A task of a run that was removed here. If another cluster went on with that run, under a newer version than that of the
 /// current one, the current one has lost to it. Answers whether that is to be written first.
 pub fn outlives(draft: &mut Draft<'_>, incoming: &Incoming) -> bool {
-    let tells_events = matches!(incoming.kind, IncomingKind::History(_) | IncomingKind::Reference { .. });
-    tells_events && supersede(draft, incoming.run.run, incoming.version()).is_some()
+    let version = match &incoming.kind {
+        IncomingKind::History(_) | IncomingKind::Reference { .. } => incoming.version(),
+        IncomingKind::Deletion { removal: Some(removal), .. } => removal.last().version,
+        IncomingKind::Deletion { .. } | IncomingKind::Activity { .. } => return false,
+    };
+    supersede(draft, incoming.run.run, version).is_some()
 }
 
 /// A run that ended elsewhere was removed there, and no other one followed it. An older run that is open here has lost to
@@ -343,6 +349,8 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
     let current_start = current.map(|run| RunClock::of_start(&run.state));
     let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;
     if draft.recovers && matches!(resolution, Resolution::Extend { .. } | Resolution::Switch(_)) {
+        // Lists show a pause that is buffered.
+        run.changes.visibility |= !run.state.local.buffered.is_empty();
         run.state.forget_buffered();
     }
     let mut conflict = None;

@@ -287,3 +287,16 @@ fn tombstones_do_not_stand_for_ever() {
     world.tick_far(2 * 86_400);
     assert_eq!((tombstones(&world, A), tombstones(&world, B)), (0, 0));
 }
+
+#[test]
+fn a_run_that_lost_ends_though_the_winner_was_deleted_before_its_events_came() {
+    let mut world = World::new(2);
+    let loser = world.start(A, 0);
+    world.failover(B, &[B]);
+    world.start(B, 0);
+    world.delete(B, None);
+    world.flush();
+    let deletion = world.wires.iter().rfind(|wire| wire.from == B).expect("it is told").clone();
+    world.deliver(&deletion);
+    assert!(!world.state(A, loser).is_open());
+}
