@@ -38,6 +38,8 @@ struct Seeder {
     unread: BTreeMap<RunKey, Unread>,
     /// Tasks of completed walks have lower ids.
     completed: TaskId,
+    /// Whether a walk has passed over tasks in quarantine.
+    has_passed_over: bool,
 }
 
 /// A run that cannot be read.
@@ -65,6 +67,8 @@ struct Walk {
     loading: Option<LoadId>,
     /// Runs of the page whose tasks are not written yet.
     writing: BTreeSet<RunKey>,
+    /// Runs that were being written when the walk began. No page may show them, and their writes may have no tasks for the peer.
+    unlisted: Vec<RunKey>,
     /// The page was sent when all tasks with lower ids were.
     mark: Option<TaskId>,
 }
@@ -164,7 +168,11 @@ impl Shard {
             if self.targets.values().any(|target| target.key.cluster == key.cluster && target.owes_earlier()) {
                 return;
             }
-            seeder.walk = seeder.asked.remove(&next).map(Walk::new);
+            let written = self.storage.writes().filter_map(|flight| flight.workflow.as_ref());
+            let slots = written.filter(|key| key.namespace == next).filter_map(|key| self.slots.get(key));
+            let unlisted = slots.flat_map(|slot| slot.runs.values()).map(|run| run.state.run.clone()).collect();
+            seeder.walk = seeder.asked.remove(&next).map(|question| Walk::new(question, unlisted));
+            seeder.has_passed_over |= self.quarantine.holds_in(next);
         }
         let is_due = |walk: &&mut Walk| !walk.is_last && !walk.is_busy() && walk.is_told(source.sent);
         let Some(walk) = seeder.walk.as_mut().filter(is_due) else { return };
@@ -221,9 +229,12 @@ impl Shard {
         let mut targets = self.targets.values().filter(|target| target.key.cluster == from);
         // Only frames with tasks name the life. But the ids of a restored store are far above all earlier ones.
         let leap = TaskIds::of_range(RangeId(0).next(true)).peek().0 / 2;
-        if !targets.any(|target| {
-            target.life.is_some_and(|life| life != Life::FIRST) || task.0 < target.low().0.saturating_sub(leap)
-        }) {
+        let has_passed_over = self.seeders.0.iter().any(|(key, seeder)| key.cluster == from && seeder.has_passed_over);
+        if !has_passed_over
+            && !targets.any(|target| {
+                target.life.is_some_and(|life| life != Life::FIRST) || task.0 < target.low().0.saturating_sub(leap)
+            })
+        {
             return;
         }
         let is_way = |key: &StreamKey| {
@@ -289,7 +300,10 @@ impl Shard {
         let is_of = |run: &RunKey, count: Option<u32>, shard: ShardId| {
             count.is_none_or(|count| shard_of(run.workflow.namespace, &run.workflow.workflow, count) == shard)
         };
-        let concerned = runs.into_iter().filter(|run| is_of(run, ours, here) && is_of(run, theirs, key.shard));
+        let concerned = runs
+            .into_iter()
+            .chain(walk.unlisted.drain(..))
+            .filter(|run| is_of(run, ours, here) && is_of(run, theirs, key.shard));
         walk.writing = concerned.collect();
         for run in walk.writing.clone() {
             self.park(now, run.workflow.clone(), Work::Seed(run, key));
@@ -385,7 +399,7 @@ impl Seeder {
 }
 
 impl Walk {
-    fn new(question: Question) -> Self {
+    fn new(question: Question, unlisted: Vec<RunKey>) -> Self {
         Self {
             namespace: question.namespace,
             question: question.number,
@@ -395,6 +409,7 @@ impl Walk {
             is_last: false,
             loading: None,
             writing: BTreeSet::new(),
+            unlisted,
             mark: None,
         }
     }
