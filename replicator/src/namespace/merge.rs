@@ -227,6 +227,15 @@ mod tests {
     }
 
     #[test]
+    fn a_cluster_that_was_added_with_an_old_record_is_told_of_the_later_failover() {
+        let (two, three) = (global(&["a", "b"], 11), global(&["a", "b", "c"], 11));
+        let under = |failover_version| NamespaceTaskAttributes { failover_version, ..Default::default() };
+        assert_eq!(passed_on(Some(&two), &three, &under(1)), Some(NamespaceOperation::Update));
+        assert_eq!(passed_on(Some(&two), &three, &under(11)), None, "it knows the failover");
+        assert_eq!(passed_on(Some(&three), &three, &under(1)), None, "it was told before");
+    }
+
+    #[test]
     fn each_part_goes_by_its_own_version() {
         let here = received(&global(&["a", "b"], 2), |n| {
             n.active = "b".into();

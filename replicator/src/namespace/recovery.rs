@@ -27,11 +27,11 @@ pub fn resume(old: &Namespace, life: Life, now: Timestamp, federation: &Federati
     let me = federation.topology.current();
     let mut namespace = super::handover::change::release(old).namespace;
     namespace.resumed_in = Some(life);
-    if !old.is_active_in(me) {
-        return Some(Change { namespace, publish: None });
+    if old.is_active_in(me) {
+        namespace.failover_version = federation.topology.leap(me, old.failover_version)?;
+        namespace.remember_failover(now);
     }
-    namespace.failover_version = federation.topology.leap(me, old.failover_version)?;
-    namespace.remember_failover(now);
+    // A standby sends the record, too: only some clusters may have heard of a change that it made after the backup.
     let publish = namespace.is_replicated().then_some(NamespaceOperation::Update);
     Some(Change { namespace, publish })
 }
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn what_is_active_here_goes_on_far_above_what_is_forgotten() {
         check(&global(&["a", "b"], 11), 2, Some("global, active a of a b, version 10011 (9s: 10011), told"));
-        check(&global(&["b", "a"], 12), 2, Some("global, active b of b a, version 12"));
+        check(&global(&["b", "a"], 12), 2, Some("global, active b of b a, version 12, told"));
     }
 
     #[test]
