@@ -283,3 +283,15 @@ fn a_child_is_kept_until_its_parent_has_heard_of_its_end() {
     days(&mut world, 2);
     assert!(current(&world, A, &child_key()).is_none());
 }
+
+#[test]
+fn a_child_is_described_with_the_namespace_of_its_parent() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.work(A, vec![start_child(ParentClosePolicy::Terminate)]);
+    world.tick(100);
+    let mut child = current(&world, A, &child_key()).expect("the child is there");
+    std::sync::Arc::make_mut(&mut child.execution.start).attributes.parent_workflow_namespace_id = "another".into();
+    let described = crate::workflow::describe::describe(&child, &world.namespace, world.now);
+    assert_eq!(described.workflow_execution_info.expect("it has one").parent_namespace_id, "another");
+}

@@ -252,7 +252,7 @@ fn twin(state: &MutableState, from: &Sender, begun: VersionHistoryItem) -> Optio
 /// Whether the end of a child is buffered.
 fn is_closing(transition: &Transition<'_>, initiated: EventId) -> bool {
     let buffered = transition.run.state.local.buffered.iter().filter_map(|event| event.attributes.as_ref());
-    buffered.filter_map(event::of_tie).any(|news| news == (initiated, TieNews::ChildClosed))
+    buffered.filter_map(event::of_tie).any(|(begun, news)| begun == initiated && news != TieNews::ChildStarted)
 }
 
 /// The event of the parent about the event that closed the child.
