@@ -26,7 +26,11 @@ pub fn apply(state: &mut MutableState, sync: &SyncActivityTaskAttributes, change
     let scheduled = EventId(sync.scheduled_event_id);
     let is_open = state.is_open();
     let Some(known) = state.activities.table.get(&scheduled).filter(|_| is_open) else { return false };
-    let theirs = Attempt::received(sync, known);
+    let mut theirs = Attempt::received(sync, known);
+    // A request to cancel raises the version. It may have been fetched before the attempt that it is about came.
+    if known.cancel_requested.is_some() && known.changed_at.is_none() {
+        theirs.version = theirs.version.max(known.version);
+    }
     if theirs.age(known).is_lt() || theirs.matches(known) {
         return false;
     }
