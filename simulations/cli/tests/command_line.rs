@@ -43,7 +43,7 @@ fn coverage_can_be_demanded() {
 
 #[test]
 fn a_replay_prints_a_line_of_fixed_columns_for_every_happening() {
-    let output = simulate(&["replay", "7", "--until", "2s", "--log"]);
+    let output = simulate(&["replay", "7", "--until", "6s", "--log"]);
     let text = kept(&output);
     let lines: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).collect();
     assert!(lines.len() > 20, "{text}");

@@ -19,6 +19,9 @@ impl Checker for Batched {
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
+        if let Seen::Restored { cluster, .. } = seen {
+            self.0.retain(|(of, _), _| of != cluster);
+        }
         let Seen::Committed { cluster, runs, .. } = seen else { return Ok(()) };
         runs.iter().try_for_each(|run| self.check(*cluster, run))
     }

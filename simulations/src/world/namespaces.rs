@@ -166,7 +166,10 @@ impl World {
         let (elsewhere, here): (Vec<usize>, Vec<usize>) = all.partition(|number| {
             let Tenant { id, active, .. } = self.namespaces[*number];
             let record = self.clusters[active].records.get(&id).filter(|_| self.clusters[active].is_up);
-            active != cluster && record.is_some_and(|record| record.is_active_in(&name(active).into()))
+            active != cluster
+                && record.is_some_and(|record| {
+                    record.is_active_in(&name(active).into()) && record.clusters.contains(&record.active)
+                })
         });
         if !here.is_empty() || elsewhere.is_empty() || self.late.contains(&cluster) {
             return;
@@ -198,7 +201,7 @@ impl World {
         match here.records.get(&id).filter(|_| here.is_up) {
             Some(record) if is_registered && !is_removed && !record.is_on(&name(cluster).into()) => {
                 let mut request = UpdateNamespaceRequest::default();
-                let all = record.clusters.iter().map(ToString::to_string).chain([name(cluster).to_owned()]);
+                let all = record.members().map(ToString::to_string).chain([name(cluster).to_owned()]);
                 let clusters = all.map(|cluster_name| ClusterReplicationConfig { cluster_name, ..Default::default() });
                 request.replication_config.get_or_insert_default().clusters = clusters.collect();
                 self.update(active, id, &request);
