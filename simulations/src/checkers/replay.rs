@@ -255,7 +255,7 @@ impl<'a> Replay<'a> {
                 self.end_activity(a.scheduled_event_id, a.started_event_id)?;
             }
             E::ActivityTaskFailedEventAttributes(a) => {
-                drop(self.end_activity(a.scheduled_event_id, a.started_event_id)?)
+                self.end_activity(a.scheduled_event_id, a.started_event_id)?;
             }
             E::ActivityTaskCanceledEventAttributes(a) => {
                 let activity = self.end_activity(a.scheduled_event_id, a.started_event_id)?;
