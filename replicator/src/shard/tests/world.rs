@@ -618,7 +618,10 @@ impl World {
 
     /// The same, if one waits.
     pub(super) fn try_poll(&mut self, cluster: usize) -> Option<StartedWorkflowTask> {
-        let run = self.current(cluster)?;
+        let stored = self.current(cluster)?;
+        // A speculative task is only in memory.
+        let run = self.clusters[cluster].shard.slots.get(&workflow()).and_then(|slot| slot.runs.get(&stored.run.run));
+        let run = run.filter(|run| !run.unwritten.is_empty()).map_or(stored, |run| run.state.clone());
         let scheduled = run.workflow_task.pending.as_ref()?.scheduled;
         let poll = api::PollWorkflowTaskQueueRequest {
             task_queue: Some(TaskQueue { name: "orders".to_string(), ..TaskQueue::default() }),
