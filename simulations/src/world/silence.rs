@@ -51,15 +51,19 @@ impl World {
         let Some((node, run)) = self.nodes.get(&id).zip(transaction.runs.first()) else { return };
         let Some(silence) = node.silent.get(&run.run.workflow.namespace) else { return };
         let topology = &self.clusters[node.cluster].topology;
-        let batches = transaction.history.iter().map(|write| HistoryBatch::received(write.events.clone()));
-        let batches = batches.filter_map(Result::ok).filter(|batch| !ends_a_run(batch));
-        let versions: Vec<_> = batches.map(|batch| batch.version()).collect();
-        let is_told = transaction.tasks.iter().any(|task| match &task.kind {
-            TaskKind::Replication(ReplicationTask::History(stretch)) => stretch.to.is_none(),
-            _ => false,
-        });
-        let is_ours = is_told && versions.iter().all(|version| topology.is_mine(*version));
-        let broken = versions.into_iter().find(|version| is_ours && *version < silence.below);
+        // The same write may copy a peer's run, which may begin with old events of this cluster.
+        let is_told = |branch| {
+            transaction.tasks.iter().any(|task| match &task.kind {
+                TaskKind::Replication(ReplicationTask::History(stretch)) => {
+                    stretch.to.is_none() && stretch.batch.branch.id == branch
+                }
+                _ => false,
+            })
+        };
+        let own = transaction.history.iter().filter(|write| is_told(write.branch));
+        let batches = own.filter_map(|write| HistoryBatch::received(write.events.clone()).ok());
+        let mut versions = batches.filter(|batch| !ends_a_run(batch)).map(|batch| batch.version());
+        let broken = versions.find(|version| topology.is_mine(*version) && *version < silence.below);
         if let Some(version) = broken.filter(|_| self.local(node.cluster) < silence.until) {
             let writer = format!("shard {} of {}", node.shard.0, crate::trace::name(node.cluster));
             let finding = Finding::of(&run.run, format!("{writer} writes under {version}"));
