@@ -1,6 +1,8 @@
 //! A shard that has reported that it wrote everything of a namespace writes nothing more for it: neither when it is to be
 //! handed over, nor when it is active elsewhere. The new side goes on from there.
 
+use std::collections::BTreeMap;
+
 use replicator::{
     history::{
         HistoryBatch,
@@ -61,7 +63,9 @@ impl World {
             })
         };
         let own = transaction.history.iter().filter(|write| is_told(write.branch));
-        let batches = own.filter_map(|write| HistoryBatch::received(write.events.clone()).ok());
+        // The last batch of each run tells. A speculative task of a run that lost is written in a batch before its end.
+        let last: BTreeMap<_, _> = own.map(|write| (write.branch, &write.events)).collect();
+        let batches = last.into_values().filter_map(|events| HistoryBatch::received(events.clone()).ok());
         let mut versions = batches.filter(|batch| !ends_a_run(batch)).map(|batch| batch.version());
         let broken = versions.find(|version| topology.is_mine(*version) && *version < silence.below);
         if let Some(version) = broken.filter(|_| self.local(node.cluster) < silence.until) {
