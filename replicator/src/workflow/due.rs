@@ -50,7 +50,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     let is_active = draft.require_active_for(run).is_ok();
     let Some(entry) = draft.runs.get_mut(&run) else { return Fired::Stale };
     // It no longer rests in a queue.
-    entry.state.forget_task(task);
+    let is_known = entry.state.forget_task(task);
     entry.changes.changed = true;
     if let TimerTask::Archive = timer {
         return Fired::Changed;
@@ -79,6 +79,10 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     let guarded = request::guard(draft, run, 0);
     let mut transition = draft.transition(run).expect("the run is loaded");
     let changed = match timer {
+        // It was the timer of a speculative task that is lost. The next task has the same id, and a timer of its own.
+        TimerTask::WorkflowTaskStartToClose { .. } | TimerTask::WorkflowTaskScheduleToStart { .. } if !is_known => {
+            false
+        }
         TimerTask::WorkflowTaskStartToClose { scheduled, attempt } => {
             let is_due = |pending: &WorkflowTask| pending.started.is_some();
             end_workflow_task(&mut transition, task, (scheduled, attempt), TimeoutType::StartToClose, is_due)
