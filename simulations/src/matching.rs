@@ -19,6 +19,8 @@ pub struct Matching {
 struct Waiting {
     dispatch: Dispatch,
     ticket: u64,
+    /// Its shard has offered it again since a worker last asked to start it.
+    is_renewed: bool,
 }
 
 impl Matching {
@@ -30,11 +32,12 @@ impl Matching {
     /// Take a task. Returns the ticket under which it waits; `None` when it waits already.
     pub fn add(&mut self, dispatch: Dispatch) -> Option<u64> {
         let key = (dispatch.run.clone(), dispatch.scheduled);
-        if self.waiting.get(&key).is_some_and(|waiting| waiting.dispatch == dispatch) {
+        if let Some(waiting) = self.waiting.get_mut(&key).filter(|waiting| waiting.dispatch == dispatch) {
+            waiting.is_renewed = true;
             return None;
         }
         self.next += 1;
-        self.waiting.insert(key, Waiting { dispatch, ticket: self.next });
+        self.waiting.insert(key, Waiting { dispatch, ticket: self.next, is_renewed: false });
         Some(self.next)
     }
 
@@ -48,6 +51,12 @@ impl Matching {
     pub fn get(&self, run: &RunKey, scheduled: EventId, ticket: u64) -> Option<&Dispatch> {
         let waiting = self.waiting.get(&(run.clone(), scheduled))?;
         (waiting.ticket == ticket).then_some(&waiting.dispatch)
+    }
+
+    /// Whether the task of a ticket was offered again since this was last asked.
+    pub fn take_renewal(&mut self, run: &RunKey, scheduled: EventId, ticket: u64) -> bool {
+        let waiting = self.waiting.get_mut(&(run.clone(), scheduled));
+        waiting.is_some_and(|waiting| waiting.ticket == ticket && std::mem::take(&mut waiting.is_renewed))
     }
 
     /// A task was taken, or is over: forget it unless it was replaced.

@@ -83,10 +83,11 @@ impl World {
     }
 
     pub(super) fn on_offer(&mut self, cluster: usize, incarnation: u64, run: &RunKey, scheduled: EventId, ticket: u64) {
-        let here = &self.clusters[cluster];
+        let here = &mut self.clusters[cluster];
         if here.incarnation != incarnation {
             return;
         }
+        here.matching.take_renewal(run, scheduled, ticket);
         let Some(dispatch) = here.matching.get(run, scheduled, ticket).cloned() else { return };
         if matches!(&dispatch.queue, DispatchQueue::Workflow(queue) if queue == batch::QUEUE) {
             return self.carry_on(cluster, run, scheduled, ticket);
@@ -135,6 +136,9 @@ impl World {
         }
         match reply {
             None | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. })) => {
+                self.after(PUT_OFF, Event::Offer(cluster, incarnation, run, scheduled, ticket));
+            }
+            Some(Err(_)) if here.matching.take_renewal(&run, scheduled, ticket) => {
                 self.after(PUT_OFF, Event::Offer(cluster, incarnation, run, scheduled, ticket));
             }
             Some(Err(_)) => here.matching.remove(&run, scheduled, ticket),

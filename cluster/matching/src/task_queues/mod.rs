@@ -174,6 +174,8 @@ enum Place {
     Backlog(Arc<QueueKey>),
     Deferred(Timestamp),
     Handed,
+    /// Handed out, and offered again since. What its worker is about to hear may be older than that offer.
+    Renewed,
 }
 
 #[derive(Debug)]
@@ -212,6 +214,9 @@ impl TaskQueues {
         if let Some(known) = self.tasks.get_mut(&name) {
             if known.attempt == attempt && *known.origin == origin && known.directions == directions {
                 known.partition = partition;
+                if matches!(known.place, Place::Handed) {
+                    known.place = Place::Renewed;
+                }
                 return;
             }
             self.remove(&name);
@@ -232,13 +237,16 @@ impl TaskQueues {
         self.remove(name);
     }
 
-    /// A task that was handed out is done: a worker has started it, or it was stale.
+    /// A task that was handed out is done: a worker has started it, or it was stale. If its shard has offered it
+    /// again meanwhile, it waits for the next worker.
     pub fn let_go(&mut self, now: Timestamp, handed: &HandedTask, was_started: bool) {
         if !was_started {
             self.return_permit(now, &handed.queue);
         }
-        if self.tasks.get(&handed.name).is_some_and(|task| task.serial == handed.serial) {
-            self.tasks.remove(&handed.name);
+        match self.tasks.get(&handed.name).filter(|task| task.serial == handed.serial) {
+            Some(Task { place: Place::Renewed, .. }) => drop(self.place(now, handed.name.clone())),
+            Some(_) => drop(self.tasks.remove(&handed.name)),
+            None => {}
         }
     }
 
@@ -247,7 +255,7 @@ impl TaskQueues {
     pub fn give_back(&mut self, now: Timestamp, handed: &HandedTask, after: Duration) {
         self.return_permit(now, &handed.queue);
         let Some(task) = self.tasks.get_mut(&handed.name).filter(|task| task.serial == handed.serial) else { return };
-        assert!(matches!(task.place, Place::Handed), "only what was handed out can be given back");
+        assert!(matches!(task.place, Place::Handed | Place::Renewed), "only what was handed out can be given back");
         if after.is_zero() {
             self.place(now, handed.name.clone());
         } else {
@@ -568,7 +576,7 @@ impl TaskQueues {
                 self.weigh(&key);
             }
             Place::Deferred(until) => drop(self.deferred.remove(&(until, task.serial))),
-            Place::Handed => {}
+            Place::Handed | Place::Renewed => {}
         }
     }
 

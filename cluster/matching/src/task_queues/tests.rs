@@ -126,6 +126,19 @@ fn whoever_has_waited_longest_gets_the_task() {
     assert_eq!(world.queues.pending_polls(), 0);
 }
 
+/// A shard refuses the start because its namespace is active elsewhere. It is promoted before matching hears of the refusal.
+#[test]
+fn an_offer_outlives_the_refusal_of_an_earlier_start() {
+    let mut world = World::new();
+    world.offer("a");
+    assert_eq!(world.take(workflow("q")), "a#1 @ q");
+    world.offer("a");
+    world.queues.let_go(world.now, &world.handed[0], false);
+    assert_eq!(world.take(workflow("q")), "a#1 @ q");
+    world.queues.let_go(world.now, &world.handed[1], true);
+    assert_eq!(world.take(workflow("q")), "");
+}
+
 #[test]
 fn without_a_poller_tasks_wait_and_the_oldest_goes_first() {
     let mut world = World::new();
