@@ -509,7 +509,7 @@ fn heard(table: &Table, task: &NamespaceTaskAttributes, here: &ClusterName) -> R
     let by_name = task.info.as_ref().and_then(|info| table.by_name(&info.name));
     let known = Known { by_id: by_id.map(Arc::as_ref), by_name: by_name.map(Arc::as_ref) };
     Ok(merge::merge(known, task, here)?
-        .map(|namespace| Change { publish: merge::passed_on(known.by_id, &namespace, task), namespace }))
+        .map(|namespace| Change { publish: merge::passed_on(known.by_id, &namespace), namespace }))
 }
 
 /// How often a change is tried when others come first. Temporal tries a peer's record as often.

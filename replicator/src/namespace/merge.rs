@@ -75,16 +75,15 @@ pub fn merge(
     }
 }
 
-/// Whether a merged record has to be sent to the other clusters, and how. Whoever changes a record sends it to all. But a
-/// cluster that was added with an old record has ignored the later failover, because it was no member then.
+/// Whether a merged record has to be sent to the other clusters, and how. New settings are, although their author sends them
+/// to all. It may lose its store before all have them. And a cluster that they add has ignored the failovers that their
+/// author did not know of.
 #[must_use]
-pub fn passed_on(
-    old: Option<&Namespace>,
-    new: &Namespace,
-    task: &NamespaceTaskAttributes,
-) -> Option<NamespaceOperation> {
-    let has_grown = old.is_some_and(|old| new.members().any(|member| !old.is_on(member)));
-    (has_grown && task.failover_version < new.failover_version.0).then_some(NamespaceOperation::Update)
+pub fn passed_on(old: Option<&Namespace>, new: &Namespace) -> Option<NamespaceOperation> {
+    // Peers are not told of a namespace that is deleted only here.
+    let is_public = new.state != NamespaceState::Deleted || new.is_removed();
+    let is_news = old.is_some_and(|old| order_of_settings(old, new) == Ordering::Less);
+    (is_public && is_news).then_some(NamespaceOperation::Update)
 }
 
 /// The greater one of each part.
@@ -227,12 +226,13 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_was_added_with_an_old_record_is_told_of_the_later_failover() {
-        let (two, three) = (global(&["a", "b"], 11), global(&["a", "b", "c"], 11));
-        let under = |failover_version| NamespaceTaskAttributes { failover_version, ..Default::default() };
-        assert_eq!(passed_on(Some(&two), &three, &under(1)), Some(NamespaceOperation::Update));
-        assert_eq!(passed_on(Some(&two), &three, &under(11)), None, "it knows the failover");
-        assert_eq!(passed_on(Some(&three), &three, &under(1)), None, "it was told before");
+    fn new_settings_are_passed_on_once() {
+        let two = global(&["a", "b"], 11);
+        let three = Namespace { config_version: 1, ..global(&["a", "b", "c"], 11) };
+        assert_eq!(passed_on(Some(&two), &three), Some(NamespaceOperation::Update));
+        assert_eq!(passed_on(Some(&three), &three), None);
+        assert_eq!(passed_on(Some(&two), &global(&["a", "b"], 21)), None, "streams tell of a failover");
+        assert_eq!(passed_on(Some(&two), &Namespace { state: NamespaceState::Deleted, ..three }), None);
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl World {
         let merged = merge(Known { by_id: old, by_name: old }, task, &name(cluster).into());
         if let Some(new) = merged.expect("told by a cluster of ours") {
             let (active, version) = (new.active.clone(), new.failover_version);
-            let is_passed_on = passed_on(old, &new, task).is_some();
+            let is_passed_on = passed_on(old, &new).is_some();
             here.records.insert(id, new);
             if let Some(number) = self.tenant_of(id).filter(|_| is_passed_on) {
                 self.publish(cluster, number);
