@@ -16,7 +16,10 @@ use crate::{
     random::Random,
 };
 
-/// Every seed from here on draws a large world and a quorum. Of the lower seeds only a few do.
+/// Every seed from here on draws a quorum. Of the lower seeds one in ten does.
+pub const QUORUMS: u64 = 8_000_000_000_000_000;
+
+/// Every seed from here on draws a large world. Of the lower seeds only a few do.
 pub const LARGE: u64 = 9_000_000_000_000_000;
 
 /// The plan of a seed.
@@ -32,7 +35,8 @@ pub fn plan(seed: u64) -> Plan {
 /// The seed of the quorum that is played beside the world of a seed, if one is.
 #[must_use]
 pub fn quorum(seed: u64) -> Option<u64> {
-    seed.checked_sub(LARGE).or_else(|| Random::of(seed, "size", 1).chance(100_000).then_some(seed))
+    let is_drawn = QUORUMS <= seed || Random::of(seed, "size", 1).chance(100_000);
+    is_drawn.then(|| seed.checked_sub(LARGE).unwrap_or(seed))
 }
 
 /// A world in which nothing happens yet. It has one of these numbers of clusters.

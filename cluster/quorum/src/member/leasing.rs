@@ -155,3 +155,30 @@ impl Member {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Arc, time::Duration};
+
+    use super::*;
+    use crate::{decisions::Peer, member::Identity, timing::Steady};
+
+    #[test]
+    fn a_promise_counts_from_its_answer_however_long_ago_the_last_tick_was() {
+        let peer = |id, name: &str| Peer {
+            id: MemberId(id),
+            name: name.into(),
+            address: String::new(),
+            versions: None,
+            joined: 0,
+        };
+        let identity = Identity { me: peer(1, "witness"), life: 1, is_restored: false };
+        let mut member = Member::new(identity, None, 7, Steady::default()).unwrap();
+        member.found();
+        Arc::make_mut(&mut member.node.mut_store().decisions).members.insert(MemberId(2), peer(2, "a"));
+        let body = Some(Body::Renewal(wire::Renewal { cluster: "a".into(), number: 1, applied: 5 }));
+        let asked = Steady(Duration::from_secs(10));
+        member.handle_packet(asked, &wire::Packet { group: member.group, from: 2, to: 1, body, sender: None }).unwrap();
+        assert!(member.promises.bind(&"a".into(), 6, asked + (LEASE - Duration::from_millis(1))));
+    }
+}
