@@ -1,4 +1,4 @@
-//! Generates the crate: the public API from a published descriptor set, the rest from the files below `proto/`.
+//! Generates the crate: the public API from its published definitions, the rest from the files below `proto/`.
 
 #![allow(clippy::print_stdout, reason = "it is how a build script talks to cargo")]
 
@@ -12,7 +12,7 @@ use std::{
 
 use protox::{
     Compiler,
-    file::{ChainFileResolver, DescriptorSetFileResolver, IncludeFileResolver},
+    file::{ChainFileResolver, GoogleFileResolver, IncludeFileResolver},
 };
 use serde_json::Value;
 
@@ -30,14 +30,13 @@ const OPTIONS: [&str; 3] = ["google.api", "nexusannotations.v1", "temporal.api.p
 
 fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("no OUT_DIR")?);
-    let published =
-        env::var_os("DEP_TEMPORALIO_PROTOS_DESCRIPTOR_PATH").ok_or("no descriptor set of the public API")?;
+    let published = definitions()?;
     let own = Path::new("proto");
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-changed={}", own.display());
-    println!("cargo:rerun-if-changed={}", Path::new(&published).display());
+    println!("cargo:rerun-if-changed={}", published.display());
 
-    let compiler = compile(own, &definitions()?, &fs::read(published)?)?;
+    let compiler = compile(own, &published)?;
     // With their options: those of `google.api.http` say where HTTP has a method.
     fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
 
@@ -57,11 +56,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The definitions from which the published descriptor set was made. They have the options of methods, which it lost.
-/// Nothing but cargo knows where the sources of a package are.
+/// The folder of the published definitions. Only cargo knows where the sources of a package are.
 fn definitions() -> Result<PathBuf, Box<dyn Error>> {
     let mut cargo = Command::new(env::var_os("CARGO").ok_or("no CARGO")?);
-    cargo.args(["metadata", "--locked", "--format-version=1", "--filter-platform"]).arg(env::var("TARGET")?);
+    cargo.args(["metadata", "--locked", "--all-features", "--format-version=1"]);
+    cargo.arg("--filter-platform").arg(env::var("TARGET")?);
     let output = cargo.output()?;
     if !output.status.success() {
         return Err(format!("cargo metadata: {}", String::from_utf8_lossy(&output.stderr)).into());
@@ -70,15 +69,16 @@ fn definitions() -> Result<PathBuf, Box<dyn Error>> {
     let packages = metadata["packages"].as_array().ok_or("no packages")?;
     let published = packages.iter().find(|package| package["name"] == "temporalio-protos").ok_or("no definitions")?;
     let manifest = Path::new(published["manifest_path"].as_str().ok_or("no path of the definitions")?);
-    Ok(manifest.with_file_name("protos").join("api_upstream"))
+    Ok(manifest.with_file_name("protos"))
 }
 
 /// All files of ours and of the public API with everything they import, without comments and positions.
-fn compile(own: &Path, definitions: &Path, published: &[u8]) -> Result<Compiler, Box<dyn Error>> {
+fn compile(own: &Path, published: &Path) -> Result<Compiler, Box<dyn Error>> {
     let mut resolver = ChainFileResolver::new();
     resolver.add(IncludeFileResolver::new(own.to_path_buf()));
-    resolver.add(IncludeFileResolver::new(definitions.to_path_buf()));
-    resolver.add(DescriptorSetFileResolver::decode(published)?);
+    resolver.add(IncludeFileResolver::new(published.join("api_upstream")));
+    resolver.add(IncludeFileResolver::new(published.to_path_buf()));
+    resolver.add(GoogleFileResolver::new());
     let mut compiler = Compiler::with_file_resolver(resolver);
     compiler.include_imports(true).include_source_info(false);
     compiler.open_files(PUBLIC)?;
