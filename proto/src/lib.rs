@@ -16,5 +16,4 @@ mod packages {
 }
 
 /// Every file behind the messages and services of this crate, for server reflection.
-#[cfg(feature = "grpc")]
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

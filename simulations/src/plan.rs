@@ -476,4 +476,4 @@ pub fn tenant_name(number: u32) -> String {
 }
 
 /// When every world begins.
-pub(crate) const BEGIN: Timestamp = Timestamp::from_millis(1_800_000_000_000);
+pub const BEGIN: Timestamp = Timestamp::from_millis(1_800_000_000_000);

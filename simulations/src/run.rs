@@ -49,7 +49,7 @@ pub fn run(plan: &Plan, keeps_lines: bool, until: Option<Duration>) -> Outcome {
 }
 
 /// Play. Answers which assertion failed, if one did.
-fn guarded(play: impl FnOnce()) -> Option<String> {
+pub fn guarded(play: impl FnOnce()) -> Option<String> {
     IS_IN_WORLD.set(true);
     let ended = catch_unwind(AssertUnwindSafe(play));
     IS_IN_WORLD.set(false);

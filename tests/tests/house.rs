@@ -83,7 +83,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("servers", &["chance", "cluster", "config", "membership", "proto", "replicator", "simulations", "store"]),
     ("chance", &[]),
     ("mutants", &[]),
-    ("simulate", &["mutants", "servers", "simulations"]),
+    ("conversations", &["proto", "replicator", "simulations"]),
+    ("simulate", &["conversations", "mutants", "servers", "simulations"]),
     // Tests drive real processes, so they need nothing of what they test but the wire.
     ("scratch-postgres", &[]),
     ("scratch-mariadb", &["scratch-postgres"]),
@@ -101,8 +102,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
 /// Everything that the core links. None of it has a clock, a thread, a socket or a runtime.
 const CORE_LINKS: &[&str] = &["bytes", "jiff", "prost", "prost-types", "proto", "uuid"];
 
-/// Everything that messages link. Of `temporalio-protos` only the build script matters.
-const MESSAGES_LINK: &[&str] = &["bytes", "prost", "prost-types", "temporalio-protos"];
+/// Everything that messages link.
+const MESSAGES_LINK: &[&str] = &["bytes", "prost", "prost-types"];
 
 /// Lines of a file of Rust. A longer one is several things; find the seam.
 const LONGEST_FILE: usize = 900;

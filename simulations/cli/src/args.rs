@@ -25,6 +25,8 @@ pub(crate) enum Command {
     Replay(Replay),
     /// Make a failing world small: fewer steps, clusters and faults, as long as the same promise breaks.
     Shrink(Shrink),
+    /// Play only the conversations of seeds, or record what is seen in them. Exits with 1 if one goes otherwise.
+    Conversations(Conversations),
     /// List the stories that can be played.
     Scenarios,
     /// Run whole servers: real clusters over a simulated network. Exits with 1 if a promise breaks.
@@ -36,6 +38,25 @@ pub(crate) enum Command {
     /// Plant known defects one at a time, or the one that was named, and see how many seeds each takes to be found. Exits with 1 if one survives.
     #[cfg(feature = "defects")]
     Power(Power),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Conversations {
+    /// Files of conversations. Without any: those that came with the program.
+    #[arg(value_name = "FILE")]
+    pub(crate) files: Vec<PathBuf>,
+    /// Play them without faults, and write what is seen into their files.
+    #[arg(long, requires = "files")]
+    pub(crate) record: bool,
+    /// So many seeds.
+    #[arg(long, value_name = "N", default_value_t = 1000)]
+    pub(crate) seeds: u64,
+    /// The first seed.
+    #[arg(long, value_name = "SEED", default_value_t = 0)]
+    pub(crate) from: u64,
+    /// Go on after a conversation went otherwise.
+    #[arg(long)]
+    pub(crate) keep_going: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use conversations::script::ALL;
 use simulations::{plan::Plan, run, scenario::Scenario, swarm, world::Outcome};
 
 /// Something to run.
@@ -30,7 +31,13 @@ impl Case {
     pub(crate) fn run(&self, keeps_lines: bool) -> Outcome {
         match self {
             Self::Scenario(scenario) => scenario.play(),
-            Self::Corpus(seed, _) | Self::Seed(seed) => run::seed(*seed, keeps_lines),
+            Self::Corpus(seed, _) => run::seed(*seed, keeps_lines),
+            Self::Seed(seed) => {
+                let outcome = run::seed(*seed, keeps_lines);
+                let conversation =
+                    outcome.violation.is_none().then(|| conversations::of_seed(&ALL, *seed, keeps_lines));
+                conversation.filter(|played| played.violation.is_some()).unwrap_or(outcome)
+            }
             Self::Plan(_, plan) => run::run(plan, keeps_lines, None),
         }
     }

@@ -60,6 +60,7 @@ fn carry_out(args: &Args, out: &mut impl Write) -> anyhow::Result<Verdict> {
     match &args.command {
         Command::Run(run) => command::run::run(run, out),
         Command::Replay(replay) => command::replay::replay(replay, out),
+        Command::Conversations(which) => command::conversations::conversations(which, out),
         Command::Shrink(shrink) => command::shrink::shrink(shrink, out),
         #[cfg(feature = "servers")]
         Command::Servers(servers) => command::servers::servers(servers, out),

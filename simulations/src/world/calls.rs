@@ -212,7 +212,8 @@ impl World {
 
 /// What a peer answers that asks for the events of a run after `after` and before `before`: those of the branch that leads
 /// to what it has next.
-fn peer_history(
+#[must_use]
+pub fn peer_history(
     store: &crate::store::Store,
     view: &RunView,
     after: Option<VersionHistoryItem>,

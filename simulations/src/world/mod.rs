@@ -62,6 +62,7 @@ use crate::{
     trace::{Place, Trace, name},
 };
 
+pub use calls::peer_history;
 pub use endings::Ending;
 
 use calls::{Call, CallId};

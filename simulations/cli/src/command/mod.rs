@@ -1,5 +1,6 @@
 //! A file for each command.
 
+pub(crate) mod conversations;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;
 #[cfg(feature = "defects")]

@@ -25,6 +25,8 @@ use crate::{Verdict, args::Mutants, farm};
 enum Finder {
     /// Worlds broke this promise, or could not go on.
     Worlds(String),
+    /// A conversation went otherwise.
+    Conversations,
     /// Unit tests failed.
     Tests,
     /// Nobody.
@@ -42,7 +44,7 @@ enum Effect {
     OtherCourse,
 }
 
-/// Draw mistakes, put them into a copy of the core, and look for them with worlds, then with unit tests.
+/// Draw mistakes, put them into a copy of the core, and look for them with worlds, conversations and unit tests.
 pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let root = env::current_dir()?;
     ensure!(root.join("replicator/src/lib.rs").exists(), "run it in the root folder of the repository");
@@ -70,22 +72,31 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     for (number, trial) in all_at_once(&reached, &trials, jobs)? {
         found.insert(number, of_worlds(&trial, &sound));
     }
-    let left = found.iter().filter(|(_, finder)| matches!(finder, Finder::Nobody(_)));
-    let mut left: Vec<u32> = left.map(|(number, _)| *number).collect();
-    if !left.is_empty() && !args.worlds_only {
+    let talks = ["conversations".into(), format!("--from={seed}"), format!("--seeds={}", args.seeds)];
+    let talks = Trials::new(&worlds.program, talks.into(), &folder.join("conversations"), worlds.patience())?;
+    try_survivors(&mut found, &talks, jobs, &Finder::Conversations)?;
+    if found.values().any(|finder| matches!(finder, Finder::Nobody(_))) && !args.worlds_only {
         let tests = Trials::new(&workshop.unit_tests()?, vec!["-q".into()], &folder.join("tests"), TESTS)?;
-        let sound = tests.run(0)?;
-        ensure!(sound.end == End::Well, "the core's tests fail without any mutant");
-        left.retain(|number| sound.reached.contains(number));
         // Tests use all cores already.
-        for (number, trial) in all_at_once(&left, &tests, 1)? {
-            if trial.end != End::Well {
-                found.insert(number, Finder::Tests);
-            }
-        }
+        try_survivors(&mut found, &tests, 1, &Finder::Tests)?;
     }
     report(&mutants, &found, out)?;
     Ok(Verdict::Kept)
+}
+
+/// Let another finder look for those that nobody has found yet.
+fn try_survivors(
+    found: &mut BTreeMap<u32, Finder>,
+    trials: &Trials,
+    jobs: usize,
+    finder: &Finder,
+) -> anyhow::Result<()> {
+    let sound = trials.run(0)?;
+    ensure!(sound.end == End::Well, "{finder:?} fail without any mutant\n{}", sound.printed);
+    let left = sound.reached.into_iter().filter(|number| matches!(found.get(number), Some(Finder::Nobody(_))));
+    let ended = all_at_once(&left.collect::<Vec<_>>(), trials, jobs)?;
+    found.extend(ended.iter().filter(|(_, trial)| trial.end != End::Well).map(|(number, _)| (*number, finder.clone())));
+    Ok(())
 }
 
 /// A sample that the seed draws, with some more for those that do not compile.
@@ -108,10 +119,13 @@ struct Worlds {
 }
 
 impl Worlds {
+    fn patience(&self) -> Duration {
+        Duration::from_secs(20 + self.seeds / 10)
+    }
+
     fn trials(&self, options: &str) -> anyhow::Result<Trials> {
         let arguments = format!("run --corpus {SEEDS} --seeds 0 --format json {options}");
-        let patience = Duration::from_secs(20 + self.seeds / 5);
-        Trials::new(&self.program, arguments.split(' ').map(str::to_owned).collect(), &self.folder, patience)
+        Trials::new(&self.program, arguments.split(' ').map(str::to_owned).collect(), &self.folder, self.patience())
     }
 
     /// Choose the seeds: those from `first` on that break no promise without a mutant. Answers how a mutant plays them, and
@@ -176,14 +190,14 @@ fn promise(trial: &Trial) -> String {
 fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mut impl Write) -> anyhow::Result<()> {
     let count = |is_meant: fn(&Finder) -> bool| found.values().filter(|finder| is_meant(finder)).count();
     let (worlds, tests) = (count(|by| matches!(by, Finder::Worlds(_))), count(|by| *by == Finder::Tests));
-    let all = mutants.len().max(1);
+    let (talks, all) = (count(|by| *by == Finder::Conversations), mutants.len().max(1));
     let percent = |part: usize| part * 100 / all;
     writeln!(
         out,
-        "\n{} mutants: worlds find {worlds} ({} %), unit tests {tests} more ({} % in all)",
+        "\n{} mutants: drawn worlds find {worlds}, conversations {talks} more ({} % by the simulator), unit tests {tests} more ({} % in all)",
         mutants.len(),
-        percent(worlds),
-        percent(worlds + tests)
+        percent(worlds + talks),
+        percent(worlds + talks + tests)
     )?;
     let mut promises: BTreeMap<&str, usize> = BTreeMap::new();
     for finder in found.values() {
@@ -195,10 +209,11 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
         writeln!(out, "{count:>5}  {promise}")?;
     }
     for (title, is_meant) in [
+        ("Found by conversations, and by no drawn world", Finder::Conversations),
         ("Found by unit tests alone", Finder::Tests),
         ("No promise broken, though worlds took another course", Finder::Nobody(Effect::OtherCourse)),
         ("No promise broken, and every world took the same course", Finder::Nobody(Effect::SameCourse)),
-        ("Never reached", Finder::Nobody(Effect::Unreached)),
+        ("No drawn world reached it", Finder::Nobody(Effect::Unreached)),
     ] {
         let here = mutants.iter().filter(|(number, _)| found.get(number) == Some(&is_meant));
         let mut lines: Vec<_> = here.map(|(_, Site { file, mutant })| (file, mutant.line, &mutant.what)).collect();

@@ -86,7 +86,8 @@ fn look(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
 fn first_broken(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Option<(u64, &'static str)>> {
     defects::plant(Some(defect));
     let from = args.from;
-    let cases = (next..args.most).map(move |number| Case::Seed(from + number));
+    // Seeds of the corpus have no conversation, which would hide a hole in the checkers.
+    let cases = (next..args.most).map(move |number| Case::Corpus(from + number, String::new()));
     let mut first: Option<(u64, &'static str)> = None;
     let mut progress = Progress::new(Goal::Worlds(args.most));
     farm::run(args.jobs.unwrap_or_else(farm::cores), cases, |Done { place, violation, .. }| {

@@ -1,0 +1,50 @@
+//! `simulate conversations`: plays or records conversations, without the other worlds of their seeds.
+
+use std::{collections::BTreeSet, fs, io::Write, path::Path};
+
+use anyhow::{Context, ensure};
+use conversations::script::{self, Conversation};
+
+use crate::{Verdict, args::Conversations};
+
+pub(crate) fn conversations(args: &Conversations, out: &mut impl Write) -> anyhow::Result<Verdict> {
+    let wrong = match args.record {
+        true => args.files.iter().map(|file| record(file, out)).sum::<anyhow::Result<_>>()?,
+        false => play(args, out)?,
+    };
+    Ok(if wrong == 0 { Verdict::Kept } else { Verdict::Broken })
+}
+
+/// Answers how many conversations went otherwise than they are written.
+fn play(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
+    let named = args.files.iter().map(|file| read(file)).collect::<anyhow::Result<Vec<_>>>()?.concat();
+    let all = if args.files.is_empty() { &*script::ALL } else { &named };
+    ensure!(!all.is_empty(), "the files have no conversation");
+    let (mut wrong, mut played) = (BTreeSet::new(), 0);
+    for seed in args.from..args.from.saturating_add(args.seeds) {
+        played += 1;
+        let outcome = conversations::of_seed(all, seed, true);
+        let Some(violation) = outcome.violation.filter(|_| wrong.insert(seed % all.len() as u64)) else { continue };
+        let faults: Vec<_> = outcome.lines.iter().filter(|line| line.kind == "fate").map(|line| &line.text).collect();
+        writeln!(out, "seed {seed}: {}\nafter {faults:?}\n", violation.finding.text)?;
+        if !args.keep_going {
+            break;
+        }
+    }
+    writeln!(out, "{played} seeds of {} conversations, {} went otherwise", all.len(), wrong.len())?;
+    Ok(wrong.len())
+}
+
+/// Answers how many conversations could not be played to their end.
+fn record(file: &Path, out: &mut impl Write) -> anyhow::Result<usize> {
+    let mut all = read(file)?;
+    let mistakes: Vec<_> = all.iter_mut().filter_map(|one| conversations::record(one).err()).collect();
+    mistakes.iter().try_for_each(|mistake| writeln!(out, "{mistake:#}"))?;
+    fs::write(file, script::write(&all)).with_context(|| format!("cannot write {}", file.display()))?;
+    Ok(mistakes.len())
+}
+
+fn read(file: &Path) -> anyhow::Result<Vec<Conversation>> {
+    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    Ok(script::read(&file.display().to_string(), &text))
+}

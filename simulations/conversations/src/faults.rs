@@ -1,0 +1,56 @@
+//! The faults that a seed draws between two steps. Only those are drawn that no caller should notice.
+
+use replicator::workflow::MutableState;
+use simulations::{random::Random, trace::name};
+
+use crate::{script::Conversation, steps::Speakers};
+
+/// What a conversation can bear. Each includes those before it.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Bears {
+    /// It has faults of its own, or looks at what a fault would change.
+    Nothing,
+    /// It says itself where the namespace is, and who hears whom.
+    Evictions,
+    Restarts,
+    Failovers,
+}
+
+impl Bears {
+    pub(crate) fn of(conversation: &Conversation) -> Self {
+        let steps = conversation.steps.iter().filter(|step| !step.says.starts_with('#'));
+        let limits = steps.flat_map(|step| step.says.split(' ')).map(|word| match word {
+            "no-faults" | "watch" | "hold" | "break" | "spoil" | "cache" | "status" => Self::Nothing,
+            "at" | "move" | "cut" | "clusters" | "namespace" | "members" | "handover" | "rows" | "summary" => {
+                Self::Evictions
+            }
+            "no-failovers" => Self::Restarts,
+            _ => Self::Failovers,
+        });
+        limits.min().unwrap_or(Self::Nothing)
+    }
+}
+
+/// A fault, as a line of a conversation.
+pub(crate) fn draw(bears: Bears, speakers: &Speakers, random: &mut Random) -> Option<String> {
+    // A caller that waits would have to ask again, and its update would be lost until then.
+    if bears == Bears::Nothing || !speakers.stage.callers.is_empty() || random.chance(500_000) {
+        return None;
+    }
+    let (here, any) = (&speakers.stage.clusters[speakers.at], name(random.index(speakers.stage.clusters.len())));
+    Some(match random.below(8) {
+        0..3 if Bears::Failovers <= bears && here.outbound.is_empty() && here.states().all(|run| is_shared(&run)) => {
+            format!("move {} & forget-offers", name(1 - speakers.at))
+        }
+        3 | 4 if Bears::Restarts <= bears => format!("at {any} restart"),
+        5 if Bears::Restarts <= bears => format!("at {any} doubt"),
+        6 if Bears::Restarts <= bears => "cut a b & join a b".into(),
+        _ => format!("at {any} evict"),
+    })
+}
+
+/// Whether a run has nothing that ends with a failover: a workflow task that is started or repeated, or a sticky queue.
+fn is_shared(run: &MutableState) -> bool {
+    let task = run.workflow_task.pending.as_ref();
+    run.local.sticky.is_none() && task.is_none_or(|task| task.is_recorded && task.started.is_none())
+}

@@ -1,0 +1,77 @@
+//! Short names for what is random or long. `w#2` is the second run of workflow `w`, and `x*1000` a thousand letters.
+
+use std::collections::BTreeMap;
+
+use replicator::ids::{RunId, RunKey};
+
+#[derive(Default)]
+pub(crate) struct Names {
+    by_id: BTreeMap<String, String>,
+    ids: BTreeMap<String, String>,
+    runs: BTreeMap<String, usize>,
+}
+
+impl Names {
+    pub(crate) fn add(&mut self, id: String, name: String) {
+        self.ids.insert(name.clone(), id.clone());
+        self.by_id.insert(id, name);
+    }
+
+    /// Give a run the next number of its workflow, unless it has one.
+    pub(crate) fn meet(&mut self, run: &RunKey) {
+        let id = run.run.to_string();
+        if !self.by_id.contains_key(&id) {
+            let workflow = run.workflow.workflow.as_str();
+            let own = workflow.split_once(':').filter(|_| workflow.starts_with("temporal-sys"));
+            let workflow = own.map_or(workflow, |(_, name)| name);
+            let count = self.runs.entry(workflow.into()).or_default();
+            *count += 1;
+            let name = format!("{workflow}#{count}");
+            self.add(id, name);
+        }
+    }
+
+    /// The text of a step, with what its names stand for.
+    pub(crate) fn expand(&self, text: &str) -> String {
+        let mut long = String::new();
+        for part in text.split_inclusive(ENDS) {
+            let word = part.trim_end_matches(ENDS);
+            match word.split_once("x*").and_then(|(before, count)| Some((before, count.parse().ok()?))) {
+                Some((before, count)) => long.extend([before, &"x".repeat(count)]),
+                None => long += self.ids.get(word).map_or(word, String::as_str),
+            }
+            long += &part[word.len()..];
+        }
+        long
+    }
+
+    /// The other way. Ids without a name become `<id>`.
+    pub(crate) fn shorten(&self, mut text: &str) -> String {
+        let mut short = String::new();
+        while let Some(first) = text.chars().next() {
+            let letters = text.bytes().take_while(|byte| *byte == b'x').count();
+            let length = match text.get(..ID).filter(|id| id.as_bytes()[8] == b'-' && RunId::parse(id).is_ok()) {
+                Some(id) => {
+                    short += self.by_id.get(id).map_or("<id>", String::as_str);
+                    ID
+                }
+                None if 9 < letters => {
+                    short += &format!("x*{letters}");
+                    letters
+                }
+                None => {
+                    short.push(first);
+                    first.len_utf8()
+                }
+            };
+            text = &text[length..];
+        }
+        short.trim_end().into()
+    }
+}
+
+/// What stands between the words of a step.
+const ENDS: [char; 7] = [' ', '=', '[', ']', '}', ';', '"'];
+
+/// Characters of an id.
+const ID: usize = 36;

@@ -1,0 +1,101 @@
+//! Files of conversations: how they are read and written.
+
+use std::sync::LazyLock;
+
+/// Steps, each with what is seen after it.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Conversation {
+    /// The name of its file.
+    pub file: String,
+    /// What it shows, as a sentence.
+    pub title: String,
+    /// Its steps and comments.
+    pub steps: Vec<Step>,
+}
+
+/// Something is said or done.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Step {
+    /// Its line in the file, from 1.
+    pub line: usize,
+    /// The text of that line.
+    pub says: String,
+    /// Answers, events and reports that follow.
+    pub sees: Vec<String>,
+}
+
+/// The conversations that came with the program.
+pub static ALL: LazyLock<Vec<Conversation>> = LazyLock::new(|| {
+    let files: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/scripts.rs"));
+    files.iter().flat_map(|(file, text)| read(file, text)).collect()
+});
+
+/// The conversations of a file.
+#[must_use]
+pub fn read(file: &str, text: &str) -> Vec<Conversation> {
+    let mut all: Vec<Conversation> = Vec::new();
+    for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
+        let (None, Some(Conversation { steps, .. })) = (text.strip_prefix(TITLE), all.last_mut()) else {
+            all.push(Conversation {
+                file: file.into(),
+                title: text.trim_start_matches(TITLE).into(),
+                steps: Vec::new(),
+            });
+            continue;
+        };
+        match (steps.last_mut(), text.strip_prefix(GOES_ON), text.strip_prefix(SEEN)) {
+            (Some(step), Some(more), _) => step.sees.last_mut().unwrap_or(&mut step.says).extend([" ", more]),
+            (Some(step), None, Some(seen)) => step.sees.push(seen.into()),
+            _ => steps.push(Step { line, says: text.into(), sees: Vec::new() }),
+        }
+    }
+    all
+}
+
+/// The text of a file.
+#[must_use]
+pub fn write(conversations: &[Conversation]) -> String {
+    let one = |conversation: &Conversation| {
+        let mut text = format!("{TITLE}{}\n", conversation.title);
+        for step in &conversation.steps {
+            text += &wrapped("", &step.says);
+            text.extend(step.sees.iter().map(|seen| wrapped(SEEN, seen)));
+        }
+        text
+    };
+    conversations.iter().map(one).collect::<Vec<_>>().join("\n")
+}
+
+fn wrapped(indent: &str, text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < WIDTH => line.extend([" ", word]),
+            Some(_) => lines.push(format!("{GOES_ON}{word}")),
+            None => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
+/// How the lines begin that are no steps.
+const TITLE: &str = "== ";
+const SEEN: &str = "  ";
+const GOES_ON: &str = "      ";
+
+const WIDTH: usize = 120;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lines_are_wrapped_and_read_as_they_were() {
+        let long = ["word"; 60].join(" ");
+        let conversations = read("f", &format!("== One\n{long}\n  {long}\n  short\n"));
+        assert_eq!(conversations[0].steps[0].sees, [&long, "short"]);
+        let text = write(&conversations);
+        assert!(text.lines().all(|line| line.len() <= WIDTH));
+        assert_eq!(read("f", &text), conversations);
+    }
+}

@@ -1,0 +1,187 @@
+//! What callers, peers and operators see, as lines of text.
+
+mod frames;
+mod replies;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Name;
+use prost_reflect::DynamicMessage;
+use proto::temporal::api::history::v1::HistoryEvent;
+use replicator::{
+    ids::{ClusterId, RunId},
+    io::Report,
+    time::Timestamp,
+};
+use simulations::trace::name;
+
+pub(crate) use self::frames::frame;
+use crate::{
+    names::Names,
+    notation::{changes, fields, reflect, time},
+};
+
+/// How much of messages is shown.
+#[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Detail {
+    /// Nothing at all.
+    Hidden,
+    /// Their kinds, and chosen fields.
+    #[default]
+    Brief,
+    /// All fields, but for the everyday events of workflow tasks.
+    Most,
+    All,
+}
+
+/// What was seen since the last step.
+#[derive(Default)]
+pub(crate) struct Sights {
+    pub(crate) names: Names,
+    pub(crate) detail: Detail,
+    /// Fields that are shown at any detail.
+    pub(crate) chosen: BTreeSet<String>,
+    /// When the step began.
+    pub(crate) since: Timestamp,
+    lines: Vec<String>,
+    events: BTreeMap<RunId, Vec<HistoryEvent>>,
+    /// Every event that any cluster has written: its run, id and version.
+    known: BTreeSet<(RunId, i64, i64)>,
+    /// What was described last, by its type.
+    described: BTreeMap<&'static str, DynamicMessage>,
+}
+
+impl Sights {
+    pub(crate) fn see(&mut self, now: Timestamp, text: &str) {
+        if self.detail != Detail::Hidden {
+            self.lines.push(format!("{text}{}", self.when(now)));
+        }
+    }
+
+    fn when(&self, now: Timestamp) -> String {
+        if now == self.since { String::new() } else { format!(" {}", time(now)) }
+    }
+
+    /// A cluster has stored events. Copies of known ones are not shown.
+    pub(crate) fn written(&mut self, run: RunId, events: &[HistoryEvent]) {
+        for event in events {
+            if self.known.insert((run, event.event_id, event.version)) && self.detail != Detail::Hidden {
+                self.events.entry(run).or_default().push(event.clone());
+            }
+        }
+    }
+
+    /// The lines of a step: answers and reports, then the new events of each run.
+    pub(crate) fn take(&mut self) -> Vec<String> {
+        let mut runs = Vec::new();
+        for (run, events) in std::mem::take(&mut self.events) {
+            runs.push(self.names.shorten(&format!("{run}: {}", self.history(&events))));
+        }
+        runs.sort();
+        let lines: Vec<_> = self.lines.drain(..).map(|line| self.names.shorten(&line)).chain(runs).collect();
+        let counted = |same: &[String]| match same {
+            [one] => one.clone(),
+            _ => format!("{} ({} times)", same[0], same.len()),
+        };
+        abridged(lines.chunk_by(PartialEq::eq).map(counted).collect())
+    }
+
+    fn history(&self, events: &[HistoryEvent]) -> String {
+        abridged(events.iter().map(|event| self.event(event)).collect()).join(", ")
+    }
+
+    fn event(&self, event: &HistoryEvent) -> String {
+        let kind =
+            SHORTER.iter().fold(format!("{:?}", event.event_type()), |kind, (long, short)| kind.replace(long, short));
+        let is_whole = self.detail >= if EVERYDAY.contains(&kind.as_str()) { Detail::All } else { Detail::Most };
+        let is_wanted = |name: &str| is_whole || TELLING.contains(&name) || self.chosen.contains(name);
+        let message = reflect(event);
+        let attributes = message.fields().find(|(field, _)| field.containing_oneof().is_some());
+        let own = attributes.and_then(|(_, value)| value.as_message()).map(|own| fields(own, &is_wanted));
+        let beside = fields(&message, &|name| BESIDE.contains(&name) && is_wanted(name));
+        let when = self.when(event.event_time.map_or(Timestamp::ZERO, Timestamp::from));
+        words([format!("{} {kind}{when}", event.event_id), own.unwrap_or_default(), beside])
+    }
+
+    /// A message whose fields matter only now and then, but for a few.
+    fn briefly(&self, message: &impl Name, always: &[&str]) -> String {
+        let is_wanted =
+            |name: &str| Detail::Most <= self.detail || always.contains(&name) || self.chosen.contains(name);
+        fields(&reflect(message), &is_wanted)
+    }
+
+    /// What has changed since the last message of its kind. All of it, if that is asked for.
+    pub(crate) fn news<M: Name>(&mut self, message: &M) -> String {
+        let new = reflect(message);
+        match self.described.insert(M::NAME, new.clone()) {
+            _ if Detail::Most <= self.detail => fields(&new, &|_| true),
+            Some(old) => Some(changes(&old, &new)).filter(|text| !text.is_empty()).unwrap_or("as before".into()),
+            None => "noted".into(),
+        }
+    }
+}
+
+/// A report for operators, without the ids of tasks.
+pub(crate) fn report(report: &Report) -> String {
+    match report {
+        Report::Ready { tasks, .. } => format!("is ready with {tasks} tasks"),
+        Report::OwnershipLost { outcome } => format!("takes its shard again after {outcome:?}"),
+        Report::ConditionFailed { .. } => "finds other rows than it expected".into(),
+        Report::Promoted { version, unheard, .. } => format!("is active under {version}, {unheard} streams unheard"),
+        Report::Applied { from, written } => format!("applies what {} wrote {}", cluster(*from), time(*written)),
+        Report::DigestDiffers { run, from } => format!("has another state of {} than {}", run.run, cluster(*from)),
+        Report::Refused { run: Some(run), reason, .. } => format!("quarantines a task of {}: {reason}", run.run),
+        Report::Refused { reason, .. } => format!("quarantines a task: {reason}"),
+        Report::Released { run, .. } => format!("releases a task of {}", run.run),
+        Report::Gap { from } => format!("hears of a gap from {}", cluster(*from)),
+        Report::GapTold { to } => format!("tells {} of a gap", cluster(*to)),
+        Report::Forsaken { namespace, .. } => format!("drops tasks of {namespace}"),
+        Report::Restored { namespaces } => format!("was restored with {namespaces} namespaces"),
+        Report::Recovered { namespace } => format!("has recovered {namespace}"),
+        Report::Untold { run, to, reason } => format!("cannot send {} to {}: {reason}", run.run, cluster(*to)),
+        Report::Conflict { run, won, lost } => format!("switches {} from {lost} to {won}", run.run),
+        Report::Lost { run, events, bytes } => {
+            format!("finds that {events} events of {} lost, ~{bytes} bytes", run.run)
+        }
+        Report::Grown { run, measure, now } => format!("warns of {}: {measure:?} ~{now}", run.run),
+        Report::Outgrown { run, measure, now } => format!("ends {}: {measure:?} ~{now}", run.run),
+        Report::Reapplied { from, into, given, known, lost } => {
+            format!("applies inputs of {} to {into:?}: {given} given, {known} known, {lost} lost", from.run)
+        }
+    }
+}
+
+pub(crate) fn cluster(id: ClusterId) -> &'static str {
+    name(id.0 as usize - 1)
+}
+
+/// The parts that are not empty.
+pub(crate) fn words(parts: impl IntoIterator<Item = String>) -> String {
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+/// A text, or none.
+pub(crate) fn only_if(is_so: bool, text: impl Into<String>) -> String {
+    if is_so { text.into() } else { String::new() }
+}
+
+/// Of a long list only the ends.
+pub(crate) fn abridged(mut items: Vec<String>) -> Vec<String> {
+    if 16 < items.len() {
+        let middle = 2..items.len() - 2;
+        items.splice(middle.clone(), [format!("({} more)", middle.len())]);
+    }
+    items
+}
+
+const SHORTER: [(&str, &str); 4] = [
+    ("WorkflowExecution", ""),
+    ("WorkflowTask", "Task"),
+    ("ActivityTask", "Activity"),
+    ("NexusOperation", "Operation"),
+];
+const EVERYDAY: [&str; 3] = ["TaskScheduled", "TaskStarted", "TaskCompleted"];
+/// Fields of events that are always shown.
+const TELLING: [&str; 4] = ["cause", "retry_state", "signal_name", "timeout_type"];
+/// What an event has beside its attributes.
+const BESIDE: [&str; 4] = ["event_group_markers", "links", "user_metadata", "worker_may_ignore"];

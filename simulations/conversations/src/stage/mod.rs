@@ -1,0 +1,264 @@
+//! Clusters of one shard each. Stores and links take no time, unless a step holds them up.
+
+mod outputs;
+mod records;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use proto::{meridian::routing::v1::Record, temporal::server::api::replication::v1::NamespaceTaskAttributes};
+use replicator::{
+    ids::{ClusterId, EventId, NamespaceId, RunKey, ShardId},
+    io::{
+        CallId, Dispatch, LoadId, Outbound, OutboundId, Output, Reply, Request, RequestId, StreamEvent, StreamKey,
+        StreamRole, VisibilityRecord,
+    },
+    namespace::{Federation, Namespace},
+    routing::Routing,
+    shard::Shard,
+    stream::BacklogLimit,
+    time::Timestamp,
+    version::{FailoverVersion, Topology, VersionHistoryItem},
+    workflow::{MutableState, limits::Limits},
+};
+use simulations::{checkers::Checkers, plan::BEGIN, store::Store, trace::name};
+
+pub(crate) use self::outputs::CHANNELS;
+use crate::sights::Sights;
+
+pub(crate) struct Stage {
+    pub(crate) now: Timestamp,
+    pub(crate) clusters: Vec<Cluster>,
+    pub(crate) settings: Settings,
+    pub(crate) sights: Sights,
+    pub(crate) checkers: Checkers,
+    /// Requests without an answer, each with its cluster.
+    pub(crate) callers: BTreeMap<RequestId, (usize, Caller)>,
+    /// Answers to steps, for workers to take their tasks from.
+    pub(crate) replies: Vec<Reply>,
+    /// Whether the steps say where things happen. Then reports name their cluster.
+    pub(crate) is_directed: bool,
+    links: BTreeSet<(usize, usize)>,
+    last_id: u64,
+}
+
+pub(crate) struct Cluster {
+    pub(crate) shard: Shard,
+    pub(crate) store: Store,
+    pub(crate) federation: Federation,
+    pub(crate) records: BTreeMap<NamespaceId, Namespace>,
+    pub(crate) lists: BTreeMap<RunKey, VisibilityRecord>,
+    pub(crate) offers: BTreeMap<(RunKey, EventId), Dispatch>,
+    pub(crate) outbound: BTreeMap<OutboundId, Outbound>,
+    pub(crate) valves: BTreeMap<&'static str, Valve>,
+    published: BTreeMap<NamespaceId, NamespaceTaskAttributes>,
+}
+
+/// What becomes of one kind of a shard's outputs.
+#[derive(Default)]
+pub(crate) struct Valve {
+    pub(crate) is_watched: bool,
+    /// Those that wait, if they have to.
+    pub(crate) held: Option<Vec<Output>>,
+    /// What goes wrong with them.
+    pub(crate) fault: Option<String>,
+    /// Whether the fault outlasts the next of them.
+    pub(crate) lasts: bool,
+}
+
+/// The configuration of all clusters.
+#[derive(Default)]
+pub(crate) struct Settings {
+    pub(crate) limits: Limits,
+    pub(crate) routing: Record,
+    pub(crate) backlog: BacklogLimit,
+    pub(crate) has_rivals: bool,
+}
+
+pub(crate) enum Caller {
+    /// A step that is under way.
+    Step,
+    /// A step that ended without its answer.
+    Earlier(String),
+    /// A run of this cluster.
+    Run(usize, CallId),
+    /// A cluster that lacks the events between two.
+    Peer(usize, LoadId, [Option<VersionHistoryItem>; 2]),
+}
+
+impl Stage {
+    /// Clusters that know each other, and share a namespace that is active in the first.
+    pub(crate) fn new(count: usize) -> Self {
+        let mut stage = Self {
+            now: BEGIN - WARM_UP,
+            clusters: (0..count).map(|number| Cluster::new(number, count)).collect(),
+            settings: Settings::default(),
+            sights: Sights::default(),
+            checkers: Checkers::of_stores(true),
+            callers: BTreeMap::new(),
+            replies: Vec::new(),
+            is_directed: false,
+            links: BTreeSet::new(),
+            last_id: 0,
+        };
+        stage.sights.names.add(FIRST.to_string(), "#shop".into());
+        (0..count).for_each(|cluster| stage.restart(cluster));
+        stage.join_all();
+        stage.wait(WARM_UP);
+        stage
+    }
+
+    /// The process of a cluster ends, and another one begins.
+    pub(crate) fn restart(&mut self, at: usize) {
+        let peers = self.peers(at);
+        peers.iter().for_each(|peer| self.link(at, *peer, false));
+        self.callers.retain(|_, (cluster, _)| *cluster != at);
+        self.last_id += 1;
+        let here = &mut self.clusters[at];
+        let shard = Shard::new(SHARD, here.federation.topology.clone(), self.last_id);
+        let shard = shard.with_backlog_limit(self.settings.backlog);
+        here.shard = if self.settings.has_rivals { shard.with_rivals() } else { shard };
+        here.offers.clear();
+        here.outbound.clear();
+        here.valves.values_mut().flat_map(|valve| &mut valve.held).for_each(Vec::clear);
+        here.records.values().for_each(|record| here.shard.handle_namespace(self.now, record.clone()));
+        here.shard.acquire();
+        self.configure();
+        self.settle();
+        peers.iter().for_each(|peer| self.link(at, *peer, true));
+    }
+
+    /// Tell the shards of the settings that they take while they run.
+    pub(crate) fn configure(&mut self) {
+        for Cluster { shard, .. } in &mut self.clusters {
+            shard.limit_runs(self.settings.limits.clone().into());
+            shard.know_endpoints(Arc::new([("bank".into(), "bank-id".into())].into()));
+            shard.know_routings(Arc::new([(FIRST, Routing::new(self.settings.routing.clone()).into())].into()));
+        }
+    }
+
+    /// The clusters that one is connected with.
+    pub(crate) fn peers(&self, at: usize) -> Vec<usize> {
+        self.links.iter().filter(|(from, _)| *from == at).map(|(_, to)| *to).collect()
+    }
+
+    /// Open or close all streams between two clusters. What was on its way is lost.
+    pub(crate) fn link(&mut self, one: usize, other: usize, is_open: bool) {
+        for (at, peer) in [(one, other), (other, one)] {
+            let has_changed = if is_open { self.links.insert((at, peer)) } else { self.links.remove(&(at, peer)) };
+            if !has_changed {
+                return;
+            }
+            let here = &mut self.clusters[at];
+            for held in here.valves.values_mut().flat_map(|valve| &mut valve.held) {
+                held.retain(|output| !matches!(output, Output::Frame(key, _) if key.cluster == id_of(peer)));
+            }
+            for role in [StreamRole::Source, StreamRole::Target] {
+                let event = if is_open { StreamEvent::Opened } else { StreamEvent::Closed };
+                here.shard.handle_stream(self.now, StreamKey { cluster: id_of(peer), shard: SHARD, role }, event);
+            }
+        }
+        self.share_records();
+        self.settle();
+    }
+
+    pub(crate) fn join_all(&mut self) {
+        (0..self.clusters.len()).for_each(|one| (0..one).for_each(|other| self.link(other, one, true)));
+    }
+
+    /// The id under which a caller will get its answer.
+    pub(crate) fn expect(&mut self, at: usize, caller: Caller) -> RequestId {
+        self.last_id += 1;
+        self.callers.insert(RequestId(self.last_id), (at, caller));
+        RequestId(self.last_id)
+    }
+
+    pub(crate) fn ask(&mut self, at: usize, request: Request, caller: Caller) {
+        let id = self.expect(at, caller);
+        self.clusters[at].shard.handle_request(self.now, id, request);
+    }
+
+    /// Let everything happen that takes no time.
+    pub(crate) fn settle(&mut self) {
+        for _ in 0..ENDLESS {
+            let is_due = |cluster: &&mut Cluster| cluster.shard.poll_timeout().is_some_and(|due| due <= self.now);
+            let mut shards = self.clusters.iter_mut().enumerate();
+            if let Some((at, output)) = shards.find_map(|(at, cluster)| Some((at, cluster.shard.poll_output()?))) {
+                self.on_output(at, output);
+            } else if let Some(cluster) = self.clusters.iter_mut().find(is_due) {
+                cluster.shard.handle_timeout(self.now);
+            } else {
+                return;
+            }
+        }
+        panic!("the same moment never ends");
+    }
+
+    pub(crate) fn wait(&mut self, time: Duration) {
+        let end = self.now + time;
+        for _ in 0..ENDLESS {
+            self.settle();
+            if self.now == end {
+                return;
+            }
+            self.now = self.clusters.iter().filter_map(|cluster| cluster.shard.poll_timeout()).fold(end, Ord::min);
+        }
+        panic!("the shards never rest");
+    }
+
+    pub(crate) fn see(&mut self, text: &str) {
+        self.sights.see(self.now, text);
+    }
+}
+
+impl Cluster {
+    fn new(number: usize, count: usize) -> Self {
+        let mut topology = Topology::new(10, name(number).into(), id_of(number)).expect("a proper cluster");
+        for other in 0..count {
+            topology.add(name(other).into(), id_of(other)).expect("a proper cluster");
+            topology.set_shards(id_of(other), 1);
+        }
+        let all = (0..count).map(|cluster| name(cluster).into()).collect();
+        let mut record = Namespace::global(FIRST, "shop", all, FailoverVersion(1), Duration::from_hours(24));
+        record.carried.search_attribute_aliases = [("Int01".into(), "Size".into())].into();
+        Self {
+            shard: Shard::new(SHARD, topology.clone(), 0),
+            store: Store::default(),
+            federation: Federation::alone(topology),
+            records: [(FIRST, record)].into(),
+            lists: BTreeMap::new(),
+            offers: BTreeMap::new(),
+            outbound: BTreeMap::new(),
+            valves: BTreeMap::new(),
+            published: BTreeMap::new(),
+        }
+    }
+
+    /// A run as it is stored.
+    pub(crate) fn state(&self, run: &RunKey) -> Option<MutableState> {
+        Some(MutableState::decode(self.store.run(run)?).expect("a shard can read what it wrote"))
+    }
+
+    pub(crate) fn states(&self) -> impl Iterator<Item = MutableState> {
+        self.store.runs().filter_map(|run| self.state(run))
+    }
+}
+
+fn id_of(number: usize) -> ClusterId {
+    ClusterId(number as i32 + 1)
+}
+
+fn number_of(id: ClusterId) -> usize {
+    id.0 as usize - 1
+}
+
+/// The namespace that is there from the beginning.
+pub(crate) const FIRST: NamespaceId = NamespaceId(uuid::Uuid::from_bytes([1; 16]));
+const SHARD: ShardId = ShardId(1);
+/// In this time new clusters tell each other all that they have to.
+const WARM_UP: Duration = Duration::from_secs(10);
+/// No conversation needs so many turns for one step.
+const ENDLESS: usize = 100_000;

@@ -1,0 +1,253 @@
+//! Carries out what shards ask for, as far as the valves let it.
+
+use anyhow::Result;
+use prost::Message;
+use proto::temporal::{api::history::v1::History, server::api::replication::v1::replication_task::Attributes};
+use replicator::io::{
+    Answer, Call, CommitOutcome, Failure, Frame, Load, LoadId, Loaded, Output, Reply, Report, Request, RequestId,
+    Response, StreamEvent, StreamKey, StreamRole, Transaction, VisibilityWrite,
+};
+use simulations::{
+    checkers::Seen,
+    trace::{name, number},
+    world::peer_history,
+};
+
+use super::{Caller, SHARD, Stage, id_of, number_of};
+use crate::{
+    notation::{change, show},
+    sights::{self, Detail, only_if},
+};
+
+/// The kinds of outputs that steps can watch, hold up or break.
+pub(crate) const CHANNELS: [&str; 14] = [
+    "acks",
+    "archive",
+    "backlog",
+    "branches",
+    "calls",
+    "fetches",
+    "frames",
+    "namespaces",
+    "queues",
+    "range",
+    "routine",
+    "runs",
+    "workflows",
+    "writes",
+];
+
+fn channel(output: &Output) -> Option<&'static str> {
+    Some(match output {
+        Output::Commit(_) => "writes",
+        Output::Load(_, Load::AcquireShard { .. }) => "range",
+        Output::Load(_, Load::Tasks { .. }) => "queues",
+        Output::Load(_, Load::Current(_) | Load::Run(_)) => "workflows",
+        Output::Load(_, Load::Branch { .. }) => "branches",
+        Output::Load(_, Load::Backlog { .. }) => "backlog",
+        Output::Load(_, Load::Runs { .. }) => "runs",
+        Output::Load(_, Load::PeerHistory { .. }) => "fetches",
+        Output::Frame(key, _) if key.role == StreamRole::Source => "frames",
+        Output::Frame(..) => "acks",
+        Output::Call(..) => "calls",
+        Output::Archive(..) => "archive",
+        Output::RefreshNamespace { .. } => "namespaces",
+        Output::Report(report) if is_routine(report) => "routine",
+        _ => return None,
+    })
+}
+
+fn is_routine(report: &Report) -> bool {
+    matches!(
+        report,
+        Report::Ready { .. } | Report::Applied { .. } | Report::Promoted { .. } | Report::OwnershipLost { .. }
+    )
+}
+
+impl Stage {
+    pub(super) fn on_output(&mut self, at: usize, output: Output) {
+        if let Some(channel) = channel(&output)
+            && let Some(valve) = self.clusters[at].valves.get_mut(channel)
+        {
+            if valve.is_watched {
+                let text = format!("{} {}", name(at), watched(&output, channel, self.sights.detail));
+                self.sights.see(self.now, &text);
+            }
+            if let Some(held) = &mut valve.held {
+                return held.push(output);
+            }
+        }
+        self.carry_out(at, output);
+    }
+
+    pub(crate) fn carry_out(&mut self, at: usize, output: Output) {
+        let (now, here) = (self.now, &mut self.clusters[at]);
+        let valve = channel(&output).and_then(|channel| here.valves.get_mut(channel));
+        let fault = valve.and_then(|valve| if valve.lasts { valve.fault.clone() } else { valve.fault.take() });
+        match output {
+            Output::Commit(transaction) => self.write(at, &transaction, fault.as_deref()),
+            Output::Load(id, load) => self.read(at, id, load, fault.as_deref()),
+            Output::Reply(id, reply) => self.answer(id, *reply),
+            Output::Frame(key, frame) => self.send(at, key, frame, fault.as_deref()),
+            Output::Dispatch(offer) => drop(here.offers.insert((offer.run.clone(), offer.scheduled), offer)),
+            Output::Withdraw(run, scheduled) => drop(here.offers.remove(&(run, scheduled))),
+            Output::Outbound(id, request) => drop(here.outbound.insert(id, *request)),
+            Output::Archive(key, run) => here.shard.handle_archived(now, run.workflow.namespace, key, fault.is_none()),
+            Output::Call(id, _) if fault.as_deref() == Some("") => here.shard.handle_called(now, id, None),
+            Output::Call(id, request) => {
+                let active = here.records.get(&request.workflow.namespace).and_then(|to| number(to.active.as_str()));
+                // With any other fault the call arrives, and its answer is lost.
+                if fault.is_some() {
+                    here.shard.handle_called(now, id.clone(), None);
+                }
+                let caller = if fault.is_some() { Caller::Earlier("lost".into()) } else { Caller::Run(at, id) };
+                self.ask(active.unwrap_or(at), *request, caller);
+            }
+            Output::Handover(_, progress) => self.see(&format!("{} is {progress:?}", name(at))),
+            Output::Report(report) if !is_routine(&report) => {
+                let who = if self.is_directed { name(at) } else { "the cluster" };
+                self.see(&format!("{who} {}", sights::report(&report)));
+            }
+            Output::Report(_) | Output::Notify(_) | Output::RefreshNamespace { .. } => {}
+        }
+    }
+
+    fn write(&mut self, at: usize, transaction: &Transaction, fault: Option<&str>) {
+        let outcome = match fault {
+            None => self.commit(at, transaction),
+            Some("unanswered") => {
+                self.commit(at, transaction);
+                CommitOutcome::Unknown
+            }
+            Some("lost") => CommitOutcome::Unknown,
+            Some("unexpected") => CommitOutcome::ConditionFailed,
+            Some(_) => CommitOutcome::Unavailable,
+        };
+        self.clusters[at].shard.handle_commit(self.now, transaction.id, outcome);
+    }
+
+    fn commit(&mut self, at: usize, transaction: &Transaction) -> CommitOutcome {
+        let here = &mut self.clusters[at];
+        let outcome = here.store.write(transaction);
+        if outcome != CommitOutcome::Committed {
+            return outcome;
+        }
+        let runs: Vec<_> = transaction.runs.iter().filter_map(|write| here.state(&write.run)).collect();
+        for state in &runs {
+            self.sights.names.meet(&state.run);
+            for batch in &transaction.history {
+                if state.histories.all().iter().any(|history| history.branch.id == batch.branch) {
+                    self.sights.written(state.run.run, &here.store.written(batch));
+                }
+            }
+        }
+        transaction.removed().for_each(|run| drop(here.lists.remove(run)));
+        for VisibilityWrite::Put(record) in &transaction.visibility {
+            here.lists.insert(record.run.clone(), (**record).clone());
+        }
+        let seen = Seen::Committed { cluster: at, transaction, runs: &runs, store: &here.store };
+        if let Err((promise, finding)) = self.checkers.see(&seen) {
+            panic!("{promise}: {}", finding.text);
+        }
+        outcome
+    }
+
+    fn read(&mut self, at: usize, id: LoadId, load: Load, fault: Option<&str>) {
+        let store = &mut self.clusters[at].store;
+        let loaded = match (load, fault) {
+            (Load::PeerHistory { from, run, after, before }, None) if self.links.contains(&(at, number_of(from))) => {
+                let request = Request { workflow: run.workflow, run: Some(run.run), call: Call::View };
+                return self.ask(number_of(from), request, Caller::Peer(at, id, [after, before]));
+            }
+            (load, None) => store.read(SHARD, &load, PAGE),
+            (load, Some("damaged")) => damaged(store.read(SHARD, &load, PAGE)),
+            (_, Some(_)) => Loaded::Failed("no answer".into()),
+        };
+        self.clusters[at].shard.handle_loaded(self.now, id, loaded);
+    }
+
+    fn answer(&mut self, id: RequestId, reply: Reply) {
+        let Some((at, caller)) = self.callers.remove(&id) else { return self.see("an answer that nobody waits for") };
+        let whose = match caller {
+            Caller::Step => String::new(),
+            Caller::Earlier(step) => format!("({step}) "),
+            Caller::Run(from, id) => return self.clusters[from].shard.handle_called(self.now, id, Answer::of(&reply)),
+            Caller::Peer(from, id, [after, before]) => {
+                let loaded = match reply {
+                    Ok(Response::View(view)) => peer_history(&self.clusters[at].store, &view, after, before),
+                    Err(Failure::NotFound(_)) => Loaded::PeerNotFound,
+                    _ => Loaded::Failed("refused".into()),
+                };
+                return self.clusters[from].shard.handle_loaded(self.now, id, loaded);
+            }
+        };
+        let text = whose + &self.sights.reply(&reply);
+        self.see(&text);
+        self.replies.push(reply);
+    }
+
+    fn send(&mut self, at: usize, key: StreamKey, mut frame: Box<Frame>, fault: Option<&str>) {
+        let to = number_of(key.cluster);
+        if !self.links.contains(&(at, to)) || fault == Some("") {
+            return;
+        }
+        if let Some(Err(mistake)) = fault.map(|fields| alter(&mut frame, fields)) {
+            panic!("{mistake:#}");
+        }
+        let role = if key.role == StreamRole::Source { StreamRole::Target } else { StreamRole::Source };
+        let key = StreamKey { cluster: id_of(at), shard: SHARD, role };
+        self.clusters[to].shard.handle_stream(self.now, key, StreamEvent::Frame(frame));
+    }
+}
+
+/// Change an acknowledgement, or every task of a frame, or the last `event` of each, or `each` of their events.
+fn alter(frame: &mut Frame, fields: &str) -> Result<()> {
+    let tasks = match frame {
+        Frame::Ack(ack) => return change(ack, fields).map(|changed| *ack = changed),
+        Frame::Tasks(messages) => &mut messages.replication_tasks,
+    };
+    for task in tasks {
+        match (fields.split_once(' '), &mut task.attributes) {
+            (Some((which @ ("event" | "each"), fields)), Some(Attributes::HistoryTaskAttributes(attributes))) => {
+                let blob = attributes.events.get_or_insert_default();
+                let mut history = History::decode(blob.data.clone())?;
+                for event in history.events.iter_mut().rev().take(if which == "each" { usize::MAX } else { 1 }) {
+                    *event = change(event, fields)?;
+                }
+                blob.data = history.encode_to_vec().into();
+            }
+            _ => *task = change(task, fields)?,
+        }
+    }
+    Ok(())
+}
+
+fn damaged(mut loaded: Loaded) -> Loaded {
+    match &mut loaded {
+        Loaded::Current(Some(run)) | Loaded::Run(Some(run)) => run.items.clear(),
+        Loaded::Branch { batches, .. } => drop(batches.pop()),
+        _ => {}
+    }
+    loaded
+}
+
+fn watched(output: &Output, channel: &str, detail: Detail) -> String {
+    match output {
+        Output::Frame(key, frame) => format!("to {}: {}", sights::cluster(key.cluster), sights::frame(frame, detail)),
+        Output::Commit(write) => {
+            let runs = write.runs.iter().map(|run| run.run.run.to_string());
+            let record = only_if(write.shard_state.is_some(), "its record");
+            sights::words(["writes".into()].into_iter().chain(runs).chain([record]))
+        }
+        Output::Call(_, request) => match &request.call {
+            Call::Errand(errand) if Detail::Most <= detail => format!("calls {}", show(&**errand)),
+            _ => format!("calls {}", request.workflow.workflow),
+        },
+        Output::Archive(_, run) => format!("archives {}", run.run),
+        Output::Report(report) => sights::report(report),
+        _ => format!("asks for {channel}"),
+    }
+}
+
+/// Batches of events that one read returns.
+const PAGE: usize = 3;

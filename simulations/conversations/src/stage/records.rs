@@ -1,0 +1,50 @@
+//! How the records of namespaces are stored, and reach other clusters.
+
+use proto::temporal::server::api::replication::v1::{NamespaceTaskAttributes, replication_task::Attributes};
+use replicator::namespace::{
+    Change, Refusal,
+    merge::{self, Known},
+    replication, stored,
+};
+use simulations::trace::name;
+
+use super::Stage;
+
+impl Stage {
+    /// Store a change, and tell the shard and the peers.
+    pub(crate) fn change(&mut self, at: usize, change: Change) {
+        let here = &mut self.clusters[at];
+        let record = stored::decode(&stored::encode(&change.namespace)).expect("a record can be read back");
+        assert_eq!(record, change.namespace, "a record is read as it was written");
+        let task = change.publish.and_then(|operation| replication::task(&record, operation).attributes);
+        if let Some(Attributes::NamespaceTaskAttributes(task)) = task {
+            here.published.insert(record.id, task);
+        }
+        here.records.insert(record.id, record.clone());
+        here.shard.handle_namespace(self.now, record);
+        self.share_records();
+    }
+
+    /// Every cluster reads what its peers have published. It passes over what it refuses.
+    pub(crate) fn share_records(&mut self) {
+        for (from, to) in self.links.clone() {
+            if self.clusters[to].valves.get("namespaces").is_some_and(|valve| valve.held.is_some()) {
+                continue;
+            }
+            for task in self.clusters[from].published.clone().values() {
+                if let Ok(Some(change)) = self.merged(to, task) {
+                    self.change(to, change);
+                }
+            }
+        }
+    }
+
+    /// What a cluster makes of a peer's record.
+    pub(crate) fn merged(&self, at: usize, task: &NamespaceTaskAttributes) -> Result<Option<Change>, Refusal> {
+        let all = || self.clusters[at].records.values();
+        let by_id = all().find(|record| record.id.to_string() == task.id);
+        let by_name = all().find(|record| task.info.as_ref().is_some_and(|info| info.name == record.name));
+        let merged = merge::merge(Known { by_id, by_name }, task, &name(at).into())?;
+        Ok(merged.map(|namespace| Change { publish: merge::passed_on(by_id, &namespace), namespace }))
+    }
+}

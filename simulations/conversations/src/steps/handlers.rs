@@ -1,0 +1,60 @@
+//! Nexus handlers, and those who are called back.
+
+use anyhow::{Result, bail};
+use proto::meridian::nexus::v1::Completion;
+use replicator::{
+    ids::RunId,
+    io::{Call, Delivery, Outbound},
+};
+
+use super::{Speakers, clients::with, first_word};
+use crate::{
+    notation::{change, duration, message, show},
+    sights::{Detail, only_if},
+};
+
+impl Speakers {
+    pub(super) fn handler(&mut self, verb: &str, rest: &str) -> Result<bool> {
+        match verb {
+            "handler" => self.deliver(delivery(first_word(rest))?),
+            "call-back" => {
+                let (completion, reference) = rest.split_once(';').unwrap_or((rest, ""));
+                let reference = change(&self.operation, reference)?;
+                let run = RunId::parse(&reference.run_id).ok();
+                self.ask(run, Call::CompleteOperation(reference.into(), with("operation_token=token", completion)?));
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Answer the first request that the workflow has sent out.
+    fn deliver(&mut self, delivery: Delivery) {
+        let here = &mut self.stage.clusters[self.at];
+        let next = here.outbound.extract_if(.., |id, _| id.run.workflow == self.workflow).next();
+        let Some((id, request)) = next else { return self.stage.see("no request") };
+        let what = format!("{:?}", id.purpose);
+        here.shard.handle_delivery(self.stage.now, id, delivery);
+        let contents = match request {
+            Outbound::Start { operation, reference, link, timeout } => {
+                self.operation = reference;
+                format!("{} {} within {timeout:?}", show(&*operation), show(&*link))
+            }
+            Outbound::Cancel { operation, token } => format!("{} {token}", show(&*operation)),
+            Outbound::Callback { to, completion } => format!("{} {}", show(&to), show(&*completion)),
+        };
+        self.stage.see(&format!("{what} {}", only_if(Detail::Most <= self.stage.sights.detail, contents)));
+    }
+}
+
+fn delivery((verb, rest): (&str, &str)) -> Result<Delivery> {
+    Ok(match verb {
+        "starts" => Delivery::Started("token".into(), message::<Completion>(rest)?.links),
+        "ends" => message(rest).map(|end: Completion| Delivery::Ended(end.outcome.unwrap_or_default(), end.links))?,
+        "accepts" => Delivery::Accepted,
+        "refuses" => Delivery::Refused(*with("message=never", rest)?),
+        "fails" => Delivery::Failed(*with("message=later", rest)?),
+        "is-blocked" => Delivery::Blocked("the circuit is open".into(), duration(rest)?),
+        _ => bail!("no handler {verb}"),
+    })
+}

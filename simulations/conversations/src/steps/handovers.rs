@@ -1,0 +1,55 @@
+//! The state machine of a graceful failover. Steps play its two shards, the store and the new side.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use replicator::{
+    ids::ShardId,
+    namespace::{Handover, Step, Terms},
+    version::FailoverVersion,
+};
+
+use super::Speakers;
+use crate::{
+    notation::{duration, time},
+    sights::words,
+};
+
+impl Speakers {
+    pub(super) fn hand_over(&mut self, verb: &str, rest: &str) -> Result<()> {
+        let now = self.stage.now;
+        if verb == "begin" {
+            let (catch_up, max_pause) = (Duration::from_secs(30), Duration::from_secs(2));
+            let terms =
+                Terms { to: "b".into(), version: self.record()?.failover_version, shards: 2, catch_up, max_pause };
+            self.handover = Some(Handover::new(now, terms));
+        }
+        let handover = self.handover.as_mut().context("no handover has begun")?;
+        match verb {
+            "begin" => {}
+            "near" => handover.handle_near(now, ShardId(rest.parse()?)),
+            "ready" => handover.handle_new_side(now, Ok(())),
+            "unready" => handover.handle_new_side(now, Err(rest.into())),
+            "drained" => handover.handle_drained(ShardId(rest.parse()?)),
+            "written" => handover.handle_written(now, Ok(FailoverVersion(rest.parse()?))),
+            "unwritten" => handover.handle_written(now, Err("no answer".into())),
+            "confirmed" => handover.handle_confirmed(now),
+            "hears" => handover.handle_version(FailoverVersion(rest.parse()?)),
+            "abort" => self.stage.see(if handover.abort() { "ok" } else { "too late" }),
+            "waits" => {
+                self.stage.wait(duration(rest)?);
+                handover.handle_timeout(self.stage.now);
+            }
+            _ => bail!("a handover knows no {verb}"),
+        }
+        let steps = std::iter::from_fn(|| handover.poll_step()).map(|step| match step {
+            Step::Stop { until } => format!("Stop until {},", time(until)),
+            Step::Switch { before } => format!("Switch before {},", time(before)),
+            step => format!("{step:?},"),
+        });
+        let steps = words(steps);
+        let due = handover.poll_timeout().map(|due| format!("(due {})", time(due)));
+        self.stage.see(&words([steps, format!("{:?}", handover.stage()), due.unwrap_or_default()]));
+        Ok(())
+    }
+}
