@@ -1,6 +1,6 @@
 //! Another workflow wants something of this one ([`proto::meridian::errand::v1`]).
 
-use alloc::format;
+use alloc::{collections::BTreeSet, format};
 
 use proto::{
     meridian::errand::v1::{Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
@@ -150,12 +150,16 @@ fn tell_again(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result
     if !is_parent(&draft.runs[&last].state, from) {
         return Err(find::missing(request));
     }
+    let mut passed = BTreeSet::new();
     let close = loop {
         let state = &draft.runs[&last].state;
         let Some(close) = state.execution.close() else { return done };
-        let reset = state.local.reset_run.filter(|_| close.status == WorkflowExecutionStatus::Terminated);
-        let winner = draft.current.filter(|current| close.lost && *current != last);
-        let Some(next) = close.next_run.or(reset).or(winner) else { break close.clone() };
+        passed.insert(last);
+        // If the run is the current one, its reset has lost.
+        let is_reset = close.status == WorkflowExecutionStatus::Terminated && *draft.current != Some(last);
+        let (reset, winner) = (state.local.reset_run.filter(|_| is_reset), draft.current.filter(|_| close.lost));
+        let next = close.next_run.or(reset).or(winner).filter(|next| !passed.contains(next));
+        let Some(next) = next else { break close.clone() };
         if !draft.runs.contains_key(&next) {
             if draft.absent.contains(&next) {
                 return Err(find::missing(request));
@@ -197,14 +201,17 @@ fn child_closed(
         event_id: EventId(closed.initiated_event_id),
         version: FailoverVersion(closed.initiated_event_version),
     };
+    let is_sender =
+        |child: &Child| from.execution.as_ref().is_some_and(|it| it.workflow_id == child.attributes.workflow_id);
     let waiting = |run: RunId| {
         let state = &draft.runs[&run].state;
         let is_writer = request.run.is_none_or(|named| state.lineage.writer(run, begun.event_id) == named);
         if !is_writer || !find::is_running(state) {
             return None;
         }
-        let twin = || twin(state, from, begun);
-        state.ties.child(begun.event_id).map(|_| begun.event_id).or_else(twin).map(|initiated| (run, initiated))
+        // On the branch that won, another child may have the same event id.
+        let own = state.ties.child(begun.event_id).filter(|child| is_sender(child)).map(|_| begun.event_id);
+        own.or_else(|| twin(state, from, begun)).map(|initiated| (run, initiated))
     };
     let named = request.run.filter(|run| draft.runs.contains_key(run));
     let Some((run, initiated)) = named.into_iter().chain(*draft.current).find_map(waiting) else {
@@ -214,8 +221,7 @@ fn child_closed(
     // After a reset it is another run than the one that the child was told of.
     failover::on_version_change(&mut transition);
     let Some(child) = transition.run.state.ties.child(initiated).cloned() else { return Ok(Response::Done) };
-    let is_ours = from.execution.as_ref().is_some_and(|sender| sender.workflow_id == child.attributes.workflow_id);
-    if !is_ours || is_closing(&transition, initiated) {
+    if !is_sender(&child) || is_closing(&transition, initiated) {
         return Ok(Response::Done);
     }
     let Some(news) = news(&child, initiated, from, closed) else {
