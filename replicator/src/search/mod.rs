@@ -7,7 +7,7 @@
 
 pub mod builtin;
 pub mod datetime;
-mod json;
+pub(crate) mod json;
 pub mod names;
 pub mod value;
 

@@ -82,6 +82,14 @@ impl Transition<'_> {
         self.run.changes.synced_activities.insert(scheduled);
         self.run.changes.changed = true;
     }
+
+    /// A request to cancel gives an activity the version of this cluster. If that is a new one, peers get the attempt
+    /// as it is here. The cluster that was active before may have another.
+    pub(super) fn adopt_activity(&mut self, scheduled: EventId) {
+        if self.run.state.activities.table.get(&scheduled).is_some_and(|activity| activity.version < self.version) {
+            self.touch_activity(scheduled, |_| {});
+        }
+    }
 }
 
 /// Bytes of a failure that are kept for the next attempt.

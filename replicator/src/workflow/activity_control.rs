@@ -169,7 +169,7 @@ impl Activity {
         self.heartbeat = self.heartbeat.take().filter(|_| !anew.forgets_progress);
         if self.control.pause.is_none() {
             self.last_failure = None;
-            self.scheduled_time = now + anew.delay;
+            self.scheduled_time = self.first_scheduled_time.max(now + anew.delay);
         }
     }
 

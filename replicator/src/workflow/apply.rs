@@ -176,6 +176,10 @@ impl MutableState {
                 self.workflow_task.apply_timed_out(at, a, self.execution.start.task_timeout())
             }
 
+            // The times of a standalone activity count from the end of its delay.
+            A::ActivityTaskScheduledEventAttributes(a) if self.is_activity() => {
+                self.activities.apply_scheduled(At { time: at.time.max(self.execution_time()), ..at }, a)
+            }
             A::ActivityTaskScheduledEventAttributes(a) => self.activities.apply_scheduled(at, a),
             A::ActivityTaskStartedEventAttributes(a) => self.activities.apply_started(at, a),
             A::ActivityTaskCancelRequestedEventAttributes(a) => self.activities.apply_cancel_requested(at, a),

@@ -135,11 +135,7 @@ impl Transition<'_> {
     /// The run has begun: so does its activity. Its input is that of the run.
     pub(super) fn begin_standalone(&mut self, attributes: ActivityTaskScheduledEventAttributes) {
         self.run.changes.wants_workflow_task = false;
-        let scheduled = self.record(Attributes::ActivityTaskScheduledEventAttributes(attributes));
-        let ready = self.run.state.execution_time();
-        if self.now < ready {
-            self.touch_activity(scheduled, |activity| activity.scheduled_time = ready);
-        }
+        self.record(Attributes::ActivityTaskScheduledEventAttributes(attributes));
     }
 
     /// The activity is over, and with it the run. `closing`: what an event of a workflow would say. If no worker had the attempt,
@@ -216,8 +212,9 @@ impl Transition<'_> {
         else {
             return;
         };
-        let reason = String::from_utf8_lossy(order.reason.as_bytes()).replace(['"', '\\'], "'");
+        let reason = order.reason.clone();
         self.remember(&State { cancel: Some(order), ..self.run.state.remembered() });
+        self.adopt_activity(scheduled);
         let requested = ActivityTaskCancelRequestedEventAttributes {
             scheduled_event_id: scheduled.0,
             ..ActivityTaskCancelRequestedEventAttributes::default()

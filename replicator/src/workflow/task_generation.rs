@@ -205,8 +205,8 @@ impl Plan<'_> {
         let at = |time: Option<Timestamp>, timer| {
             time.filter(|_| running).and_then(|time| Wanted::timer(time, start.version, timer))
         };
-        // A paused run gets no workflow task, so its timer would fire again and again.
-        let is_delayed = state.execution.backoff_pending && !state.is_paused();
+        // A paused run gets no workflow task, and neither does a standalone activity. Their timers would fire again and again.
+        let is_delayed = state.execution.backoff_pending && !state.is_paused() && !state.is_activity();
         let backoff = at(is_delayed.then(|| state.execution_time()), TimerTask::WorkflowBackoff);
         let run_timeout = at(state.run_expiration(), TimerTask::RunTimeout);
         let execution_timeout = at(state.execution_expiration(), TimerTask::ExecutionTimeout);

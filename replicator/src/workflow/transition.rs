@@ -179,7 +179,10 @@ impl Transition<'_> {
     /// it has passed, or a cancel request or a signal-with-start ends it early.
     pub fn schedule_workflow_task_now(&mut self) {
         let state = &self.run.state;
-        if !state.is_open() || state.is_paused() || state.workflow_task.pending.is_some() || state.is_operation() {
+        if !state.is_open() || state.is_paused() || state.workflow_task.pending.is_some() {
+            return;
+        }
+        if state.is_operation() || state.is_activity() {
             return;
         }
         if state.is_schedule() {
