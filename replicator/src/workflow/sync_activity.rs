@@ -31,13 +31,17 @@ pub fn apply(state: &mut MutableState, sync: &SyncActivityTaskAttributes, change
     if known.cancel_requested.is_some() && known.changed_at.is_none() {
         theirs.version = theirs.version.max(known.version);
     }
-    if theirs.age(known).is_lt() || theirs.matches(known) {
+    // What changed here before that request has its version only in name. It gives way to what came with the request.
+    let follows = |request| known.changed_at.is_some_and(|at| at.event_id < request) && request <= changed_at.event_id;
+    let prevails = known.version <= theirs.version && known.cancel_requested.is_some_and(follows);
+    if theirs.age(known).is_lt() && !prevails || theirs.matches(known) {
         return false;
     }
     let activity = state.activities.table.get_mut(&scheduled).expect("it was there");
     activity.version = theirs.version;
     activity.attempt = theirs.attempt;
     activity.scheduled_time = theirs.scheduled_time;
+    activity.last_started_time = theirs.started.as_ref().map(|start| start.time).or(activity.last_started_time);
     activity.started = theirs.started;
     activity.heartbeat = theirs.heartbeat;
     activity.last_failure = theirs.last_failure;

@@ -38,6 +38,7 @@ impl Completion<'_, '_> {
             return Err(Refusal::new(BAD, detail));
         };
         let is_over = activity.started.is_none() && !activity.is_closing;
+        self.transition.adopt_activity(scheduled);
         let requested = ActivityTaskCancelRequestedEventAttributes {
             scheduled_event_id: scheduled.0,
             workflow_task_completed_event_id: self.event.0,
