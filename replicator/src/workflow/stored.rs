@@ -296,6 +296,7 @@ fn workflow_tasks_to_wire(tasks: &WorkflowTasks) -> wire::WorkflowTasks {
         identity: start.identity.clone(),
         history_size: start.history_size,
         suggest_continue_as_new: start.suggest_continue_as_new,
+        reasons: start.reasons.clone(),
         is_outdated: start.is_outdated,
     };
     wire::WorkflowTasks {
@@ -314,6 +315,7 @@ fn workflow_tasks_to_wire(tasks: &WorkflowTasks) -> wire::WorkflowTasks {
         last_completed_started: tasks.last_completed_started.0,
         last_completed: tasks.last_completed.0,
         last_completed_original: tasks.last_completed_original.0,
+        last_completed_time: tasks.last_completed_time.0,
     }
 }
 
@@ -325,6 +327,7 @@ fn workflow_tasks_from_wire(tasks: wire::WorkflowTasks) -> WorkflowTasks {
         identity: start.identity,
         history_size: start.history_size,
         suggest_continue_as_new: start.suggest_continue_as_new,
+        reasons: start.reasons,
         is_outdated: start.is_outdated,
     };
     WorkflowTasks {
@@ -343,6 +346,7 @@ fn workflow_tasks_from_wire(tasks: wire::WorkflowTasks) -> WorkflowTasks {
         last_completed_started: EventId(tasks.last_completed_started),
         last_completed: EventId(tasks.last_completed),
         last_completed_original: Timestamp(tasks.last_completed_original),
+        last_completed_time: Timestamp(tasks.last_completed_time),
     }
 }
 

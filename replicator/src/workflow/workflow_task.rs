@@ -1,6 +1,6 @@
 //! The workflow task: at most one is pending, and failed attempts in a row leave one event, not many.
 
-use alloc::string::String;
+use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 
 use proto::temporal::api::{
@@ -30,8 +30,10 @@ pub struct WorkflowTasks {
     /// Completed event of the last completed task, or none.
     pub last_completed: EventId,
     /// When the last completed task's chain of heartbeats began. If a task is scheduled by the event right after a
-    /// completion, that completion brought nothing, and the task continues its chain.
+    /// completion, and at the same time, that completion brought nothing, and the task continues its chain.
     pub last_completed_original: Timestamp,
+    /// When it was completed.
+    pub last_completed_time: Timestamp,
 }
 
 /// A workflow task.
@@ -72,6 +74,8 @@ pub struct WorkflowTaskStart {
     pub history_size: i64,
     /// Whether the worker got the suggestion to continue as new.
     pub suggest_continue_as_new: bool,
+    /// Why, as the API numbers it. Earlier releases did not store that.
+    pub reasons: Vec<i32>,
     /// Whether the worker was told that new runs go to another version.
     pub is_outdated: bool,
 }
@@ -86,7 +90,7 @@ impl WorkflowTasks {
         if self.pending.as_ref().is_some_and(|task| task.is_recorded) {
             return Err("a workflow task is pending");
         }
-        let continues = self.last_completed > EventId::NONE && at.event == self.last_completed.next();
+        let continues = at.event == self.last_completed.next() && at.time == self.last_completed_time;
         let attempt = attributes.attempt.max(1);
         self.next_attempt = attempt;
         self.pending = Some(WorkflowTask {
@@ -121,6 +125,7 @@ impl WorkflowTasks {
             identity: attributes.identity.clone(),
             history_size: attributes.history_size_bytes,
             suggest_continue_as_new: attributes.suggest_continue_as_new,
+            reasons: attributes.suggest_continue_as_new_reasons.clone(),
             is_outdated: attributes.target_worker_deployment_version_changed,
         });
         Ok(())
@@ -143,6 +148,7 @@ impl WorkflowTasks {
             last_completed_started: started,
             last_completed: at.event,
             last_completed_original: original,
+            last_completed_time: at.time,
         };
         Ok(())
     }

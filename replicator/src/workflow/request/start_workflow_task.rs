@@ -95,6 +95,7 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
             history_size,
             is_outdated,
             suggest_continue_as_new: !reasons.is_empty(),
+            reasons,
         });
         if task.is_speculative() {
             speculative::note_change(transition.run);
@@ -156,6 +157,7 @@ pub(super) fn started_attributes(task: &WorkflowTask, start: &WorkflowTaskStart)
         identity: start.identity.clone(),
         request_id: start.request_id.clone(),
         suggest_continue_as_new: start.suggest_continue_as_new,
+        suggest_continue_as_new_reasons: start.reasons.clone(),
         history_size_bytes: start.history_size,
         target_worker_deployment_version_changed: start.is_outdated,
         ..WorkflowTaskStartedEventAttributes::default()

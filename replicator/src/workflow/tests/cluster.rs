@@ -397,6 +397,7 @@ impl Transition<'_> {
             identity: "worker".to_string(),
             history_size: 0,
             suggest_continue_as_new: false,
+            reasons: Vec::new(),
             is_outdated: false,
         });
         self.run.changes.changed = true;
