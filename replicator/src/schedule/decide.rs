@@ -338,6 +338,7 @@ impl Decision<'_> {
         let Some(place) = info.running_workflows.iter().position(is_it) else { return self.remember_ended(closed) };
         let ended = info.running_workflows.remove(place);
         self.state.stopping.retain(|run| *run != ended.run_id);
+        self.state.terminating.retain(|run| *run != ended.run_id);
         let (what, id) = (closed.status(), workflow.workflow_id.clone());
         match what {
             Status::Completed => (self.state.last_result, self.state.last_failure) = (closed.result, None),
@@ -446,14 +447,14 @@ impl Decision<'_> {
 
     fn stop_others(&mut self, policy: Overlap, plan: &mut Plan) {
         let running = self.state.info.as_ref().map_or_else(Vec::new, |info| info.running_workflows.clone());
+        let (asked, planned) = match policy {
+            Overlap::CancelOther => (&mut self.state.stopping, &mut plan.cancelled),
+            _ => (&mut self.state.terminating, &mut plan.terminated),
+        };
         for workflow in running {
-            if self.state.stopping.contains(&workflow.run_id) {
-                continue;
-            }
-            self.state.stopping.push(workflow.run_id.clone());
-            match policy {
-                Overlap::CancelOther => plan.cancelled.push(workflow),
-                _ => plan.terminated.push(workflow),
+            if !asked.contains(&workflow.run_id) {
+                asked.push(workflow.run_id.clone());
+                planned.push(workflow);
             }
         }
     }
