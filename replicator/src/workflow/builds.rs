@@ -3,6 +3,7 @@
 #![allow(deprecated, reason = "older workers still send a checksum")]
 
 use alloc::{
+    collections::BTreeSet,
     format,
     string::{String, ToString},
     vec::Vec,
@@ -80,6 +81,12 @@ impl MutableState {
         (!points.is_empty()).then_some(ResetPoints { points })
     }
 
+    /// Whether a build with an id or a checksum has completed its first task with this event or a later one.
+    pub(super) fn names_build_since(&self, event: EventId) -> bool {
+        let newest = self.execution.builds.last();
+        newest.is_some_and(|build| event <= build.event && !(build.id.is_empty() && build.checksum.is_empty()))
+    }
+
     /// What lists find the run by: its builds, and the checksums of older workers.
     pub(super) fn build_marks(&self) -> [(&'static str, Vec<String>); 2] {
         let builds = &self.execution.builds;
@@ -88,13 +95,19 @@ impl MutableState {
         let any = (self.workflow_task.last_completed != EventId::NONE).then(|| "unversioned".to_string());
         let checksums = builds.iter().map(|build| &build.checksum).filter(|checksum| !checksum.is_empty());
         let ids = any.into_iter().chain(ids).filter(|_| self.execution.versioning.is_none());
-        [("BuildIds", ids.collect()), ("BinaryChecksums", checksums.cloned().collect())]
+        [("BuildIds", distinct(ids)), ("BinaryChecksums", distinct(checksums.cloned()))]
     }
 
     fn earlier_points(&self) -> &[ResetPointInfo] {
         let earlier = self.execution.start.attributes.prev_auto_reset_points.as_ref();
         earlier.map_or(&[], |earlier| &earlier.points)
     }
+}
+
+/// Each mark once, in their order. Builds may share an id or a checksum.
+pub(super) fn distinct(marks: impl Iterator<Item = String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    marks.filter(|mark| seen.insert(mark.clone())).collect()
 }
 
 impl Build {

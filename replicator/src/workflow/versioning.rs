@@ -8,7 +8,6 @@ use alloc::{
     boxed::Box,
     format,
     string::{String, ToString},
-    vec::Vec,
 };
 
 use proto::{
@@ -171,7 +170,7 @@ impl Execution {
         }
         if !versioning.build_id.is_empty() {
             let used = self.builds.iter().map(|build| format!("versioned:{}", build.id));
-            let marks: Vec<_> = [format!("assigned:{}", versioning.build_id)].into_iter().chain(used).collect();
+            let marks = super::builds::distinct([format!("assigned:{}", versioning.build_id)].into_iter().chain(used));
             mark("BuildIds", keywords(marks.iter().map(String::as_str)));
         }
         let (_, Some(version)) = effective(versioning) else { return };
