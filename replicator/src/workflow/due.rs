@@ -194,7 +194,8 @@ fn time_out_run(draft: &mut Draft<'_>, run: RunId) -> bool {
     let failure = failure::workflow_timeout();
     let retried = succession::retry(&mut transition, &failure);
     let retry_state = retried.as_ref().map_or_else(|state| *state, |_| RetryState::InProgress);
-    let successor = retried.ok().or_else(|| succession::repeat(&mut transition, Err(&failure)));
+    let has_time = transition.run.state.execution_expiration().is_none_or(|end| transition.now < end);
+    let successor = retried.ok().or_else(|| has_time.then(|| succession::repeat(&mut transition, Err(&failure)))?);
     close_timed_out(&mut transition, retry_state, succession::run_id(successor.as_ref()));
     if let Some(successor) = successor {
         succession::begin(draft, run, successor);
