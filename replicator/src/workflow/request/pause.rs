@@ -63,6 +63,10 @@ pub(super) fn unpause(
         request_id: wanted.request_id.clone(),
     };
     transition.receive(Attributes::WorkflowExecutionUnpausedEventAttributes(attributes), EventMeta::default());
+    if transition.run.state.execution.backoff_pending && transition.cancel_requested() {
+        // That request could not end the delay while the run was paused.
+        transition.schedule_workflow_task_now();
+    }
     transition.run.changes.visibility = true;
     Ok(Response::Done)
 }
