@@ -35,9 +35,6 @@ pub(super) fn signal(
     sender: Option<&WorkflowExecution>,
 ) -> Result<Response, Failure> {
     let mut transition = draft.transition(run).expect("the run is loaded");
-    if !find::is_running(&transition.run.state) {
-        return Err(find::completed());
-    }
     let signal = Signal {
         name: &signal.signal_name,
         input: signal.input.as_ref(),
@@ -47,8 +44,12 @@ pub(super) fn signal(
         links: &signal.links,
         sender,
     };
+    // The caller may have missed the answer to the very signal that ended the run.
     if signal.is_known(&transition) {
         return Ok(Response::Signaled { run });
+    }
+    if !find::is_running(&transition.run.state) {
+        return Err(find::completed());
     }
     check_count(&transition)?;
     signal.receive(&mut transition);

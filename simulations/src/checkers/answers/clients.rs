@@ -27,8 +27,9 @@ use crate::{
 
 pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after: &'a MutableState) -> Verdict {
     match (exchange.call, exchange.reply) {
-        (Call::Signal(wanted), _) if exchange.succeeds(runs(before))? => {
-            let mut events = exchange.events(after).rev();
+        // A run that is over still answers for a signal that it has.
+        (Call::Signal(wanted), reply) if reply.is_ok() && !runs(before) || exchange.succeeds(runs(before))? => {
+            let mut events = exchange.events(if runs(before) { after } else { before }).rev();
             let is_it = |event: &E| matches!(event, E::WorkflowExecutionSignaledEventAttributes(has) if (&has.request_id, &has.signal_name, &has.identity) == (&wanted.request_id, &wanted.signal_name, &wanted.identity));
             require(events.any(is_it), "the run has the signal")
         }
