@@ -95,7 +95,7 @@ impl Completion<'_, '_> {
             accepted_request,
         };
         self.transition.record(Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(attributes));
-        tell_of_update(self.transition.run, id, UpdateStage::Accepted, None, &mut self.replies);
+        // Its callers are told after the last message, which may bring the outcome.
         Ok(())
     }
 
