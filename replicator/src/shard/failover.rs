@@ -173,7 +173,7 @@ impl Shard {
     /// memory. Such a run is found by the timeout of its workflow task.
     pub(super) fn leave(&mut self, now: Timestamp, namespace: &Namespace) {
         self.gates.begin_to_settle(namespace.id, namespace.failover_version);
-        self.send_updates_on(namespace);
+        self.send_callers_on(namespace);
         for source in self.sources.values_mut() {
             source.owes_settled.retain(|(_, id, _)| *id != namespace.id);
         }
@@ -181,18 +181,20 @@ impl Shard {
         self.settle();
     }
 
-    /// Updates are answered where the namespace is active. So those who wait for one here are told to ask there.
-    fn send_updates_on(&mut self, namespace: &Namespace) {
+    /// Updates and queries are answered where the namespace is active. So those who wait for one here are told to ask there.
+    fn send_callers_on(&mut self, namespace: &Namespace) {
         let here = self.topology.current().as_str();
         let slots = self.slots.iter_mut().filter(|(key, _)| key.namespace == namespace.id);
         for run in slots.flat_map(|(_, slot)| slot.runs.values_mut()) {
-            for caller in core::mem::take(&mut run.updates).callers {
+            let updates = core::mem::take(&mut run.updates).callers.into_iter().map(|caller| caller.request);
+            let queries = core::mem::take(&mut run.queries).into_values().map(|query| query.request);
+            for request in updates.chain(queries) {
                 let failure = Failure::NotActive {
                     namespace: namespace.name.clone(),
                     current: here.into(),
                     active: namespace.active.as_str().into(),
                 };
-                self.storage.refuse(caller.request, failure);
+                self.storage.refuse(request, failure);
             }
         }
     }

@@ -352,7 +352,15 @@ impl Shard {
         // It may be the answer to a read from before the shard was lost. That is ignored.
         match self.storage.take_read(id) {
             None => {}
-            Some(Wanted::Slot(key)) => self.on_slot_loaded(now, id, &key, loaded),
+            Some(Wanted::Slot(key)) => {
+                self.on_slot_loaded(now, id, &key, loaded);
+                // A failover may only have waited for this read, if no write follows it.
+                self.look_at_handovers();
+                if self.gates.is_settling(key.namespace) {
+                    self.settle();
+                    self.pump_soon(now);
+                }
+            }
             Some(Wanted::Queue(category)) => self.on_queue_loaded(now, category, loaded),
             Some(Wanted::Runs(stream)) => self.on_runs_loaded(now, stream, id, loaded),
             Some(Wanted::Backlog(stream)) => self.on_backlog_loaded(now, stream, id, loaded),
