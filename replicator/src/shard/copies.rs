@@ -200,7 +200,7 @@ impl Shard {
         for (cluster, membership) in new.into_iter().chain(unsure) {
             self.memberships.all.insert((id, cluster), membership);
             self.memberships.asked.retain(|(namespace, key)| *namespace != id || key.cluster != cluster);
-            self.chores.record.get_or_insert(now);
+            self.chores.record = Some(now);
         }
     }
 
@@ -244,7 +244,7 @@ impl Shard {
         }
         self.memberships.all.insert(key, Membership::Left(absence));
         self.memberships.asked.retain(|(namespace, stream)| (*namespace, stream.cluster) != key);
-        self.chores.record.get_or_insert(now);
+        self.chores.record = Some(now);
     }
 
     /// What a cluster has of namespaces that it leaves now.
@@ -274,7 +274,7 @@ impl Shard {
             changed |= self.memberships.on_resent(key.cluster, &streams);
         }
         if changed {
-            self.chores.record.get_or_insert(now);
+            self.chores.record = Some(now);
         }
     }
 

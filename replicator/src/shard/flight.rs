@@ -79,8 +79,8 @@ impl Shard {
             }
         }
         for row in flight.rows {
-            let may_exceed = self.replication.add(now, row);
-            if may_exceed && self.replicated(now).is_some_and(|replicated| replicated > self.replication.floor()) {
+            // A new segment is stored, so that the limit of the backlog holds across restarts.
+            if self.replication.add(now, row) {
                 self.chores.record.get_or_insert(now + RECORD_AFTER);
             }
         }

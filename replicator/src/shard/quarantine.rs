@@ -51,6 +51,8 @@ pub(super) struct Quarantine {
     unwritten: BTreeMap<RunKey, Vec<Refused>>,
     /// When to try those.
     again: Timestamp,
+    /// Whether some of the tasks may be from before this host had the shard.
+    has_inherited: bool,
 }
 
 /// A peer's task that cannot be applied.
@@ -408,8 +410,9 @@ impl Shard {
     pub(super) fn on_released(&mut self, now: Timestamp, key: TaskKey) {
         if let Some((run, quarantined)) = self.quarantine.remove(now, key) {
             if !self.quarantine.holds(&run) {
-                self.resend_released(now, &run, quarantined.cluster, quarantined.source);
+                self.resend_released(now, &run, &quarantined, self.quarantine.has_inherited);
             }
+            self.quarantine.has_inherited &= !self.quarantine.runs.is_empty();
             self.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
             self.chores.ack.get_or_insert(now);
             self.retry_due(now);
@@ -419,6 +422,7 @@ impl Shard {
 
     /// A task was read from the store.
     pub(super) fn restore_quarantined(&mut self, now: Timestamp, task: HistoryTask) {
+        self.quarantine.has_inherited = true;
         self.quarantine.add(now, task);
     }
 }

@@ -129,7 +129,7 @@ impl Shard {
                     .collect();
                 streams.iter().for_each(|stream| self.seeds.want(*stream, *id));
                 if !streams.is_empty() {
-                    self.chores.record.get_or_insert(now);
+                    self.chores.record = Some(now);
                 }
                 streams.is_empty()
             });
@@ -144,7 +144,7 @@ impl Shard {
             self.topology.name_of(cluster).is_some_and(|name| known.is_none_or(|known| known.is_on(name)))
         };
         if self.seeds.retain(is_there) {
-            self.chores.record.get_or_insert(now);
+            self.chores.record = Some(now);
         }
     }
 
@@ -198,7 +198,7 @@ impl Shard {
             });
         for id in over.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.recoveries.0.remove(&id);
-            self.chores.record.get_or_insert(now);
+            self.chores.record = Some(now);
             self.report(Report::Recovered { namespace: id });
             self.offer_all(now, id);
             self.advance_all(now, id);

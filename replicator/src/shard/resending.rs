@@ -16,7 +16,7 @@ use crate::{
     ids::{ClusterId, Life, NamespaceId, RangeId, RunId, RunKey, ShardId, TaskId, WorkflowId, shard_of},
     io::{BacklogTask, Load, LoadId, Loaded, Report, StreamKey, Transaction},
     stream::seeds::{Place, Progress, Question},
-    task::{HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind},
+    task::{HistoryTask, Quarantined, Removal, ReplicationTask, TaskKey, TaskKind},
     time::Timestamp,
     workflow::draft::TaskIds,
 };
@@ -225,12 +225,15 @@ impl Shard {
 
     /// The last task of a run has left quarantine. If the cluster that sent it was restored from a backup, it may have lost
     /// those events, and its full resend came without them. Then only this cluster has them, and sends the run to all.
-    pub(super) fn resend_released(&mut self, now: Timestamp, run: &RunKey, from: ClusterId, task: TaskId) {
+    /// `is_inherited`: an earlier owner of the shard may have seen the signs of that.
+    pub(super) fn resend_released(&mut self, now: Timestamp, run: &RunKey, last: &Quarantined, is_inherited: bool) {
+        let (from, task) = (last.cluster, last.source);
         let mut targets = self.targets.values().filter(|target| target.key.cluster == from);
         // Only frames with tasks name the life. But the ids of a restored store are far above all earlier ones.
         let leap = TaskIds::of_range(RangeId(0).next(true)).peek().0 / 2;
         let has_passed_over = self.seeders.0.iter().any(|(key, seeder)| key.cluster == from && seeder.has_passed_over);
-        if !has_passed_over
+        if !is_inherited
+            && !has_passed_over
             && !targets.any(|target| {
                 target.life.is_some_and(|life| life != Life::FIRST) || task.0 < target.low().0.saturating_sub(leap)
             })

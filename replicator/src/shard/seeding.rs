@@ -10,7 +10,10 @@ use crate::{
     ids::{NamespaceId, RunId, TaskId, WorkflowId},
     io::{Report, StreamKey, StreamRole},
     namespace::Namespace,
-    stream::seeds::{Progress, Seeds},
+    stream::{
+        seeds::{Progress, Seeds},
+        target::Target,
+    },
     time::Timestamp,
 };
 
@@ -32,7 +35,7 @@ impl Shard {
                     self.seeds.want(stream, namespace.id);
                 }
             } else if self.seeds.forget(namespace.id) {
-                self.chores.record.get_or_insert(now);
+                self.chores.record = Some(now);
             }
         }
         if self.targets.values().any(|target| target.is_open && self.seeds.owes_question(target.key)) {
@@ -87,7 +90,7 @@ impl Shard {
             return;
         }
         self.seeds.want(key, id);
-        self.chores.record.get_or_insert(now);
+        self.chores.record = Some(now);
         self.chores.ack.get_or_insert(now);
     }
 
@@ -97,9 +100,12 @@ impl Shard {
             let namespace = progress.namespace;
             let is_complete = progress.is_complete;
             if self.seeds.on_told(key, progress) {
-                self.chores.record.get_or_insert(now);
+                self.chores.record = Some(now);
                 if is_complete {
                     self.on_resent(now, key, namespace);
+                    // An acknowledgement tells the peer that nothing more is wanted. A page without tasks causes none.
+                    self.targets.entry(key).and_modify(Target::repeat_ack);
+                    self.chores.ack.get_or_insert(now);
                 }
             }
             if !self.seeds.is_wanted(namespace) && self.reapplications.on_resent(namespace) {

@@ -108,7 +108,7 @@ impl Shard {
         let done = extension.as_ref().map(|ours| ours.done_tasks);
         let held = TaskId(extension.as_ref().map_or(0, |ours| ours.held_task_id));
         if core::mem::replace(&mut source.held, held) != held {
-            self.chores.record.get_or_insert(now);
+            self.chores.record = Some(now);
         }
         source.held_of = extension.as_ref().map(|ours| {
             let namespaces = ours.held_namespace_ids.iter();
@@ -118,7 +118,7 @@ impl Shard {
         let features = extension.as_ref().map_or(Feature::ALL.into(), |ours| Feature::of_numbers(&ours.features));
         if source.features.as_ref() != Some(&features) {
             source.features = Some(features);
-            self.chores.record.get_or_insert(now);
+            self.chores.record = Some(now);
             self.note_features();
         }
         let Some(source) = self.sources.get_mut(&key) else { return };

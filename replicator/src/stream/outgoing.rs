@@ -19,7 +19,7 @@ use proto::{
 
 use crate::{
     defects::{Defect, planted},
-    ids::{EventId, RunKey},
+    ids::RunKey,
     io::BacklogTask,
     task::{HistoryStretch, HistoryTask, Removal, ReplicationTask, TaskKind, WrittenBatch},
     version::VersionHistory,
@@ -182,15 +182,6 @@ pub fn items(versions: &VersionHistory) -> Vec<history::VersionHistoryItem> {
         version: item.version.0,
     };
     versions.items().iter().map(item).collect()
-}
-
-/// Id of the first event of a row, or none.
-#[must_use]
-pub fn first_event(task: &HistoryTask) -> EventId {
-    match &task.kind {
-        TaskKind::Replication(ReplicationTask::History(stretch)) => stretch.batch.first,
-        _ => EventId::NONE,
-    }
 }
 
 /// Temporal's number for workflows among the kinds of execution.

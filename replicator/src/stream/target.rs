@@ -192,6 +192,11 @@ impl Target {
         true
     }
 
+    /// The next acknowledgement is sent even if it has no news.
+    pub fn repeat_ack(&mut self) {
+        self.held = None;
+    }
+
     /// Settled namespaces of which everything has just become durable here.
     pub fn take_settled(&mut self) -> Vec<(NamespaceId, FailoverVersion)> {
         let low = self.low();
