@@ -41,6 +41,9 @@ fn signal_with_the_same_request_id_counts_once() {
         side.start("waiting").await;
         side.call("SignalWorkflowExecution", request::signal(&side.id("waiting"))).await;
         side.call("SignalWorkflowExecution", request::signal(&side.id("waiting"))).await;
+        let task = side.workflow_task().await;
+        side.complete(&task, json!([command::complete()])).await;
+        side.step("after the end", "SignalWorkflowExecution", request::signal(&side.id("waiting"))).await;
         side.history("waiting").await;
     });
 }

@@ -194,6 +194,17 @@ fn ignored() {
 }
 
 #[test]
+fn outcome_that_comes_with_the_acceptance() {
+    compare("update that is accepted and completed at once", async |side| {
+        side.started_with("run", json!([])).await;
+        let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", ACCEPTED));
+        let task = side.workflow_task().await;
+        say(side, &task, &[accept(&task, "u"), respond("u")]).await;
+        answered(side, "UpdateWorkflowExecution", asked).await;
+    });
+}
+
+#[test]
 fn with_the_first_task() {
     compare("update of a new run", async |side| {
         side.start("run").await;
