@@ -27,6 +27,7 @@ use crate::{
     },
     time::Timestamp,
     version::{FailoverVersion, Feature, Gap, VersionHistoryItem},
+    workflow::reapplied::is_input,
 };
 
 impl Shard {
@@ -225,7 +226,9 @@ impl Shard {
         let is_other = waits != run;
         // It may answer later. But if it does not, the newer run is worth more than the end of the older one.
         let is_patient = matches!(first.how, How::Streamed(_)) || self.quarantine.recent(workflow).contains(&waits);
+        let is_void = !is_other && gap.0.is_some() && is_of_forgotten_branch(&first.incoming, gap, &loaded);
         let missing = match loaded {
+            _ if is_void => Err(String::new()),
             // The peer has no later events of the run, or cannot be asked for a while.
             Loaded::PeerHistory(history) if is_other && history.history_batches.is_empty() => Ok(None),
             Loaded::PeerNotFound if is_other => Ok(None),
@@ -260,27 +263,35 @@ impl Shard {
         for arrival in waiting.into_iter().rev() {
             slot.parked.push_front(Work::Incoming(Box::new(arrival)));
         }
-        if let Some((arrival, reason)) = refused {
-            self.give_up(now, arrival, reason);
+        match refused {
+            Some((arrival, _)) if is_void => self.pass_over(now, &arrival),
+            Some((arrival, reason)) => self.give_up(now, arrival, reason),
+            None => {}
         }
         self.advance(now, workflow);
+    }
+
+    /// A task counts as done, though it was not applied.
+    fn pass_over(&mut self, now: Timestamp, arrival: &Arrival) {
+        match &arrival.how {
+            How::Streamed(_) => self.on_applied(now, &[(arrival.stream, arrival.incoming.task)]),
+            How::Quarantined(key) => self.drop_quarantined(*key),
+            How::Ahead | How::Fetched(_) => {}
+        }
     }
 
     /// A task cannot be applied as things are: put it into quarantine. The state of an activity is not worth that:
     /// events report how it ends, and the active cluster sends its state again.
     pub(super) fn give_up(&mut self, now: Timestamp, arrival: Arrival, reason: String) {
         match (&arrival.incoming.kind, &arrival.how) {
-            (IncomingKind::Activity { .. } | IncomingKind::Deletion { .. }, How::Streamed(_)) => {
-                self.on_applied(now, &[(arrival.stream, arrival.incoming.task)]);
+            (IncomingKind::Activity { .. } | IncomingKind::Deletion { .. }, How::Streamed(_) | How::Quarantined(_)) => {
+                self.pass_over(now, &arrival);
             }
             (IncomingKind::History(_), How::Streamed(_)) if planted(Defect::RefusedIsDropped) => {
-                self.on_applied(now, &[(arrival.stream, arrival.incoming.task)]);
+                self.pass_over(now, &arrival);
             }
             (IncomingKind::History(_) | IncomingKind::Reference { .. }, How::Streamed(_)) => {
                 self.quarantine_arrival(now, arrival, reason)
-            }
-            (IncomingKind::Activity { .. } | IncomingKind::Deletion { .. }, How::Quarantined(key)) => {
-                self.drop_quarantined(*key)
             }
             // It stays where it is, and is tried again.
             (IncomingKind::History(_) | IncomingKind::Reference { .. }, How::Quarantined(key)) => {
@@ -309,6 +320,18 @@ impl Shard {
             self.quarantine(now, Refused { stream, source, run, task, reason });
         }
     }
+}
+
+/// Whether a task is of a branch that has lost, and that its sender has forgotten: it deleted the run, and got it back with
+/// the winner alone. Then nobody can fill the gap. A task with inputs or a next run does not count: operators should see it.
+fn is_of_forgotten_branch(task: &Incoming, (_, before): Gap, answer: &Loaded) -> bool {
+    let (IncomingKind::History(history), Loaded::PeerHistory(answer)) = (&task.kind, answer) else { return false };
+    let theirs = answer.version_history.as_ref().and_then(|theirs| incoming::versions(&theirs.items).ok());
+    let is_forgotten = theirs.zip(before).is_some_and(|(theirs, before)| {
+        !theirs.contains(before) && history.versions.last().version < theirs.last().version
+    });
+    let mut events = history.batches.iter().flat_map(|batch| batch.events());
+    is_forgotten && history.new_run.is_none() && !events.any(|event| event.attributes.as_ref().is_some_and(is_input))
 }
 
 /// Events that a peer had.
