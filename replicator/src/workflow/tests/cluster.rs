@@ -450,6 +450,7 @@ impl Transition<'_> {
             activity.started =
                 Some(ActivityStart { time, request_id: "poll".to_string(), identity: "worker".to_string(), version });
             activity.last_worker_identity = "worker".to_string();
+            activity.last_started_time = Some(time);
         });
     }
 

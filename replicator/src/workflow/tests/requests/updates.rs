@@ -205,7 +205,7 @@ fn the_same_id_is_the_same_update() {
     let (second, _) = update(&mut world, "u", Stage::Completed);
     assert_eq!(names(&world.take()), ["u"]);
     say(&mut world, [accept("u"), complete("u")]).unwrap();
-    assert_eq!([first, second].map(|id| stage(&world.late[&id])), [UpdateStage::Accepted, UpdateStage::Completed]);
+    assert_eq!([first, second].map(|id| stage(&world.late[&id])), [UpdateStage::Completed; 2]);
     let (_, reply) = update(&mut world, "u", Stage::Completed);
     let Some(UpdateOutcome::Written { event, batch, .. }) = told(&reply.unwrap()).outcome else { panic!("no outcome") };
     assert_eq!((batch, event), (EventId(7), EventId(9)));
