@@ -72,7 +72,8 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     for (number, trial) in all_at_once(&reached, &trials, jobs)? {
         found.insert(number, of_worlds(&trial, &sound));
     }
-    let talks = ["conversations".into(), format!("--from={seed}"), format!("--seeds={}", args.seeds)];
+    // Each of them once without faults, and once with.
+    let talks = ["conversations".into(), format!("--seeds={}", 2 * conversations::script::ALL.len())];
     let talks = Trials::new(&worlds.program, talks.into(), &folder.join("conversations"), worlds.patience())?;
     try_survivors(&mut found, &talks, jobs, &Finder::Conversations)?;
     if found.values().any(|finder| matches!(finder, Finder::Nobody(_))) && !args.worlds_only {
