@@ -237,14 +237,14 @@ impl TaskQueues {
         self.remove(name);
     }
 
-    /// A task that was handed out is done: a worker has started it, or it was stale. If its shard has offered it
-    /// again meanwhile, it waits for the next worker.
+    /// A task that was handed out is done: a worker has started it, or it was stale. If it was stale, and its shard
+    /// has offered it again meanwhile, it waits for the next worker.
     pub fn let_go(&mut self, now: Timestamp, handed: &HandedTask, was_started: bool) {
         if !was_started {
             self.return_permit(now, &handed.queue);
         }
         match self.tasks.get(&handed.name).filter(|task| task.serial == handed.serial) {
-            Some(Task { place: Place::Renewed, .. }) => drop(self.place(now, handed.name.clone())),
+            Some(Task { place: Place::Renewed, .. }) if !was_started => drop(self.place(now, handed.name.clone())),
             Some(_) => drop(self.tasks.remove(&handed.name)),
             None => {}
         }
