@@ -42,7 +42,7 @@ fn a_person_sees_workflows_and_asks_them() {
     );
     open(&workflow("greeting", "timeline"), &["greet"]);
     open(&workflow("hanging", "pending-activities"), &["hang", "STARTED"]);
-    open(&workflow("hanging", "workers"), &["Workflow Task Handler"]);
+    open(&workflow("hanging", "workers"), &["Pollers 1"]);
     open(&workflow("count%2Fer", "query"), &["Run Query", "total"]);
     browser.click("Run Query");
     browser.reads(&["4711"]);
