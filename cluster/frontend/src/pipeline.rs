@@ -14,9 +14,12 @@ use replicator::{
     io::Failure,
     namespace::{Namespace, NamespaceState},
     time::Timestamp,
-    version::FailoverVersion,
+    version::{ClusterName, FailoverVersion},
 };
-use tokio::time::timeout;
+use tokio::{
+    select,
+    time::{sleep, timeout},
+};
 use tonic::{Code, Status};
 
 use crate::{
@@ -112,7 +115,7 @@ impl Frontend {
         let mut is_told = false;
         for _ in 0..2 {
             let outcome = match &elsewhere {
-                Some(cluster) => Box::pin(self.forward(caller, cluster, namespace.id)).await.map_err(Error::from),
+                Some(cluster) => Box::pin(self.forward_while_there(caller, cluster, namespace)).await,
                 None => self.here_soon(caller, namespace, is_told).await,
             };
             match outcome.as_ref().err().and_then(active_elsewhere) {
@@ -124,6 +127,32 @@ impl Frontend {
             }
         }
         Err(undecided(&namespace.name))
+    }
+
+    /// Forward a call, and give it up soon after the namespace has left that cluster. A machine that stands still keeps its
+    /// connections open for half a minute, and the caller would wait as long.
+    async fn forward_while_there(
+        &self,
+        caller: &Caller,
+        cluster: &ClusterName,
+        namespace: &Arc<Namespace>,
+    ) -> Result<Bytes, Error> {
+        let has_left = async {
+            let mut known = namespace.clone();
+            while known.failover_version == namespace.failover_version || known.active == *cluster {
+                known = self.namespaces.changed(&known).await?;
+            }
+            sleep(LAST_ANSWER).await;
+            Some(())
+        };
+        select! {
+            biased;
+            answer = self.forward(caller, cluster, namespace.id) => answer.map_err(Error::from),
+            Some(()) = has_left => {
+                let text = format!("cluster {cluster} does not answer, and the namespace has left it; try again");
+                Err(Failure::Unavailable(text).into())
+            }
+        }
     }
 
     /// Answer a call here. If only another cluster knows that this one is active, wait until this one knows it, too.
@@ -305,6 +334,9 @@ impl Drop for Count<'_> {
 
 /// How long the news of a failover may take between connected clusters.
 const NEWS: Duration = Duration::from_secs(1);
+
+/// How long a cluster may still answer a forwarded call after the namespace has left it.
+const LAST_ANSWER: Duration = Duration::from_millis(500);
 
 /// Longest name of a namespace, in bytes.
 const MAX_NAME: usize = 1000;
