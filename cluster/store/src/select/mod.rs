@@ -55,12 +55,15 @@ pub(crate) fn narrowest(widths: &[(i32, i64)]) -> Option<usize> {
     widths.iter().min_by_key(|(_, runs)| *runs).and_then(|(at, _)| usize::try_from(*at).ok())
 }
 
-/// What must hold, each by itself.
+/// What must hold, each by itself. Parentheses hide nothing from the index, and neither do conditions that the server adds.
 fn conditions(query: &Query) -> Vec<&Condition> {
-    match &query.condition {
-        Some(Condition::All(parts)) => parts.iter().collect(),
-        one => one.iter().collect(),
+    fn parts(condition: &Condition) -> Vec<&Condition> {
+        match condition {
+            Condition::All(all) => all.iter().flat_map(parts).collect(),
+            one => vec![one],
+        }
     }
+    query.condition.iter().flat_map(parts).collect()
 }
 
 /// The statement of a list, for one run more than a page has. It begins with the condition at `first`, if there is a choice.
@@ -336,7 +339,10 @@ mod tests {
     use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, Row as _, sqlite::SqliteConnectOptions};
 
     use super::*;
-    use crate::{sqlite, visibility::filter::parse};
+    use crate::{
+        sqlite,
+        visibility::filter::{only_workflows, parse},
+    };
 
     /// A page of runs with a value is one stretch of the index, already in order.
     #[tokio::test]
@@ -351,9 +357,10 @@ mod tests {
         for (query, is_in_order) in [
             ("Colour = 'red' AND Size = 5", true),
             ("ExecutionStatus = 'Running' AND Size > 5 AND Colour = 'red'", true),
+            ("Size > 5 AND (ExecutionStatus = 'Running' AND Colour = 'red')", true),
             ("Size > 5 AND Colour != 'red'", false),
         ] {
-            let query = parse(query, Names::new(&registered)).expect("a query");
+            let query = only_workflows(parse(query, Names::new(&registered)).expect("a query"));
             let namespace = NamespaceId::from_bytes([1; 16]);
             let statement = list(&sqlite::DIALECT, namespace, &query, 10, None, None).expect("a list");
             let values = sqlite::value::arguments(statement.values.into_iter());
