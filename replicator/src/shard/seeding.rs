@@ -72,7 +72,7 @@ impl Shard {
             .values()
             .filter(|namespace| namespace.is_replicated() && namespace.is_on(me) && namespace.is_on(peer));
         for namespace in shared.map(|namespace| namespace.id).collect::<Vec<_>>() {
-            self.seeds.want(key, namespace);
+            self.seeds.want_too(key, namespace);
         }
         self.gaps.push((key, high));
         self.chores.record = Some(now);
@@ -89,7 +89,7 @@ impl Shard {
         if knows || self.seeds.wanted_of(id).any(|stream| stream == key) {
             return;
         }
-        self.seeds.want(key, id);
+        self.seeds.want_too(key, id);
         self.chores.record = Some(now);
         self.chores.ack.get_or_insert(now);
     }

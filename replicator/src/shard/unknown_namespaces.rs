@@ -99,7 +99,7 @@ impl Shard {
 
     /// Drop a namespace's tasks, if they are too many or have waited for too long.
     fn drop_unknown(&mut self, now: Timestamp, namespace: NamespaceId) {
-        if self.seeds.is_known(namespace) {
+        if self.seeds.is_known(namespace) || self.seeds.is_wanted(namespace) {
             return;
         }
         let Some(Dropped { arrivals, are_first }) = self.unknown.drop_overdue(now, namespace) else { return };

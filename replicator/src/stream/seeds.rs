@@ -51,6 +51,9 @@ pub struct Seeds {
     seeded: BTreeSet<NamespaceId>,
     /// What each stream still has to bring.
     wanted: BTreeMap<(NamespaceId, StreamKey), Wanted>,
+    /// Namespaces that are wanted from a peer that said so, while the streams for their first full resend are not chosen yet.
+    /// They are not stored: after a restart every stream is chosen anyway.
+    unchosen: BTreeSet<NamespaceId>,
     /// Numbers of requests that were used.
     asked: u64,
 }
@@ -75,9 +78,11 @@ impl Seeds {
             Some(((id(&row.namespace)?, key), Wanted { after, asked: None }))
         });
         for (key, wanted) in wanted {
+            self.unchosen.remove(&key.0);
             self.wanted.entry(key).or_insert(wanted);
         }
         self.seeded.extend(record.seeded.iter().filter_map(id));
+        self.unchosen.retain(|namespace| !self.seeded.contains(namespace));
     }
 
     /// Put it into the shard's record.
@@ -85,6 +90,7 @@ impl Seeds {
         let bytes = |id: &[u8; 16]| Bytes::copy_from_slice(id);
         record.seeded = self.seeded.iter().map(|id| bytes(id.as_bytes())).collect();
         record.seeding = (self.wanted.iter())
+            .filter(|((namespace, _), _)| !self.unchosen.contains(namespace))
             .map(|((namespace, key), wanted)| stored::Seeding {
                 cluster_id: key.cluster.0,
                 shard_id: key.shard.0,
@@ -98,7 +104,7 @@ impl Seeds {
     /// Whether the shard has had a full resend of the namespace, or has chosen the streams for one.
     #[must_use]
     pub fn is_known(&self, namespace: NamespaceId) -> bool {
-        self.seeded.contains(&namespace) || self.is_wanted(namespace)
+        self.seeded.contains(&namespace) || self.is_wanted(namespace) && !self.unchosen.contains(&namespace)
     }
 
     /// Whether the shard has everything of the namespace, and needs nothing again.
@@ -120,8 +126,18 @@ impl Seeds {
         rest.take_while(move |(of, _)| *of == namespace).map(|(_, stream)| stream)
     }
 
-    /// Ask for all of the namespace on this stream, from its first run.
+    /// Choose a stream for the namespace, and ask for all of it there, from its first run.
     pub fn want(&mut self, stream: StreamKey, namespace: NamespaceId) {
+        self.unchosen.remove(&namespace);
+        self.wanted.insert((namespace, stream), Wanted::default());
+    }
+
+    /// A peer says that this shard lacks something: ask on its stream. If the shard never had the namespace, it still has to
+    /// choose the streams of all other clusters.
+    pub fn want_too(&mut self, stream: StreamKey, namespace: NamespaceId) {
+        if !self.is_known(namespace) {
+            self.unchosen.insert(namespace);
+        }
         self.wanted.insert((namespace, stream), Wanted::default());
     }
 
@@ -161,7 +177,7 @@ impl Seeds {
         wanted.after = progress.after.max(wanted.after.take());
         if progress.is_complete {
             self.wanted.remove(&key);
-            if !self.is_wanted(progress.namespace) {
+            if !self.is_wanted(progress.namespace) && !self.unchosen.remove(&progress.namespace) {
                 self.seeded.insert(progress.namespace);
             }
         }
@@ -172,6 +188,7 @@ impl Seeds {
     pub fn forget(&mut self, namespace: NamespaceId) -> bool {
         let before = self.wanted.len();
         self.wanted.retain(|(of, _), _| *of != namespace);
+        self.unchosen.remove(&namespace);
         self.seeded.remove(&namespace) || before != self.wanted.len()
     }
 

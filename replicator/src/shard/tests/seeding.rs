@@ -138,6 +138,17 @@ fn a_cluster_that_never_heard_that_it_had_left_gets_what_it_missed() {
     }
 }
 
+/// A reminder from `b` overtakes the record of a namespace that `c` has never had.
+#[test]
+fn a_cluster_that_is_reminded_before_it_knows_the_namespace_asks_all_others() {
+    let mut world = wired(3);
+    let id = wired(3).another_namespace().namespace;
+    world.clusters[C].shard.on_rejoined(world.now, stream(B, StreamRole::Target), id);
+    world.another_namespace();
+    let asked: Vec<_> = world.clusters[C].shard.seeding().map(|(_, from)| from).collect();
+    assert_eq!(asked, [A, B].map(|peer| stream(peer, StreamRole::Target)));
+}
+
 /// `b` and `c` are there, and the namespace is in `a` and `b` alone.
 fn without_c() -> World {
     let mut world = World::new(3);
