@@ -4,8 +4,15 @@
 
 use alloc::{format, string::String};
 
+use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
+
 use super::{
-    MutableState, activity::Activity, apply::ApplyError, draft::Run, execution::Phase, mutable_state::Local,
+    MutableState,
+    activity::Activity,
+    apply::ApplyError,
+    draft::Run,
+    execution::{Close, Phase},
+    mutable_state::Local,
     reapplied::Knowledge,
 };
 use crate::{
@@ -51,9 +58,8 @@ impl Run {
             is_deleted: false,
             ..Local::default()
         };
-        // The old current branch now owes its inputs. It does not if the run had closed there and another run followed:
-        // then they had their effect in the runs that lead to the workflow's current one.
-        let had_effect = is_followed && old.execution.close().is_some_and(|close| !close.lost);
+        // The old current branch now owes its inputs. It does not if they had their effect there, and another run followed.
+        let had_effect = is_followed && old.execution.close().is_some_and(has_used_inputs);
         let end = old.histories.current().versions.last();
         let paid = if had_effect { Some(end) } else { shared };
         let paid = paid.map_or(EventId::NONE, |item| item.event_id);
@@ -83,6 +89,12 @@ impl Run {
         self.updates.sent.clear();
         Ok(())
     }
+}
+
+/// Whether a run's inputs had their effect before this end. No worker may have seen those of a run that was stopped from outside.
+fn has_used_inputs(close: &Close) -> bool {
+    let is_stopped = matches!(close.status, WorkflowExecutionStatus::Terminated | WorkflowExecutionStatus::TimedOut);
+    !is_stopped || close.next_run.is_some()
 }
 
 /// The state of a run after these events.

@@ -161,6 +161,21 @@ fn the_end_of_another_run_ends_nothing() {
     assert_eq!(world.phase(B, newer), "running");
 }
 
+/// No worker saw the input before its run was terminated. So every cluster owes it, `a` too.
+#[test]
+fn an_input_of_a_losing_end_reaches_the_run_that_was_started_next() {
+    let (mut world, _) = parted(2);
+    world.terminate(B);
+    world.signal(A, "one");
+    world.terminate(A);
+    let next = world.start(A, 0);
+    world.failover(A, &[A, B]);
+    world.signal(A, "two");
+    world.deliver_all();
+    world.agree();
+    assert_eq!(world.signals(B, next), "two one~");
+}
+
 /// The workflow went on after the run that had the input, so the input is not applied again.
 #[test]
 fn what_was_given_to_a_run_is_not_given_to_the_next() {
