@@ -111,19 +111,25 @@ impl Confirmations {
         taken
     }
 
-    /// Take one that has waited for too long.
-    fn take_due(&mut self, now: Timestamp) -> Option<RequestId> {
-        let (_, request) = self.due.first().copied().filter(|(due, _)| *due <= now)?;
-        self.due.pop_first();
+    /// Take those that have waited for too long.
+    fn take_due(&mut self, now: Timestamp) -> Vec<RequestId> {
+        let mut due = Vec::new();
+        while let Some((_, request)) = self.due.first().copied().filter(|(until, _)| *until <= now) {
+            self.due.pop_first();
+            due.push(request);
+        }
+        if due.is_empty() {
+            return due;
+        }
         for queue in self.sent.values_mut() {
-            queue.retain(|(_, waiting)| waiting.request != request);
+            queue.retain(|(_, waiting)| now < waiting.until);
         }
         for waiting in self.buffered.values_mut() {
-            waiting.retain(|waiting| waiting.request != request);
+            waiting.retain(|waiting| now < waiting.until);
         }
         self.sent.retain(|_, queue| !queue.is_empty());
         self.buffered.retain(|_, waiting| !waiting.is_empty());
-        Some(request)
+        due
     }
 }
 
@@ -276,7 +282,7 @@ impl Shard {
 
     /// Tell callers to try again whose answers were not confirmed in time. If they do, what they wanted counts once.
     pub(super) fn end_overdue_confirmations(&mut self, now: Timestamp) {
-        while let Some(request) = self.confirmations.take_due(now) {
+        for request in self.confirmations.take_due(now) {
             self.refuse_unconfirmed(request, "the other cluster that has to confirm it does not answer");
         }
     }
