@@ -232,7 +232,7 @@ const MAX_GROUP: usize = 256;
 const CROWD: usize = 5;
 
 /// A group of so many waits for no more.
-const ENOUGH: usize = 64;
+const ENOUGH: usize = 128;
 
 /// How long a group waits at most. Timers round it up to the next millisecond.
 const COMMIT_DELAY: Duration = Duration::from_micros(500);
