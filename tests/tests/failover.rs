@@ -1,9 +1,14 @@
 //! A namespace moves while an SDK's workflow runs: it goes on at the other side, and both stores hold the same bytes.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use tests::{
     cli,
+    pair::{self, Keep},
+    proxy::Proxy,
     raw::Client,
+    request,
     sdk::{Language, Run, Sdk},
     server::Server,
     wait,
@@ -78,6 +83,30 @@ fn found_in(address: &str, query: &str) -> Value {
     let found = answer.unwrap_or_else(|refusal| panic!("{query}: {refusal}"));
     let executions = found["executions"].as_array().cloned().unwrap_or_default();
     executions.into_iter().map(|execution| execution["execution"]["workflowId"].clone()).collect()
+}
+
+/// `a` stands still with its connections open. A call that `b` has passed on to it ends when the namespace moves.
+#[tokio::test]
+async fn a_call_to_a_cluster_that_stands_still_ends_with_the_failover() {
+    let [a, b] = pair::start("stands-still", Keep::OnDisk);
+    let links = pair::join_by_links(&a, &b);
+    let create = ["operator", "namespace", "create", "--namespace=default", "--global", "--cluster=a", "--cluster=b"];
+    let _ = cli::temporal(a.address(0), &[create.as_slice(), &["--active-cluster=a"]].concat()).ok();
+    let client = Client::connect(b.address(0)).await.expect("connect");
+    let start = async |id| client.call("StartWorkflowExecution", request::start(id, "queue")).await;
+    wait::until_async("a start through b", async || start("before").await).await;
+
+    links.iter().for_each(Proxy::clog);
+    let failover = async {
+        // The call is passed on meanwhile.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let to_b = json!({"namespace": "default", "replicationConfig": {"activeClusterName": "b"}});
+        client.call("UpdateNamespace", to_b).await.expect("a forced failover");
+    };
+    let (waited, ()) = tokio::join!(start("meanwhile"), failover);
+    let refusal = waited.expect_err("a does not answer").to_string();
+    assert!(refusal.contains("cluster a does not answer, and the namespace has left it"), "{refusal}");
+    start("meanwhile").await.expect("b answers itself");
 }
 
 /// Each scenario as a test for each SDK.
