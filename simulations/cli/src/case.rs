@@ -10,8 +10,11 @@ use simulations::{plan::Plan, run, scenario::Scenario, swarm, world::Outcome};
 pub(crate) enum Case {
     /// A seed that once failed, and the promise that it broke.
     Corpus(u64, String),
-    /// A seed.
+    /// A seed: its world, and its conversation.
     Seed(u64),
+    /// The world of a seed alone.
+    #[cfg_attr(not(feature = "defects"), allow(dead_code, reason = "only `simulate power` plays these"))]
+    World(u64),
     /// A story.
     Scenario(&'static Scenario),
     /// A plan in a file.
@@ -21,7 +24,7 @@ pub(crate) enum Case {
 impl Case {
     pub(crate) fn plan(&self) -> Plan {
         match self {
-            Self::Corpus(seed, _) | Self::Seed(seed) => swarm::plan(*seed),
+            Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => swarm::plan(*seed),
             Self::Scenario(scenario) => (scenario.script)().plan().clone(),
             Self::Plan(_, plan) => plan.as_ref().clone(),
         }
@@ -31,7 +34,7 @@ impl Case {
     pub(crate) fn run(&self, keeps_lines: bool) -> Outcome {
         match self {
             Self::Scenario(scenario) => scenario.play(),
-            Self::Corpus(seed, _) => run::seed(*seed, keeps_lines),
+            Self::Corpus(seed, _) | Self::World(seed) => run::seed(*seed, keeps_lines),
             Self::Seed(seed) => {
                 let outcome = run::seed(*seed, keeps_lines);
                 let conversation =
@@ -46,7 +49,7 @@ impl Case {
     pub(crate) fn group(&self) -> &'static str {
         match self {
             Self::Corpus(..) => "corpus",
-            Self::Seed(_) => "fresh",
+            Self::Seed(_) | Self::World(_) => "fresh",
             Self::Scenario(_) => "scenario",
             Self::Plan(..) => "plan",
         }
@@ -55,7 +58,7 @@ impl Case {
     /// What it is called in a title.
     pub(crate) fn title(&self) -> String {
         match self {
-            Self::Corpus(seed, _) | Self::Seed(seed) => format!("Seed {seed}"),
+            Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => format!("Seed {seed}"),
             Self::Scenario(scenario) => format!("Scenario {}", scenario.name),
             Self::Plan(file, _) => format!("Plan {}", file.display()),
         }
@@ -64,7 +67,7 @@ impl Case {
     /// What it is called, and what replays it when it follows `simulate replay`.
     pub(crate) fn name(&self) -> String {
         match self {
-            Self::Corpus(seed, _) | Self::Seed(seed) => seed.to_string(),
+            Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => seed.to_string(),
             Self::Scenario(scenario) => format!("--scenario {}", scenario.name),
             Self::Plan(file, _) => format!("--plan {}", file.display()),
         }

@@ -74,7 +74,7 @@ fn look(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
     while let Some((place, promise)) = first_broken(args, defect, next)? {
         defects::plant(None);
         let seed = args.from + place;
-        if Case::Seed(seed).run(false).violation.is_none() {
+        if Case::World(seed).run(false).violation.is_none() {
             return Ok(Some(Found { seeds: place + 1, promise }));
         }
         next = place + 1;
@@ -86,8 +86,8 @@ fn look(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
 fn first_broken(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Option<(u64, &'static str)>> {
     defects::plant(Some(defect));
     let from = args.from;
-    // Seeds of the corpus have no conversation, which would hide a hole in the checkers.
-    let cases = (next..args.most).map(move |number| Case::Corpus(from + number, String::new()));
+    // A conversation would hide a hole in the checkers.
+    let cases = (next..args.most).map(move |number| Case::World(from + number));
     let mut first: Option<(u64, &'static str)> = None;
     let mut progress = Progress::new(Goal::Worlds(args.most));
     farm::run(args.jobs.unwrap_or_else(farm::cores), cases, |Done { place, violation, .. }| {
