@@ -133,7 +133,7 @@ struct Cluster {
     store: Store,
     /// Writes that wait for the next sync.
     group: Vec<(NodeId, Box<Transaction>)>,
-    /// Writes that were asked for and are neither durable nor given up.
+    /// Writes that are under way, or whose shard has not heard yet what became of them.
     writing: BTreeSet<(NodeId, TransactionId)>,
     stalled_until: Timestamp,
     full_until: Timestamp,

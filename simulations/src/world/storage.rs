@@ -147,13 +147,16 @@ impl World {
     /// A shard will hear what became of its write.
     fn decide(&mut self, cluster: usize, id: NodeId, transaction: TransactionId, outcome: CommitOutcome) {
         let here = &mut self.clusters[cluster];
-        here.writing.remove(&(id, transaction));
+        if !self.nodes.contains_key(&id) {
+            here.writing.remove(&(id, transaction));
+        }
         let delay = here.random.duration(self.plan.store.answer);
         self.after(delay, Event::Decided(id, transaction, outcome));
     }
 
     pub(super) fn on_decided(&mut self, id: NodeId, transaction: TransactionId, outcome: CommitOutcome) {
         let Some(node) = self.nodes.get(&id) else { return };
+        self.clusters[node.cluster].writing.remove(&(id, transaction));
         let place = Place::Shard(node.cluster, node.shard.0);
         self.note(place, "decided", None, format_args!("{} {outcome:?}", transaction.0));
         self.tell(id, |core, now| core.handle_commit(now, transaction, outcome));
