@@ -16,8 +16,8 @@ use proto::temporal::api::{
 use super::world::{A, B, World, command, done, go_on, workflow};
 use crate::{
     ids::{RunKey, WorkflowKey},
-    io::{Call, Request, Response},
-    workflow::MutableState,
+    io::{Answer, Call, Request, Response},
+    workflow::{MutableState, errand},
 };
 
 fn child_key() -> WorkflowKey {
@@ -263,6 +263,23 @@ fn a_parent_hears_of_a_child_whose_end_only_a_losing_branch_has() {
     assert!(world.current(B).is_some_and(|parent| parent.ties.table.is_empty()));
     world.deliver_all();
     world.agree();
+}
+
+/// A child in another namespace tells its end where its own cluster believes the parent to be.
+#[test]
+fn a_cluster_that_has_not_heard_of_the_parents_failover_lets_the_child_try_again() {
+    let mut world = World::new(2);
+    world.failover(B, &[B]);
+    world.start(B, 0);
+    world.work(B, vec![start_child(ParentClosePolicy::Terminate)]);
+    world.tick(100);
+    world.clusters[B].loses_answers = true;
+    work_on_child(&mut world, B, vec![done()]);
+    let child = current(&world, B, &child_key()).expect("the child");
+    let (event, tie) = child.ties.wanting().next().expect("it has to tell its end");
+    let asked = world.ask(A, errand::call(&child, &world.namespace, *event, tie));
+    let reply = world.reply(A, asked).expect("a answers");
+    assert_eq!(Answer::of(&reply), None, "{reply:?}");
 }
 
 /// The parent's cluster may be away for longer than runs are kept.

@@ -201,6 +201,10 @@ fn child_closed(
         event_id: EventId(closed.initiated_event_id),
         version: FailoverVersion(closed.initiated_event_version),
     };
+    // The parent is in a cluster of which this one does not know yet that it is active. The child must not give up.
+    if draft.namespace.failover_version < begun.version {
+        return Err(Failure::Unavailable("this cluster has not heard of the namespace's last failover".into()));
+    }
     let is_sender =
         |child: &Child| from.execution.as_ref().is_some_and(|it| it.workflow_id == child.attributes.workflow_id);
     let waiting = |run: RunId| {
