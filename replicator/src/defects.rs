@@ -177,6 +177,8 @@ defects! {
     LeaseCountsFromTheAnswer,
     /// A lease leaves no margin for clocks that drift.
     LeaseIgnoresDrift,
+    /// A cluster accepts a lease before it has stored that it needs one.
+    LeaseIsAcceptedEarly,
     /// A member of the quorum that was restarted does not know that it has promised something.
     PromiseIsForgotten,
     /// A member of the quorum forgets its vote when it is restarted.

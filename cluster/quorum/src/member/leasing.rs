@@ -77,6 +77,12 @@ impl Member {
         let decisions = self.decisions().clone();
         for (id, governed) in &decisions.namespaces {
             let Some((active, version)) = self.records.get(id) else { continue };
+            // Once it has accepted, the namespace may be seized. So no restart may forget that it needs a lease.
+            let durable = self.outbox.decided.namespaces.get(id);
+            let is_stored = durable.is_some_and(|durable| durable.governed_from == governed.governed_from);
+            if !is_stored && !planted(Defect::LeaseIsAcceptedEarly) {
+                continue;
+            }
             let is_here = *active == self.me.name;
             let is_known = governed.holder == self.me.name && governed.version == *version;
             let given_up = self.yielded.get(id).map(|(_, since)| self.now.since(*since));
@@ -160,18 +166,52 @@ impl Member {
 mod tests {
     use std::{sync::Arc, time::Duration};
 
+    use replicator::{
+        ids::{ClusterId, NamespaceId},
+        time::Timestamp,
+        version::FailoverVersion,
+    };
+
     use super::*;
-    use crate::{decisions::Peer, member::Identity, timing::Steady};
+    use crate::{
+        decisions::{Governed, Peer, Versions},
+        member::Identity,
+        policy::{Mode, Policy},
+        timing::Steady,
+    };
+
+    fn peer(id: u64, name: &str) -> Peer {
+        Peer { id: MemberId(id), name: name.into(), address: String::new(), versions: None, joined: 0 }
+    }
+
+    #[test]
+    fn a_cluster_accepts_a_lease_only_when_a_restart_would_not_forget_that_it_needs_one() {
+        let me = Peer { versions: Some(Versions { initial: ClusterId(1), increment: 10 }), ..peer(1, "a") };
+        let mut member = Member::new(Identity { me, life: 1, is_restored: false }, None, 7, Steady::default()).unwrap();
+        member.found();
+        let (id, version) = (NamespaceId::from_bytes([1; 16]), FailoverVersion(1));
+        let governed = Governed {
+            name: "shop".into(),
+            policy: Policy { mode: Mode::Automatic, ..Policy::default() },
+            holder: "a".into(),
+            version,
+            revision: 2,
+            tenancy: Tenancy::Free,
+            since: Timestamp::ZERO,
+            is_paused: false,
+            governed_from: 2,
+            partner: None,
+        };
+        Arc::make_mut(&mut member.node.mut_store().decisions).namespaces.insert(id, governed);
+        member.handle_record(id, Some(("a".into(), version)));
+        assert_eq!(member.decisions().namespaces[&id].tenancy, Tenancy::Free);
+        member.outbox.decided = member.decisions().clone();
+        member.accept();
+        assert_eq!(member.decisions().namespaces[&id].tenancy, Tenancy::Held(member.incarnation));
+    }
 
     #[test]
     fn a_promise_counts_from_its_answer_however_long_ago_the_last_tick_was() {
-        let peer = |id, name: &str| Peer {
-            id: MemberId(id),
-            name: name.into(),
-            address: String::new(),
-            versions: None,
-            joined: 0,
-        };
         let identity = Identity { me: peer(1, "witness"), life: 1, is_restored: false };
         let mut member = Member::new(identity, None, 7, Steady::default()).unwrap();
         member.found();
