@@ -90,6 +90,13 @@ impl Host {
         Some(self.clock(time)) < self.tenure.lease
     }
 
+    /// Whether a restart would not make it forget that a namespace needs a lease at a revision.
+    pub(super) fn has_stored_need(&self, id: NamespaceId, revision: u64) -> bool {
+        let known = self.member.as_ref().and_then(|member| member.decisions().namespaces.get(&id));
+        let since = known.map(|governed| governed.governed_from).filter(|since| *since <= revision);
+        since.is_none_or(|since| since <= self.tenure.decisions.index)
+    }
+
     /// Begin another life of the process. Answers which one.
     pub(super) fn start(&mut self, now: Timestamp, seed: u64) -> u64 {
         self.life += 1;

@@ -11,7 +11,7 @@ mod plan;
 use std::time::Duration;
 
 use proto::meridian::quorum::v1::packet::Body;
-use quorum::{Durability, Kind, MemberId, Mode, Output, Policy, Steady, Tenancy, What, order::Move};
+use quorum::{Durability, Kind, MemberId, Mode, Order, Output, Policy, Steady, Tenancy, What, order::Move};
 use replicator::{
     ids::NamespaceId,
     time::Timestamp,
@@ -314,6 +314,7 @@ impl Council {
     }
 
     fn send(&mut self, from: usize, to: MemberId, packet: proto::meridian::quorum::v1::Packet) {
+        self.look_at_acceptance(from, &packet);
         let Some(to) = self.hosts.iter().position(|host| host.id() == Some(to)) else { return };
         if self.plan_is_cut(from, to) || self.chance.chance(self.plan.lost) {
             return;
@@ -326,6 +327,17 @@ impl Council {
         for _ in 0..copies {
             let takes = self.chance.duration(self.plan.latency) + self.hosts[to].lag;
             self.agenda.put(self.now + takes, Event::Packet(to, Box::new(packet.clone())));
+        }
+    }
+
+    /// What a cluster accepts may be seized from it. So it must know that it needs a lease, whenever it is restarted.
+    fn look_at_acceptance(&mut self, from: usize, packet: &proto::meridian::quorum::v1::Packet) {
+        let Some(Body::Wish(wish)) = &packet.body else { return };
+        if let Some(Ok(Order { what: What::Accept { namespace, revision, .. }, .. })) =
+            wish.order.as_ref().map(Order::try_from)
+            && !self.hosts[from].has_stored_need(namespace, revision)
+        {
+            self.fail(NEED_IS_STORED, format!("{from} accepts {namespace} at revision {revision}"));
         }
     }
 
@@ -644,6 +656,7 @@ const VOTE: i32 = 6;
 
 const ONE_ANSWERS: &str = "two clusters never answer for a namespace at the same time";
 const LEASE_ENDS_FIRST: &str = "a lease ends before the promises that it is made of";
+const NEED_IS_STORED: &str = "a cluster accepts a lease only when it has stored that it needs one";
 const IS_THERE: &str = "what another cluster has to confirm is there when the quorum moves a namespace";
 const ONE_LOG: &str = "members of the quorum that heard the same draw the same conclusion";
 const ONE_LANGUAGE: &str = "members of the quorum understand each other";
