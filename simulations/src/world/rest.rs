@@ -130,7 +130,11 @@ impl World {
         }
         for (cluster, here) in self.clusters.iter().enumerate() {
             for (number, tenant) in self.namespaces.iter().enumerate() {
+                let known = |cluster: &super::Cluster| cluster.records.get(&tenant.id).map(told);
                 if tenant.is_removed {
+                    if known(here).zip(known(&self.clusters[0])).is_some_and(|(ours, theirs)| ours != theirs) {
+                        return Some(format!("{} and {} differ on namespace {number}", name(0), name(cluster)));
+                    }
                     if let Some(remains) = self.remains(cluster, number) {
                         return Some(format!("{} {remains} of namespace {number}", name(cluster)));
                     }
@@ -140,7 +144,6 @@ impl World {
                 if !self.clusters[tenant.active].records.get(&tenant.id).is_some_and(is_on) {
                     return Some(format!("{} is not in namespace {number}", name(cluster)));
                 }
-                let known = |cluster: &super::Cluster| cluster.records.get(&tenant.id).map(told);
                 if known(here) != known(&self.clusters[tenant.active]) {
                     return Some(format!("{} has not heard of namespace {number}", name(cluster)));
                 }

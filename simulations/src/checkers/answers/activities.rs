@@ -181,7 +181,9 @@ fn check_order(exchange: &Exchange<'_>, old: &Activity, new: &Activity) -> Verdi
             same("whether it is paused", is_paused, was_paused || is_meant)
         }
         Call::UnpauseActivity(wanted) => {
-            require(!was_paused || old.started.is_some() || new.scheduled_time == exchange.now, "it is due at once")?;
+            // A cluster whose clock is ahead may have scheduled it.
+            let due = exchange.now.max(old.first_scheduled_time);
+            require(!was_paused || old.started.is_some() || new.scheduled_time == due, "it is due at once")?;
             same(
                 "its pause and attempt",
                 (is_paused, attempt),
