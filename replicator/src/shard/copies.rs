@@ -118,6 +118,11 @@ impl Memberships {
         self.asked.insert((id, key));
     }
 
+    /// Whether a cluster has left a namespace, and has not had a full resend since.
+    pub(super) fn was_out(&self, cluster: ClusterId, id: NamespaceId) -> bool {
+        self.all.get(&(id, cluster)).is_some_and(|membership| membership.absence().is_some())
+    }
+
     /// Namespaces that a cluster has left, and of which one of its shards has not asked for a full resend since.
     fn unasked(&self, key: StreamKey) -> impl Iterator<Item = NamespaceId> + '_ {
         let of_cluster = self.all.iter().filter(move |((_, cluster), _)| *cluster == key.cluster);

@@ -245,12 +245,13 @@ impl Shard {
         self.is_ready() && streams.peek().is_some() && streams.all(is_near) && !self.is_seeding(to, id)
     }
 
-    /// Whether a cluster is getting a full resend of a namespace. Then its acknowledgements do not show that it has
-    /// everything.
+    /// Whether a cluster is getting a full resend of a namespace, or was out of it and has to ask for one. Then its
+    /// acknowledgements do not show that it has everything.
     pub(super) fn is_seeding(&self, to: &ClusterName, id: NamespaceId) -> bool {
-        self.topology
-            .id_of(to)
-            .is_some_and(|cluster| self.seeders.namespaces_to(cluster).any(|namespace| namespace == id))
+        self.topology.id_of(to).is_some_and(|cluster| {
+            self.memberships.was_out(cluster, id)
+                || self.seeders.namespaces_to(cluster).any(|namespace| namespace == id)
+        })
     }
 
     fn has_all(&self, id: NamespaceId, held: &Held) -> bool {

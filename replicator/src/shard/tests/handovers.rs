@@ -4,7 +4,10 @@ use std::{string::String, vec, vec::Vec};
 
 use proto::temporal::server::api::replication::v1::replication_task::Attributes;
 
-use super::world::{A, B, C, World, signal_call, timer, workflow};
+use super::{
+    seeding::{exchange, wired},
+    world::{A, B, C, World, signal_call, timer, workflow},
+};
 use crate::{
     io::{
         Call, Failure, Frame,
@@ -63,6 +66,27 @@ fn writes_wait_for_the_new_side() {
     world.signal(B, "held");
     world.exchange();
     assert_eq!([world.signals(A, run), world.signals(B, run)], ["held", "held"]);
+}
+
+/// The new side was taken out of the namespace and is back. It has not asked yet for what it missed.
+#[test]
+fn a_cluster_that_was_out_has_everything_only_after_its_full_resend() {
+    let mut world = wired(2);
+    let run = world.start(A, 0);
+    exchange(&mut world);
+    let clusters = world.namespace.clusters.clone();
+    world.namespace.clusters.truncate(1);
+    world.hear(&[A]);
+    world.signal(A, "missed");
+    exchange(&mut world);
+    world.namespace.clusters = clusters;
+    world.hear(&[A]);
+    world.watch(B);
+    world.pause(B, 15);
+    assert_eq!(world.progress(), []);
+    exchange(&mut world);
+    assert_eq!(world.progress(), [Near, Drained]);
+    assert_eq!(world.signals(B, run), "missed");
 }
 
 /// A write is under way when the pause begins. The new side gets it before it is reported to have everything.
