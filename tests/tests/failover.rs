@@ -90,8 +90,7 @@ fn found_in(address: &str, query: &str) -> Value {
 async fn a_call_to_a_cluster_that_stands_still_ends_with_the_failover() {
     let [a, b] = pair::start("stands-still", Keep::OnDisk);
     let links = pair::join_by_links(&a, &b);
-    let create = ["operator", "namespace", "create", "--namespace=default", "--global", "--cluster=a", "--cluster=b"];
-    let _ = cli::temporal(a.address(0), &[create.as_slice(), &["--active-cluster=a"]].concat()).ok();
+    pair::register(&a, "default");
     let client = Client::connect(b.address(0)).await.expect("connect");
     let start = async |id| client.call("StartWorkflowExecution", request::start(id, "queue")).await;
     wait::until_async("a start through b", async || start("before").await).await;
