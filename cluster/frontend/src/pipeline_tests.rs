@@ -273,7 +273,12 @@ async fn a_task_that_cannot_be_started_is_not_an_answer() {
 #[tokio::test(start_paused = true)]
 async fn activities_come_with_a_token() {
     let world = World::alone(|_, _| {
-        let poll = api::PollActivityTaskQueueResponse { activity_id: "a1".into(), attempt: 2, ..Default::default() };
+        let poll = api::PollActivityTaskQueueResponse {
+            activity_id: "a1".into(),
+            attempt: 2,
+            started_time: Some(Timestamp(7).into()),
+            ..Default::default()
+        };
         let started = StartedActivity { poll, scheduled: EventId(5), attempt: 2, version: FailoverVersion(1) };
         Ok(Response::ActivityTask(Box::new(started)))
     });
@@ -665,7 +670,13 @@ fn workflow_task() -> TaskOf {
 }
 
 fn activity() -> TaskOf {
-    TaskOf::Activity { scheduled: EventId(5), attempt: 2, version: FailoverVersion(1), activity_id: "a1".into() }
+    TaskOf::Activity {
+        scheduled: EventId(5),
+        attempt: 2,
+        version: FailoverVersion(1),
+        started_time: Some(Timestamp(7)),
+        activity_id: "a1".into(),
+    }
 }
 
 fn dispatch(queue: DispatchQueue) -> Dispatch {

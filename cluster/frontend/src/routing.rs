@@ -295,6 +295,7 @@ mod tests {
             scheduled: replicator::ids::EventId(5),
             attempt: 1,
             version: replicator::version::FailoverVersion(1),
+            started_time: None,
             activity_id: "a".into(),
         };
         let task_token = TaskToken { workflow, run: RunId(uuid::Uuid::nil()), task }.encode();

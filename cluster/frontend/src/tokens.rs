@@ -16,6 +16,7 @@ use proto::{meridian::token::v1 as wire, temporal::server::api::history::v1::Ver
 use replicator::{
     ids::{EventId, NamespaceId, RunId, WorkflowId, WorkflowKey},
     io::{ActivityClaim, TaskClaim},
+    time::Timestamp,
     version::{FailoverVersion, VersionHistory, VersionHistoryItem},
 };
 
@@ -43,6 +44,8 @@ pub enum TaskOf {
         attempt: i32,
         /// Version under which the attempt was started.
         version: FailoverVersion,
+        /// When it was started. Tokens of earlier releases do not say.
+        started_time: Option<Timestamp>,
         /// The caller's name for the activity.
         activity_id: String,
     },
@@ -98,10 +101,11 @@ impl TaskToken {
                 token.attempt = claim.attempt;
                 token.version = claim.version.0;
             }
-            TaskOf::Activity { scheduled, attempt, version, activity_id } => {
+            TaskOf::Activity { scheduled, attempt, version, started_time, activity_id } => {
                 token.scheduled_event_id = scheduled.0;
                 token.attempt = *attempt;
                 token.start_version = version.0;
+                token.started_time = started_time.map(Into::into);
                 token.activity_id.clone_from(activity_id);
             }
         }
@@ -132,6 +136,7 @@ impl TaskToken {
                 scheduled,
                 attempt: token.attempt,
                 version: FailoverVersion(token.start_version),
+                started_time: token.started_time.map(Into::into),
                 activity_id: token.activity_id,
             }
         };
@@ -142,8 +147,8 @@ impl TaskToken {
     #[must_use]
     pub fn activity(&self) -> Option<ActivityClaim> {
         match self.task {
-            TaskOf::Activity { scheduled, attempt, version, .. } => {
-                Some(ActivityClaim::Task { scheduled, attempt, version })
+            TaskOf::Activity { scheduled, attempt, version, started_time, .. } => {
+                Some(ActivityClaim::Task { scheduled, attempt, version, started_time })
             }
             TaskOf::Workflow(_) => None,
         }
@@ -408,7 +413,13 @@ mod tests {
     }
 
     fn activity_task() -> TaskOf {
-        TaskOf::Activity { scheduled: EventId(5), attempt: 2, version: FailoverVersion(11), activity_id: "a".into() }
+        TaskOf::Activity {
+            scheduled: EventId(5),
+            attempt: 2,
+            version: FailoverVersion(11),
+            started_time: Some(Timestamp(1_700_000_000_123_456_789)),
+            activity_id: "a".into(),
+        }
     }
 
     fn query_token() -> QueryToken {

@@ -238,6 +238,9 @@ pub enum ActivityClaim {
         attempt: i32,
         /// Version under which the attempt was started.
         version: FailoverVersion,
+        /// When it was started. A cluster forgets the attempts of a losing branch, so their numbers can come again. Tokens
+        /// of earlier releases have no time.
+        started_time: Option<Timestamp>,
     },
     /// By activity id: whichever attempt is current.
     ById(String),
@@ -390,6 +393,15 @@ pub struct StartedActivity {
     pub attempt: i32,
     /// Version under which the attempt was started; part of the token.
     pub version: FailoverVersion,
+}
+
+impl StartedActivity {
+    /// What its token claims.
+    #[must_use]
+    pub fn claim(&self) -> ActivityClaim {
+        let Self { scheduled, attempt, version, .. } = *self;
+        ActivityClaim::Task { scheduled, attempt, version, started_time: self.poll.started_time.map(Timestamp::from) }
+    }
 }
 
 /// A query that goes straight to a worker.

@@ -119,7 +119,7 @@ pub struct ActivityTaskRef {
 /// An attempt in a worker's hands.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ActivityStart {
-    /// When.
+    /// When; part of the token.
     pub time: Timestamp,
     /// Names the attempt to take it.
     pub request_id: String,

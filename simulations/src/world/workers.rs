@@ -291,7 +291,7 @@ impl World {
 
     fn act(&mut self, run: &RunKey, task: &StartedActivity, identity: String) -> (Call, Option<Fact>) {
         let attempt = task.attempt;
-        let activity = ActivityClaim::Task { scheduled: task.scheduled, attempt, version: task.version };
+        let activity = task.claim();
         if attempt > 1 {
             self.coverage.hit("path: activity retried");
         }

@@ -142,6 +142,7 @@ pub(super) fn activity_task(run: &RunKey, started: StartedActivity) -> PollActiv
             scheduled: started.scheduled,
             attempt: started.attempt,
             version: started.version,
+            started_time: activity.started_time.map(Into::into),
             activity_id: activity.activity_id.clone(),
         },
     };

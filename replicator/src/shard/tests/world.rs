@@ -687,6 +687,7 @@ impl World {
             scheduled: *scheduled,
             attempt: activity.attempt,
             version: activity.started.as_ref()?.version,
+            started_time: activity.started.as_ref().map(|start| start.time),
         };
         let identity = "worker".to_string();
         let call = match how % 3 {

@@ -58,10 +58,11 @@ pub(super) fn started_task<'a>(state: &'a MutableState, claim: &TaskClaim) -> Re
 /// The pending activity that a caller names. A token names the attempt for which it was given.
 pub(super) fn activity(transition: &Transition<'_>, claim: &ActivityClaim) -> Result<EventId, Failure> {
     match claim {
-        ActivityClaim::Task { scheduled, attempt, version } => {
+        ActivityClaim::Task { scheduled, attempt, version, started_time } => {
             let claimed = |activity: &&Activity| {
-                let started = activity.started.as_ref().is_some_and(|start| start.version == *version);
-                started && activity.attempt == *attempt
+                let start = activity.started.as_ref().filter(|start| start.version == *version);
+                activity.attempt == *attempt
+                    && start.is_some_and(|start| started_time.is_none_or(|time| time == start.time))
             };
             let activity = transition.activity(*scheduled).filter(claimed);
             activity.map(|activity| activity.scheduled).ok_or_else(no_activity)

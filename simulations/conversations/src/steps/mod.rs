@@ -37,6 +37,8 @@ pub(crate) struct Speakers {
     tasks: BTreeMap<WorkflowKey, StartedWorkflowTask>,
     /// The last attempt that a worker got.
     attempt: Option<ActivityClaim>,
+    /// The one before.
+    earlier_attempt: Option<ActivityClaim>,
     /// The last operation that a handler was asked to start.
     operation: Reference,
     last: Option<Request>,
@@ -59,6 +61,7 @@ impl Speakers {
             run: None,
             tasks: BTreeMap::new(),
             attempt: None,
+            earlier_attempt: None,
             operation: Reference::default(),
             last: None,
             requests: 0,

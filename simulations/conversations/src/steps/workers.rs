@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use proto::temporal::api::workflowservice::v1 as api;
-use replicator::io::{ActivityClaim, Call, Dispatch, DispatchQueue, Response, StartedActivity, StartedWorkflowTask};
+use replicator::io::{ActivityClaim, Call, Dispatch, DispatchQueue, Response, StartedWorkflowTask};
 
 use super::{Speakers, clients::with, commands, first_word};
 
@@ -66,7 +66,8 @@ impl Speakers {
         self.tasks.get_mut(&self.workflow).context("no worker has had a workflow task")
     }
 
-    /// A step of a worker whose token differs in one part. Another `poller` asks for what was just asked for.
+    /// A step of a worker whose token differs in one part. Another `poller` asks for what was just asked for. Another
+    /// `taker` has the attempt before the last one. Another `release` has made a token without a time.
     fn with_other(&mut self, (part, step): (&str, &str)) -> Result<()> {
         if let ("poller", Some(last)) = (part, &mut self.last)
             && let Call::StartWorkflowTask { request_id, .. } | Call::StartActivity { request_id, .. } = &mut last.call
@@ -78,6 +79,8 @@ impl Speakers {
         match (part, &mut self.attempt) {
             ("attempt", Some(ActivityClaim::Task { attempt, .. })) => *attempt += 1,
             ("version", Some(ActivityClaim::Task { version, .. })) => version.0 += 1,
+            ("taker", attempt) => attempt.clone_from(&self.earlier_attempt),
+            ("release", Some(ActivityClaim::Task { started_time, .. })) => *started_time = None,
             ("attempt", _) => self.task()?.claim.attempt += 1,
             ("version", _) => self.task()?.claim.version.0 += 1,
             ("scheduled", _) => self.task()?.claim.scheduled.0 += 1,
@@ -136,8 +139,8 @@ impl Speakers {
             _ => return,
         };
         self.tasks.extend(task.map(|task| (task.view.run.workflow.clone(), *task)));
-        if let Some(StartedActivity { scheduled, attempt, version, .. }) = activity {
-            self.attempt = Some(ActivityClaim::Task { scheduled, attempt, version });
+        if let Some(activity) = activity {
+            self.earlier_attempt = self.attempt.replace(activity.claim());
         }
     }
 }

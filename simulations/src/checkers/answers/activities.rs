@@ -50,9 +50,10 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             | Call::CancelActivity { activity, .. },
             _,
         ) => {
-            let ActivityClaim::Task { scheduled, attempt, version } = activity else { return Ok(()) };
+            let ActivityClaim::Task { scheduled, attempt, version, started_time } = activity else { return Ok(()) };
             let old = pending(before, scheduled).filter(|old| {
-                old.attempt == *attempt && old.started.as_ref().is_some_and(|start| start.version == *version)
+                let start = old.started.as_ref().map(|start| (start.version, Some(start.time)));
+                old.attempt == *attempt && start == Some((*version, *started_time))
             });
             let old = old
                 .filter(|old| old.cancel_requested.is_some() || !matches!(exchange.call, Call::CancelActivity { .. }));

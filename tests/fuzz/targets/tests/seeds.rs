@@ -174,6 +174,7 @@ fn tokens(seeds: &mut Seeds) {
         scheduled: EventId(5),
         attempt: 3,
         version: FailoverVersion(1),
+        started_time: None,
         activity_id: "activity".into(),
     };
     let item = |event, version| VersionHistoryItem { event_id: EventId(event), version: FailoverVersion(version) };

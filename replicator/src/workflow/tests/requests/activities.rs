@@ -25,7 +25,7 @@ fn the_start_is_written_with_the_end() {
     assert_eq!((task.poll.attempt, task.poll.activity_id.as_str()), (1, "a"));
     world.check(HEAD);
     world.pass(3);
-    world.complete_activity(claim(&task)).unwrap();
+    world.complete_activity(task.claim()).unwrap();
     check(&world, "ActStarted ActCompleted WftScheduled");
     let (started, completed) = (world.event(6), world.event(7));
     assert_eq!(started.event_time.unwrap().seconds + 3, completed.event_time.unwrap().seconds);
@@ -59,10 +59,10 @@ fn ends_that_wait_go_last() {
         })
         .unwrap();
     let (a, b) = (world.take_activity("a"), world.take_activity("b"));
-    world.complete_activity(claim(&a)).unwrap();
+    world.complete_activity(a.claim()).unwrap();
     world.signal("1").unwrap();
-    world.complete_activity(claim(&b)).unwrap();
-    assert_eq!(refusal(world.complete_activity(claim(&a))), GONE);
+    world.complete_activity(b.claim()).unwrap();
+    assert_eq!(refusal(world.complete_activity(a.claim())), GONE);
     world.complete([]).unwrap();
     world.check(
         "Started WftScheduled WftStarted WftCompleted ActScheduled ActScheduled WftScheduled WftStarted WftCompleted \
@@ -76,17 +76,17 @@ fn ends_that_wait_go_last() {
 fn failures_are_retried_without_a_trace() {
     let mut world = scheduled(|a| a.retry_policy = attempts(3));
     let first = world.take_activity("a");
-    world.fail_activity(claim(&first)).unwrap();
-    assert_eq!(refusal(world.fail_activity(claim(&first))), GONE);
+    world.fail_activity(first.claim()).unwrap();
+    assert_eq!(refusal(world.fail_activity(first.claim())), GONE);
     assert_eq!(attempt(&world), (2, 1));
     world.pass(1);
     let second = world.take_activity("a");
-    world.fail_activity(claim(&second)).unwrap();
+    world.fail_activity(second.claim()).unwrap();
     assert_eq!(attempt(&world), (3, 2));
     world.check(HEAD);
     world.pass(2);
     let third = world.take_activity("a");
-    world.fail_activity(claim(&third)).unwrap();
+    world.fail_activity(third.claim()).unwrap();
     check(&world, "ActStarted ActFailed WftScheduled");
     let Some(Attributes::ActivityTaskStartedEventAttributes(started)) = &world.event(6).attributes else { panic!() };
     assert_eq!((started.attempt, started.last_failure.as_ref()), (3, Some(&failure("boom"))));
@@ -98,10 +98,10 @@ fn failures_are_retried_without_a_trace() {
 fn progress_reaches_the_next_attempt() {
     let mut world = scheduled(|_| {});
     let first = world.take_activity("a");
-    let alive = world.heartbeat(claim(&first), "half");
+    let alive = world.heartbeat(first.claim(), "half");
     assert_eq!(alive, Ok(heard(false)));
-    world.fail_activity(claim(&first)).unwrap();
-    assert_eq!(refusal(world.heartbeat(claim(&first), "late")), GONE);
+    world.fail_activity(first.claim()).unwrap();
+    assert_eq!(refusal(world.heartbeat(first.claim(), "late")), GONE);
     world.pass(1);
     assert_eq!(world.take_activity("a").poll.heartbeat_details, Some(payloads("half")));
 }
@@ -171,7 +171,7 @@ fn an_end_that_waits_may_still_be_asked_to_stop() {
     let task = world.take_activity("a");
     world.signal("1").unwrap();
     world.take();
-    world.complete_activity(claim(&task)).unwrap();
+    world.complete_activity(task.claim()).unwrap();
     world.complete([cancel_activity(5)]).unwrap();
     check(
         &world,
@@ -184,7 +184,7 @@ fn nobody_stops_unasked() {
     let mut world = scheduled(|_| {});
     let task = world.take_activity("a");
     assert_eq!(
-        refusal(world.cancel_activity(claim(&task))),
+        refusal(world.cancel_activity(task.claim())),
         "InvalidArgument: unable to mark activity as canceled without activity being request canceled first"
     );
 }
@@ -194,7 +194,7 @@ fn an_attempt_that_takes_too_long_is_retried() {
     let mut world = scheduled(|a| a.retry_policy = attempts(2));
     let first = world.take_activity("a");
     world.pass(10);
-    assert_eq!(refusal(world.complete_activity(claim(&first))), GONE);
+    assert_eq!(refusal(world.complete_activity(first.claim())), GONE);
     world.pass(1);
     world.take_activity("a");
     world.check(HEAD);
@@ -215,7 +215,7 @@ fn silence_times_out() {
     let task = world.take_activity("a");
     for _ in 0..3 {
         world.pass(2);
-        world.heartbeat(claim(&task), "alive").unwrap();
+        world.heartbeat(task.claim(), "alive").unwrap();
     }
     world.check(HEAD);
     world.pass(3);
@@ -258,7 +258,7 @@ fn a_closed_run_ends_its_activities() {
     let mut world = scheduled(|_| {});
     let task = world.take_activity("a");
     world.terminate().unwrap();
-    assert_eq!(refusal(world.complete_activity(claim(&task))), "NotFound: workflow execution already completed");
+    assert_eq!(refusal(world.complete_activity(task.claim())), "NotFound: workflow execution already completed");
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn operators_see_the_attempts() {
     let mut world = scheduled(|a| a.schedule_to_close_timeout = seconds(100));
     let task = world.take_activity("a");
     assert_eq!(pending(&mut world), "a Started 1 started none");
-    world.fail_activity(claim(&task)).unwrap();
+    world.fail_activity(task.claim()).unwrap();
     assert_eq!(pending(&mut world), "a Scheduled 2 waiting 1s");
     let before = transitions(&mut world);
     world.pass(1);
@@ -305,7 +305,7 @@ fn asked_to_stop() -> (World, ActivityClaim) {
             completion.return_new_workflow_task = true;
         })
         .unwrap();
-    let token = claim(&world.take_activity("a"));
+    let token = world.take_activity("a").claim();
     world.complete([cancel_activity(5)]).unwrap();
     (world, token)
 }

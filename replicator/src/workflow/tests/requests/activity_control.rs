@@ -41,8 +41,8 @@ fn a_running_attempt_learns_that_it_is_paused() {
     let task = world.take_activity("a");
     pause(&mut world, "").unwrap();
     let paused = Response::Heartbeat { cancel_requested: false, is_paused: true, is_reset: false };
-    assert_eq!(world.heartbeat(claim(&task), "half"), Ok(paused));
-    world.fail_activity(claim(&task)).unwrap();
+    assert_eq!(world.heartbeat(task.claim(), "half"), Ok(paused));
+    world.fail_activity(task.claim()).unwrap();
     world.pass(100);
     assert_eq!(offers(&world), 0, "there is no other attempt while it is paused");
     unpause(&mut world, false).unwrap();
@@ -54,23 +54,23 @@ fn a_running_attempt_learns_that_it_is_paused() {
 fn a_reset_counts_attempts_from_one() {
     let mut world = scheduled();
     let first = world.take_activity("a");
-    world.fail_activity(claim(&first)).unwrap();
+    world.fail_activity(first.claim()).unwrap();
     world.pass(1);
     let second = world.take_activity("a");
     assert_eq!(second.poll.attempt, 2);
     reset(&mut world, true).unwrap();
     let told = Response::Heartbeat { cancel_requested: false, is_paused: false, is_reset: true };
-    assert_eq!(world.heartbeat(claim(&second), "half"), Ok(told));
-    world.fail_activity(claim(&second)).unwrap();
+    assert_eq!(world.heartbeat(second.claim(), "half"), Ok(told));
+    world.fail_activity(second.claim()).unwrap();
     world.pass(1);
     let third = world.take_activity("a");
     assert_eq!((third.poll.attempt, third.poll.heartbeat_details.clone()), (2, None));
-    world.fail_activity(claim(&third)).unwrap();
+    world.fail_activity(third.claim()).unwrap();
     reset(&mut world, false).unwrap();
     let fourth = world.take_activity("a");
     assert_eq!(fourth.poll.attempt, 1, "it does not wait for its next attempt");
-    assert_eq!(refusal(world.complete_activity(claim(&first))), GONE, "a token is about one attempt alone");
-    world.complete_activity(claim(&fourth)).unwrap();
+    assert_eq!(refusal(world.complete_activity(first.claim())), GONE, "a token is about one attempt alone");
+    world.complete_activity(fourth.claim()).unwrap();
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn an_activity_goes_on_across_a_failover() {
     world.complete([activity("a")]).unwrap();
     let task = world.take_activity("a");
     world.raise_version();
-    world.complete_activity(claim(&task)).unwrap();
+    world.complete_activity(task.claim()).unwrap();
     world.check("Started WftScheduled WftStarted WftCompleted ActScheduled ActStarted ActCompleted WftScheduled");
 }
 

@@ -331,11 +331,6 @@ impl World {
     }
 }
 
-/// What an attempt's token claims.
-pub(super) fn claim(task: &StartedActivity) -> ActivityClaim {
-    ActivityClaim::Task { scheduled: task.scheduled, attempt: task.attempt, version: task.version }
-}
-
 pub(super) fn by_id(id: &str) -> ActivityClaim {
     ActivityClaim::ById(id.to_string())
 }
