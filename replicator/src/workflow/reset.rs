@@ -5,7 +5,7 @@
 
 use alloc::{
     boxed::Box,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     format,
     string::{String, ToString},
     vec::Vec,
@@ -20,7 +20,7 @@ use proto::temporal::api::{
 use super::{
     EventMeta,
     draft::{Changes, Draft, Run, Transition},
-    reapplied::again,
+    reapplied::{Knowledge, again},
     rebuild,
     request::{self, SERVER, find, record_transient, start_pending, terminate},
     ties::What,
@@ -171,7 +171,9 @@ pub fn give_messages(
         messages.extend(wanted.map(|event| (run.state.origin(event), event.clone())));
         first = EventId::FIRST;
     }
-    for (origin, event) in messages {
+    // An input of a losing side is there, and again where it was applied.
+    let mut seen = BTreeSet::new();
+    for (origin, event) in messages.into_iter().filter(|(origin, _)| seen.insert(*origin)) {
         match event.attributes.as_ref().and_then(event::of_tie) {
             Some((begun, news)) => give_news(draft, id, begun, news, event),
             None => give_message(draft, id, origin, &event),
@@ -218,7 +220,10 @@ fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &Histor
         }
         attributes => event::brings_update(attributes).is_some_and(|id| transition.update_known(id)),
     };
-    if !is_known {
+    // After a conflict, a later run can have inputs of the events before the place.
+    let state = &transition.run.state;
+    let is_shared = state.is_own(origin) || state.reapplied.table.get(&origin) == Some(&Knowledge::OnBranch);
+    if !is_known && !is_shared {
         transition.receive(again(attributes), meta);
     }
 }

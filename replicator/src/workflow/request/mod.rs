@@ -24,6 +24,7 @@ mod pause;
 mod queries;
 mod query;
 mod reset;
+mod reset_chain;
 mod reset_sticky;
 mod savepoint;
 mod schedule;

@@ -10,13 +10,17 @@ use proto::temporal::api::{
     },
 };
 
-use super::{Handled, find, signal, update_options};
+use super::{
+    Handled, find,
+    reset_chain::{Obstacle, chain},
+    signal, update_options,
+};
 use crate::{
     history::event::{self, Attributes, HistoryEvent},
     ids::{EventId, RunId},
     io::{Failure, Request, Response},
     workflow::{
-        draft::{Draft, Need},
+        draft::Draft,
         reset::{self, Order},
     },
 };
@@ -45,63 +49,22 @@ pub(super) fn handle(
         ));
     }
     let excluded = excluded(wanted)?;
-    let chain = match chain(draft, base, !(excluded.signals && excluded.updates))? {
-        Chain::Here(chain) => chain,
-        Chain::Needs(need) => return Ok(Handled::Needs(need)),
-        Chain::Unwritten => return Ok(Handled::AfterWrite),
+    let chain = match chain(draft, base, !(excluded.signals && excluded.updates)) {
+        Ok(chain) => chain,
+        Err(Obstacle::Needs(need)) => return Ok(Handled::Needs(need)),
+        Err(Obstacle::Unwritten) => return Ok(Handled::AfterWrite),
+        Err(Obstacle::Refused(failure)) => return Err(failure),
     };
-    let stored: Vec<_> = chain.iter().map(|run| (*run, reset::stretch(&draft.runs[run]))).collect();
     let id = draft.entropy.run_id();
     let order = Order { base, finish, reason: &wanted.reason, request_id: &wanted.request_id };
     reset::reset(draft, order, id)?;
 
-    reset::give_messages(draft, id, &stored, finish, |event| excluded.leaves(event));
+    reset::give_messages(draft, id, &chain, finish, |event| excluded.leaves(event));
     for operation in &wanted.post_reset_operations {
         operate(draft, id, operation, &wanted.identity)?;
     }
     draft.transition(id).expect("it was just created").schedule_workflow_task();
     Ok(Handled::Answered(answer(id)))
-}
-
-/// The runs whose inputs the new run gets, or what has to be done first to find them.
-enum Chain {
-    Here(Vec<RunId>),
-    Needs(Need),
-    Unwritten,
-}
-
-/// The base run and, if their inputs are wanted, the runs that followed it.
-fn chain(draft: &Draft<'_>, base: RunId, follows: bool) -> Result<Chain, Failure> {
-    let mut chain: Vec<RunId> = Vec::new();
-    let mut next = Some(base);
-    while let Some(id) = next {
-        let Some(run) = draft.runs.get(&id) else {
-            // It was removed after its retention.
-            if draft.absent.contains(&id) {
-                break;
-            }
-            return Ok(Chain::Needs(Need::Run(id)));
-        };
-        // A deleted run is gone, too, though it may still be stored.
-        if run.state.local.is_deleted {
-            break;
-        }
-        if chain.len() == LONGEST_CHAIN {
-            return Err(Failure::FailedPrecondition(format!(
-                "more than {LONGEST_CHAIN} runs followed the one to be reset: exclude signals and updates, or reset a later run"
-            )));
-        }
-        if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
-            return Ok(Chain::Unwritten);
-        }
-        let stretch = reset::stretch(run);
-        if !draft.read.contains_key(&stretch) {
-            return Ok(Chain::Needs(Need::Stretch(stretch)));
-        }
-        chain.push(id);
-        next = run.state.execution.close().and_then(|close| close.next_run).filter(|_| follows);
-    }
-    Ok(Chain::Here(chain))
 }
 
 /// What the caller does not want in the new run. Requests to cancel are never applied to it: whoever resets a workflow
@@ -188,6 +151,3 @@ fn operate(draft: &mut Draft<'_>, run: RunId, operation: &PostResetOperation, id
 fn answer(run: RunId) -> Response {
     Response::Reset(ResetWorkflowExecutionResponse { run_id: run.to_string() })
 }
-
-/// The most runs whose histories are read and held for one reset.
-const LONGEST_CHAIN: usize = 200;

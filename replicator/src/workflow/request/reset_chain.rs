@@ -1,0 +1,116 @@
+//! The histories whose signals and updates a reset brings along: those of the base run and of the runs that followed it.
+
+use alloc::{format, vec::Vec};
+
+use crate::{
+    history::Stretch,
+    ids::{EventId, RunId},
+    io::Failure,
+    version::FailoverVersion,
+    workflow::{
+        MutableState,
+        draft::{Draft, Need, Run},
+        reset,
+    },
+};
+
+/// Stretches of runs, all of which were read. The first one is the base run's current branch.
+pub(super) type Chain = Vec<(RunId, Stretch)>;
+
+/// Why there is no chain.
+pub(super) enum Obstacle {
+    /// This has to be read first.
+    Needs(Need),
+    /// What the draft did so far has to be written first.
+    Unwritten,
+    /// The reset is refused.
+    Refused(Failure),
+}
+
+/// The base run and, if their inputs are wanted, the runs that followed it.
+pub(super) fn chain(draft: &Draft<'_>, base: RunId, follows: bool) -> Result<Chain, Obstacle> {
+    let mut chain = Chain::new();
+    let mut next = Some(base);
+    while let Some(id) = next {
+        let Some(run) = kept(draft, id)? else { break };
+        add(draft, &mut chain, id, reset::stretch(run))?;
+        next = run.state.execution.close().and_then(|close| close.next_run).filter(|_| follows);
+    }
+    if follows {
+        for (id, stretch) in detour(draft, &chain)? {
+            add(draft, &mut chain, id, stretch)?;
+        }
+    }
+    Ok(chain)
+}
+
+/// The way to the current run, if the workflow went on from a losing branch of a run of the chain: that branch from its
+/// fork on, then the runs behind it.
+fn detour(draft: &Draft<'_>, chain: &Chain) -> Result<Chain, Obstacle> {
+    let states = || chain.iter().map(|(id, _)| &draft.runs[id].state);
+    let Some(forked) = states().find(|state| state.histories.all().len() > 1) else { return Ok(Chain::new()) };
+    let first_run = |state: &MutableState| state.execution.start.attributes.first_execution_run_id.clone();
+    let in_chain = |id: RunId| states().find(|state| state.run.run == id);
+    let mut way = Chain::new();
+    let mut later = draft.current.filter(|current| in_chain(*current).is_none());
+    while let Some(id) = later {
+        let Some(run) = kept(draft, id)?.filter(|run| first_run(&run.state) == first_run(forked)) else { break };
+        check_length(&way)?;
+        way.push((id, reset::stretch(run)));
+        let start = &run.state.execution.start;
+        later = RunId::parse(&start.attributes.continued_execution_run_id).ok();
+        if let Some(before) = later.and_then(in_chain) {
+            // A run closes in the transaction that begins the next one, so both have the same version.
+            let Some(branch) = lost_branch(before, start.version) else { break };
+            way.push((before.run.run, branch));
+            way.reverse();
+            return Ok(way);
+        }
+    }
+    Ok(Chain::new())
+}
+
+/// What a losing branch that ended under a version has and the current one has not.
+fn lost_branch(state: &MutableState, version: FailoverVersion) -> Option<Stretch> {
+    let current = &state.histories.current().versions;
+    let ends_so = state.histories.all().iter().filter(|history| history.versions.last().version == version);
+    let lost = ends_so.max_by_key(|history| history.versions.last().event_id)?;
+    let shared = lost.versions.lowest_common_ancestor(current).map_or(EventId::NONE, |item| item.event_id);
+    let (first, end) = (shared.next(), lost.versions.last().event_id.next());
+    (first < end).then(|| Stretch { branch: lost.branch.clone(), first, end })
+}
+
+/// A run, unless it was removed after its retention. A deleted run is gone, too, though it may still be stored.
+fn kept<'a>(draft: &'a Draft<'_>, id: RunId) -> Result<Option<&'a Run>, Obstacle> {
+    match draft.runs.get(&id) {
+        Some(run) => Ok((!run.state.local.is_deleted).then_some(run)),
+        None if draft.absent.contains(&id) => Ok(None),
+        None => Err(Obstacle::Needs(Need::Run(id))),
+    }
+}
+
+fn add(draft: &Draft<'_>, chain: &mut Chain, id: RunId, stretch: Stretch) -> Result<(), Obstacle> {
+    check_length(chain)?;
+    let changes = &draft.runs[&id].changes;
+    if !changes.batches.is_empty() || !changes.events.is_empty() {
+        return Err(Obstacle::Unwritten);
+    }
+    if !draft.read.contains_key(&stretch) {
+        return Err(Obstacle::Needs(Need::Stretch(stretch)));
+    }
+    chain.push((id, stretch));
+    Ok(())
+}
+
+/// Refuse a chain that has no room for another run.
+fn check_length(chain: &Chain) -> Result<(), Obstacle> {
+    if chain.len() < LONGEST_CHAIN {
+        return Ok(());
+    }
+    Err(Obstacle::Refused(Failure::FailedPrecondition(format!(
+        "more than {LONGEST_CHAIN} runs followed the one to be reset: exclude signals and updates, or reset a later run"
+    ))))
+}
+
+/// The most runs whose histories are read and held for one reset.
+const LONGEST_CHAIN: usize = 200;
