@@ -1,14 +1,15 @@
 //! Whether this cluster may answer for a namespace that is active here by its own record.
 //!
 //! Where a quorum decides that, another cluster may have taken the namespace over without this one knowing. So it is asked
-//! before a call is handled, and again before the answer leaves.
+//! before a call is handled, and again before the answer leaves. A call that only looks needs no lease, but it is never told
+//! that something is missing by a cluster without one.
 
 use std::{sync::Arc, time::Duration};
 
 use authorization::Role;
 use replicator::{io::Failure, namespace::Namespace, version::ClusterName};
 use tokio::time::{Instant, sleep};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::{
     errors::Error,
@@ -47,6 +48,24 @@ impl Frontend {
         }
     }
 
+    /// Refuse if another cluster is known to have the namespace. The record says so only when that is stored, which takes long
+    /// if the store is why the namespace has left.
+    pub(crate) fn check_holder(&self, namespace: &Namespace) -> Result<(), Error> {
+        match self.check_lease(namespace) {
+            Err(elsewhere @ Error::Refused(_)) => Err(elsewhere),
+            _ => Ok(()),
+        }
+    }
+
+    /// What a caller is told of a look that failed. What is missing here may have begun elsewhere, and SDKs do not ask again.
+    pub(crate) fn doubt(&self, namespace: &Namespace, error: Error) -> Error {
+        let is_missing = match &error {
+            Error::Status(status) => status.code() == Code::NotFound,
+            error => matches!(error, Error::Refused(Failure::NotFound(_))),
+        };
+        if is_missing { self.check_lease(namespace).err().unwrap_or(error) } else { error }
+    }
+
     /// Refuse if this cluster may not answer, or not any more.
     pub(crate) fn check_lease(&self, namespace: &Namespace) -> Result<(), Error> {
         (self.lease)(namespace).map_err(|NoLease { active, text }| match active {
@@ -63,3 +82,63 @@ impl Frontend {
 /// How long a caller waits for a namespace that is just moving.
 const PATIENCE: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use metadata::{PeerChannel, Signature};
+    use proto::temporal::api::{common::v1::WorkflowExecution, workflowservice::v1 as api};
+    use replicator::io::Response;
+
+    use super::*;
+    use crate::{
+        Policy,
+        fake::{FakeRun, FakeShards, World, namespace, serve},
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn a_look_goes_where_the_quorum_has_the_namespace_before_the_record_says_so() {
+        assert_eq!(events(&left(Policy::AllApis, Some("b")), "").await, Ok(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cluster_without_a_lease_shows_what_it_has_and_calls_nothing_missing() {
+        let world = left(Policy::AllApis, None);
+        assert_eq!(events(&world, "").await, Ok(2));
+        assert_eq!(events(&world, UNKNOWN_RUN).await, Err(Code::Unavailable));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_look_that_is_never_forwarded_is_answered_as_a_standby_does() {
+        let world = left(Policy::SelectedApis, Some("b"));
+        assert_eq!(events(&world, "").await, Ok(2));
+        assert_eq!(events(&world, UNKNOWN_RUN).await, Err(Code::NotFound));
+    }
+
+    const UNKNOWN_RUN: &str = "00000000-0000-4000-8000-000000000099";
+
+    /// Cluster a, which is active by its record and has no lease. Its run has two events; that of b has three.
+    fn left(policy: Policy, active: Option<&'static str>) -> World {
+        let shards = |batches: &str| {
+            let shards = FakeShards::new(|_, _| Ok(Response::Done));
+            shards.put(FakeRun { batches: batches.into(), ..Default::default() });
+            shards
+        };
+        let b = World::new("b", shards("1-2 3-3"), policy, Arc::new(|_| None));
+        b.namespaces.put(Namespace { active: "b".into(), ..namespace("orders") });
+        let to_b = PeerChannel::new(serve(b.service()), Signature::new("a".into(), Arc::new(|_, _| {})));
+        let peers = Arc::new(move |_: &ClusterName| Some(to_b.clone()));
+        let lease = Arc::new(move |_: &Namespace| Err(NoLease { active: active.map(Into::into), text: String::new() }));
+        let a = World::leased("a", shards("1-2"), (policy, peers), Arc::new(|_, _| None), lease);
+        a.namespaces.put(namespace("orders"));
+        a
+    }
+
+    async fn events(world: &World, run: &str) -> Result<usize, Code> {
+        let execution = Some(WorkflowExecution { workflow_id: "w".into(), run_id: run.into() });
+        let request =
+            api::GetWorkflowExecutionHistoryRequest { namespace: "orders".into(), execution, ..Default::default() };
+        let answer: api::GetWorkflowExecutionHistoryResponse =
+            world.call("GetWorkflowExecutionHistory", &request, &[], None).await.map_err(|status| status.code())?;
+        Ok(answer.history.unwrap_or_default().events.len())
+    }
+}

@@ -188,8 +188,15 @@ impl Frontend {
     /// Answer a call here.
     pub(crate) async fn here(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         check_state(caller.rpc, namespace)?;
-        if !caller.rpc.needs_lease() || !namespace.is_active_in(&self.about.cluster) {
-            return self.handle(caller, Some(namespace)).await;
+        let is_active = namespace.is_active_in(&self.about.cluster);
+        if !caller.rpc.needs_lease() || !is_active {
+            // Who would be sent to the active cluster expects what that one has.
+            let expects_news = is_active && self.may_forward(caller);
+            if expects_news {
+                self.check_holder(namespace)?;
+            }
+            let answer = self.handle(caller, Some(namespace)).await;
+            return answer.map_err(|error| if expects_news { self.doubt(namespace, error) } else { error });
         }
         // A poll waits anyway.
         if !caller.rpc.is_poll {
