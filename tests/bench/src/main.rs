@@ -8,6 +8,7 @@ mod applications;
 mod archival;
 mod authorization;
 mod catch_up;
+mod checkpoint;
 mod confirmed;
 mod conflict;
 mod crowd;

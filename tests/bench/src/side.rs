@@ -7,7 +7,7 @@ use serde::Serialize;
 use tests::server::{ON_DISK, Server};
 
 use crate::{
-    Options,
+    Options, checkpoint,
     load::{Load, Outcome, percentile},
     usage::Usage,
     worker::Place,
@@ -55,12 +55,15 @@ pub(crate) fn measure(side: Side, options: &Options) -> anyhow::Result<Figures> 
         runtime.block_on(Load { place, workflows, concurrency }.run(address))
     };
     run("warm-up".to_owned(), options.warm_up, 10)?;
+    let checkpoint = || runtime.block_on(checkpoint::all(server.folder()));
+    checkpoint()?;
     let mut levels = Vec::new();
     for &concurrency in &options.concurrency {
         let workflows = if concurrency == 1 { options.sequential } else { options.workflows };
         let before = Usage::of(process)?;
         let outcome = run(format!("bench-{concurrency}"), workflows, concurrency)?;
-        let used = Usage::of(process)?.since(before);
+        let mut used = Usage::of(process)?.since(before);
+        used.bytes_written += checkpoint()?;
         levels.push(Level::of(concurrency, &outcome, used));
     }
     let peak_megabytes = Usage::of(process)?.peak_bytes / 1e6;

@@ -1,0 +1,35 @@
+//! What a server has put off writing.
+//!
+//! SQLite writes a page to its log first, and to the database when the log is full. A load of a second fills the log once
+//! or not at all. So the bytes of a server alone differ by a quarter with how full the log was before.
+
+use std::{fs, path::Path, process};
+
+use anyhow::{Context, ensure};
+use sqlx::{Connection as _, Row as _, SqliteConnection, sqlite::SqliteConnectOptions};
+
+use crate::usage::Usage;
+
+/// Move the logs of all databases in a server's folder into their databases. Answers how many bytes that wrote.
+pub(crate) async fn all(folder: &Path) -> anyhow::Result<f64> {
+    let before = Usage::of(process::id())?;
+    let mut folders = vec![folder.to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder)? {
+            let path = entry?.path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if let Some(database) = path.to_str().and_then(|path| path.strip_suffix("-wal")) {
+                one(database).await.with_context(|| format!("checkpoint of {database}"))?;
+            }
+        }
+    }
+    Ok(Usage::of(process::id())?.since(before).bytes_written)
+}
+
+async fn one(database: &str) -> anyhow::Result<()> {
+    let mut connection = SqliteConnection::connect_with(&SqliteConnectOptions::new().filename(database)).await?;
+    let outcome = sqlx::query("PRAGMA wal_checkpoint(RESTART)").fetch_one(&mut connection).await?;
+    ensure!(!outcome.try_get::<bool, _>("busy")?, "the server is still busy with it");
+    Ok(connection.close().await?)
+}
