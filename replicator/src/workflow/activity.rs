@@ -144,9 +144,7 @@ impl Activities {
         at: At,
         attributes: &ActivityTaskScheduledEventAttributes,
     ) -> Result<(), Reason> {
-        // An earlier command may have cancelled an activity of the same name, whose end is written after all commands.
-        let namesake = self.by_id(&attributes.activity_id);
-        if namesake.is_some_and(|activity| activity.started.is_some() || activity.cancel_requested.is_none()) {
+        if self.by_id(&attributes.activity_id).is_some_and(|namesake| !namesake.leaves_its_id()) {
             return Err("an activity of this id is pending");
         }
         self.by_id.insert(attributes.activity_id.clone(), at.event);
@@ -254,6 +252,12 @@ impl Activities {
 }
 
 impl Activity {
+    /// Whether another activity may have its id before its end is written: an earlier command cancelled it, and no worker
+    /// had it. That end comes after all commands.
+    pub(super) fn leaves_its_id(&self) -> bool {
+        self.started.is_none() && self.cancel_requested.is_some()
+    }
+
     fn new(at: At, attributes: Arc<ActivityTaskScheduledEventAttributes>) -> Self {
         Self {
             version: at.version,

@@ -32,8 +32,7 @@ impl Completion<'_, '_> {
             self.transition.limits.blob,
         )?;
         let namesake = state.activities.by_id(&command.activity_id);
-        // An activity that no worker had, and that an earlier command cancelled, is over.
-        if namesake.is_some_and(|activity| !activity.is_closing || activity.started.is_some()) {
+        if namesake.is_some_and(|activity| !activity.is_closing || !activity.leaves_its_id()) {
             let detail = format!(
                 "invalid history builder state for action: add-activitytask-scheduled-event, ActivityID: {}",
                 command.activity_id
