@@ -176,9 +176,16 @@ pub fn give_messages(
     for (origin, event) in messages.into_iter().filter(|(origin, _)| seen.insert(*origin)) {
         match event.attributes.as_ref().and_then(event::of_tie) {
             Some((begun, news)) => give_news(draft, id, begun, news, event),
+            None if is_shared(draft, id, finish, origin) => {}
             None => give_message(draft, id, origin, &event),
         }
     }
+}
+
+/// Whether the new run has an input before the place of the reset. After a conflict, a later run can have got that again.
+fn is_shared(draft: &Draft<'_>, id: RunId, finish: EventId, origin: Origin) -> bool {
+    let state = &draft.runs[&id].state;
+    origin.event < finish && state.is_own(origin) || state.reapplied.table.get(&origin) == Some(&Knowledge::OnBranch)
 }
 
 /// Another workflow had answered, or a child had ended. The new run hears of it, too.
@@ -220,10 +227,7 @@ fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &Histor
         }
         attributes => event::brings_update(attributes).is_some_and(|id| transition.update_known(id)),
     };
-    // After a conflict, a later run can have inputs of the events before the place.
-    let state = &transition.run.state;
-    let is_shared = state.is_own(origin) || state.reapplied.table.get(&origin) == Some(&Knowledge::OnBranch);
-    if !is_known && !is_shared {
+    if !is_known {
         transition.receive(again(attributes), meta);
     }
 }
