@@ -3,7 +3,7 @@
 //!
 //! All of it follows from events, so every cluster has it. The active one calls the other workflows (`errand.rs`).
 
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 
 use bytes::Bytes;
 use prost::Message;
@@ -88,6 +88,11 @@ pub struct Child {
 }
 
 impl Child {
+    /// Its namespace and workflow id.
+    fn name(&self) -> (String, String) {
+        (self.attributes.namespace_id.clone(), self.attributes.workflow_id.clone())
+    }
+
     /// A child that has not started.
     #[must_use]
     pub fn to_start(attributes: StartChildWorkflowExecutionInitiatedEventAttributes) -> Self {
@@ -284,9 +289,20 @@ impl Kind for Ties {
 
     /// Children are closed as the workflow asked for it. What was sent to others still gets there.
     fn abandon(&mut self) {
+        // A child cannot start under the id of one that runs. If that one has another version, it would be taken for the twin
+        // of a losing branch, and closed in its place.
+        let started = self.table.iter().filter_map(|(_, tie)| match &tie.what {
+            What::Child(child) if child.started.is_some() => Some((child.name(), tie.version)),
+            _ => None,
+        });
+        let taken: BTreeMap<_, _> = started.collect();
         for key in self.table.keys().copied().collect::<Vec<_>>() {
             let is_over = self.table.get(&key).is_some_and(|tie| match &tie.what {
-                What::Child(child) => child.attributes.parent_close_policy() == ParentClosePolicy::Abandon,
+                What::Child(child) => {
+                    child.attributes.parent_close_policy() == ParentClosePolicy::Abandon
+                        || child.started.is_none()
+                            && taken.get(&child.name()).is_some_and(|other| *other != tie.version)
+                }
                 _ => tie.is_answered,
             });
             if is_over {
