@@ -48,6 +48,9 @@ pub(crate) struct Conversations {
     /// Play them without faults, and write what is seen into their files.
     #[arg(long, requires = "files")]
     pub(crate) record: bool,
+    /// Play conversations that seeds draw, in the place of written ones.
+    #[arg(long, conflicts_with = "files")]
+    pub(crate) drawn: bool,
     /// So many seeds.
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub(crate) seeds: u64,

@@ -18,4 +18,6 @@ mod steps;
 mod faults;
 mod play;
 
+pub mod drawn;
+
 pub use play::{of_seed, record};

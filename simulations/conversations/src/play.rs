@@ -102,7 +102,7 @@ fn play(conversation: &Conversation, mut random: Option<Random>, observe: Observ
 }
 
 /// In the end all clusters have the same runs, and list them alike.
-fn agree(stage: &mut Stage) -> Result<()> {
+pub(crate) fn agree(stage: &mut Stage) -> Result<()> {
     stage.join_all();
     stage.wait(Duration::from_millis(333));
     let complaint = stage.sights.take().into_iter().find(|line| line.contains("has another state"));
@@ -126,7 +126,7 @@ fn agree(stage: &mut Stage) -> Result<()> {
 }
 
 /// A text without the numbers that faults may change.
-fn steady(text: &str) -> String {
+pub(crate) fn steady(text: &str) -> String {
     text.split('~').map(|part| part.trim_start_matches(|sign: char| sign.is_ascii_digit())).collect()
 }
 

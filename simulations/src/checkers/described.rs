@@ -132,10 +132,12 @@ fn check_pending(told: &DescribeWorkflowExecutionResponse, state: &MutableState,
             (&told.activity_id, &told.activity_type),
             (&known.scheduled.activity_id, &known.scheduled.activity_type),
         )?;
+        // No event tells that an operator changed its options.
+        let options = if stored.control.changes == 0 { known.scheduled } else { &stored.attributes };
         same(
             "its attempts",
             Some(told.maximum_attempts),
-            known.scheduled.retry_policy.as_ref().map(|policy| policy.maximum_attempts),
+            options.retry_policy.as_ref().map(|policy| policy.maximum_attempts),
         )?;
         same(
             "whether it is to stop",

@@ -317,7 +317,7 @@ fn state_of(store: &Store, run: &RunKey) -> Result<MutableState, Finding> {
 
 /// Whether workers decide what a run does. Schedules, batch jobs and the like have histories of their own kind.
 fn is_ordinary(state: &MutableState) -> bool {
-    state.run.workflow.workflow.as_str().starts_with("order-")
+    !state.run.workflow.workflow.as_str().starts_with("temporal-sys-")
 }
 
 /// Looks after one promise.
@@ -393,6 +393,22 @@ impl Checkers {
         ])
     }
 
+    /// Those of stores, and all others that hold whatever workflows do.
+    #[must_use]
+    pub fn of_any_workflow() -> Self {
+        let mut checkers = Self::of_stores(true);
+        checkers.0.extend::<[Box<dyn Checker + Send>; 7]>([
+            Box::new(branches::Branches),
+            Box::new(dispatched::Dispatched),
+            Box::new(described::Described::default()),
+            Box::new(given_again::GivenAgain::default()),
+            Box::new(listed::Listed::default()),
+            Box::new(retried::Retried::default()),
+            Box::new(unstuck::Unstuck),
+        ]);
+        checkers
+    }
+
     /// Look at something.
     ///
     /// # Errors
@@ -405,7 +421,11 @@ impl Checkers {
     }
 
     /// Look at what a cluster has decided about a run, with its history.
-    pub(crate) fn decided(
+    ///
+    /// # Errors
+    ///
+    /// The promise that it breaks, and how.
+    pub fn decided(
         &mut self,
         before: Option<&MutableState>,
         after: &MutableState,

@@ -153,7 +153,8 @@ impl<'a> Replay<'a> {
                 (a.scheduled_event_id, a.started_event_id)
             }
             E::WorkflowTaskFailedEventAttributes(a) => {
-                if a.cause() == WorkflowTaskFailedCause::ResetWorkflow {
+                // A worker may name any cause.
+                if a.cause() == WorkflowTaskFailedCause::ResetWorkflow && !a.new_run_id.is_empty() {
                     let timeout = duration(self.start()?.workflow_execution_timeout.as_ref());
                     self.begin((now, now), self.expires[1].map(|_| now + timeout))?;
                 }
@@ -214,11 +215,12 @@ impl<'a> Replay<'a> {
             }
             E::WorkflowPropertiesModifiedEventAttributes(a) => {
                 self.memo.extend(a.upserted_memo.iter().flat_map(|memo| &memo.fields));
+                self.memo.retain(|_, value| !is_nothing(value));
                 a.workflow_task_completed_event_id
             }
             E::UpsertWorkflowSearchAttributesEventAttributes(a) => {
                 self.attributes.extend(a.search_attributes.iter().flat_map(|all| &all.indexed_fields));
-                self.attributes.retain(|_, value| value.data != "[]");
+                self.attributes.retain(|_, value| !is_nothing(value));
                 a.workflow_task_completed_event_id
             }
             E::MarkerRecordedEventAttributes(a) => a.workflow_task_completed_event_id,
@@ -391,6 +393,11 @@ impl<'a> Replay<'a> {
     pub(super) fn status(&self) -> Status {
         self.close.map_or(if self.is_paused { Status::Paused } else { Status::Running }, |(status, _)| status)
     }
+}
+
+/// Whether a value says that its key is to go.
+fn is_nothing(value: &Payload) -> bool {
+    value.data == "[]" || value.metadata.get("encoding").is_some_and(|encoding| encoding == "binary/null")
 }
 
 const PENDING: &str = "what it ends is pending";

@@ -64,6 +64,7 @@ use crate::{
 
 pub use calls::peer_history;
 pub use endings::Ending;
+pub use storage::is_decided_here;
 
 use calls::{Call, CallId};
 use clients::Order;

@@ -266,7 +266,8 @@ impl std::fmt::Display for Summary<'_> {
 }
 
 /// Whether a transaction has news of a run for all peers. One that follows a peer has none.
-fn is_decided_here(cluster: usize, transaction: &Transaction, run: &RunKey) -> bool {
+#[must_use]
+pub fn is_decided_here(cluster: usize, transaction: &Transaction, run: &RunKey) -> bool {
     transaction.tasks.iter().any(|task| match &task.kind {
         TaskKind::Replication(ReplicationTask::History(stretch)) if stretch.to.is_none() => {
             task.run == *run || stretch.new_run.as_ref().is_some_and(|(next, _)| *next == run.run)

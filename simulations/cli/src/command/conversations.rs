@@ -10,6 +10,7 @@ use crate::{Verdict, args::Conversations};
 pub(crate) fn conversations(args: &Conversations, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let wrong = match args.record {
         true => args.files.iter().map(|file| record(file, out)).sum::<anyhow::Result<_>>()?,
+        false if args.drawn => play_drawn(args, out)?,
         false => play(args, out)?,
     };
     Ok(if wrong == 0 { Verdict::Kept } else { Verdict::Broken })
@@ -33,6 +34,22 @@ fn play(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
     }
     writeln!(out, "{played} seeds of {} conversations, {} went otherwise", all.len(), wrong.len())?;
     Ok(wrong.len())
+}
+
+/// Answers how many drawn conversations broke a promise.
+fn play_drawn(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
+    let (mut wrong, mut played) = (0, 0);
+    for seed in args.from..args.from.saturating_add(args.seeds) {
+        played += 1;
+        let Some(violation) = conversations::drawn::of_seed(seed, false).violation else { continue };
+        wrong += 1;
+        writeln!(out, "seed {seed}: {}\n", violation.finding.text)?;
+        if !args.keep_going {
+            break;
+        }
+    }
+    writeln!(out, "{played} drawn conversations, {wrong} broke a promise")?;
+    Ok(wrong)
 }
 
 /// Answers how many conversations could not be played to their end.

@@ -25,7 +25,9 @@ use crate::{Verdict, args::Mutants, farm};
 enum Finder {
     /// Worlds broke this promise, or could not go on.
     Worlds(String),
-    /// A conversation went otherwise.
+    /// A drawn conversation broke a promise.
+    DrawnConversations,
+    /// A written conversation went otherwise.
     Conversations,
     /// Unit tests failed.
     Tests,
@@ -72,7 +74,11 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     for (number, trial) in all_at_once(&reached, &trials, jobs)? {
         found.insert(number, of_worlds(&trial, &sound));
     }
-    // Each of them once without faults, and once with.
+    let drawn = format!("conversations --drawn --from={seed} --seeds={}", args.seeds);
+    let drawn = drawn.split(' ').map(String::from).collect();
+    let drawn = Trials::new(&worlds.program, drawn, &folder.join("drawn"), worlds.patience())?;
+    try_survivors(&mut found, &drawn, jobs, &Finder::DrawnConversations)?;
+    // Each written one once without faults, and once with.
     let talks = ["conversations".into(), format!("--seeds={}", 2 * conversations::script::ALL.len())];
     let talks = Trials::new(&worlds.program, talks.into(), &folder.join("conversations"), worlds.patience())?;
     try_survivors(&mut found, &talks, jobs, &Finder::Conversations)?;
@@ -192,13 +198,16 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
     let count = |is_meant: fn(&Finder) -> bool| found.values().filter(|finder| is_meant(finder)).count();
     let (worlds, tests) = (count(|by| matches!(by, Finder::Worlds(_))), count(|by| *by == Finder::Tests));
     let (talks, all) = (count(|by| *by == Finder::Conversations), mutants.len().max(1));
+    let drawn = count(|by| *by == Finder::DrawnConversations);
     let percent = |part: usize| part * 100 / all;
     writeln!(
         out,
-        "\n{} mutants: drawn worlds find {worlds}, conversations {talks} more ({} % by the simulator), unit tests {tests} more ({} % in all)",
+        "\n{} mutants: drawn worlds find {worlds}, drawn conversations {drawn} more ({} % without written answers), \
+         written conversations {talks} more ({} % by the simulator), unit tests {tests} more ({} % in all)",
         mutants.len(),
-        percent(worlds + talks),
-        percent(worlds + talks + tests)
+        percent(worlds + drawn),
+        percent(worlds + drawn + talks),
+        percent(worlds + drawn + talks + tests)
     )?;
     let mut promises: BTreeMap<&str, usize> = BTreeMap::new();
     for finder in found.values() {
@@ -210,7 +219,8 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
         writeln!(out, "{count:>5}  {promise}")?;
     }
     for (title, is_meant) in [
-        ("Found by conversations, and by no drawn world", Finder::Conversations),
+        ("Found by drawn conversations, and by no drawn world", Finder::DrawnConversations),
+        ("Found by written conversations, and by nothing that is drawn", Finder::Conversations),
         ("Found by unit tests alone", Finder::Tests),
         ("No promise broken, though worlds took another course", Finder::Nobody(Effect::OtherCourse)),
         ("No promise broken, and every world took the same course", Finder::Nobody(Effect::SameCourse)),

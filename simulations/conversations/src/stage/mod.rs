@@ -35,6 +35,8 @@ pub(crate) struct Stage {
     pub(crate) settings: Settings,
     pub(crate) sights: Sights,
     pub(crate) checkers: Checkers,
+    /// Whether the checkers also see decisions and offers. Written conversations may spoil what these rest on.
+    pub(crate) is_strict: bool,
     /// Requests without an answer, each with its cluster.
     pub(crate) callers: BTreeMap<RequestId, (usize, Caller)>,
     /// Answers to steps, for workers to take their tasks from.
@@ -98,6 +100,7 @@ impl Stage {
             settings: Settings::default(),
             sights: Sights::default(),
             checkers: Checkers::of_stores(true),
+            is_strict: false,
             callers: BTreeMap::new(),
             replies: Vec::new(),
             is_directed: false,

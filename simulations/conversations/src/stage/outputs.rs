@@ -8,9 +8,9 @@ use replicator::io::{
     Response, StreamEvent, StreamKey, StreamRole, Transaction, VisibilityWrite,
 };
 use simulations::{
-    checkers::Seen,
+    checkers::{Finding, Seen},
     trace::{name, number},
-    world::peer_history,
+    world::{is_decided_here, peer_history},
 };
 
 use super::{Caller, SHARD, Stage, id_of, number_of};
@@ -89,7 +89,14 @@ impl Stage {
             Output::Load(id, load) => self.read(at, id, load, fault.as_deref()),
             Output::Reply(id, reply) => self.answer(id, *reply),
             Output::Frame(key, frame) => self.send(at, key, frame, fault.as_deref()),
-            Output::Dispatch(offer) => drop(here.offers.insert((offer.run.clone(), offer.scheduled), offer)),
+            Output::Dispatch(offer) => {
+                if self.is_strict {
+                    let state = here.state(&offer.run);
+                    let seen = Seen::Dispatched { cluster: at, dispatch: &offer, state: state.as_ref() };
+                    insist(self.checkers.see(&seen));
+                }
+                here.offers.insert((offer.run.clone(), offer.scheduled), offer);
+            }
             Output::Withdraw(run, scheduled) => drop(here.offers.remove(&(run, scheduled))),
             Output::Outbound(id, request) => drop(here.outbound.insert(id, *request)),
             Output::Archive(key, run) => here.shard.handle_archived(now, run.workflow.namespace, key, fault.is_none()),
@@ -128,6 +135,8 @@ impl Stage {
 
     fn commit(&mut self, at: usize, transaction: &Transaction) -> CommitOutcome {
         let here = &mut self.clusters[at];
+        let states = transaction.runs.iter().filter(|_| self.is_strict).filter_map(|write| here.state(&write.run));
+        let before: Vec<_> = states.collect();
         let outcome = here.store.write(transaction);
         if outcome != CommitOutcome::Committed {
             return outcome;
@@ -146,8 +155,9 @@ impl Stage {
             here.lists.insert(record.run.clone(), (**record).clone());
         }
         let seen = Seen::Committed { cluster: at, transaction, runs: &runs, store: &here.store };
-        if let Err((promise, finding)) = self.checkers.see(&seen) {
-            panic!("{promise}: {}", finding.text);
+        insist(self.checkers.see(&seen));
+        for after in runs.iter().filter(|after| self.is_strict && is_decided_here(at, transaction, &after.run)) {
+            insist(self.checkers.decided(before.iter().find(|old| old.run == after.run), after, &here.store));
         }
         outcome
     }
@@ -197,6 +207,13 @@ impl Stage {
         let role = if key.role == StreamRole::Source { StreamRole::Target } else { StreamRole::Source };
         let key = StreamKey { cluster: id_of(at), shard: SHARD, role };
         self.clusters[to].shard.handle_stream(self.now, key, StreamEvent::Frame(frame));
+    }
+}
+
+/// A broken promise ends the conversation.
+fn insist(judged: Result<(), (&str, Finding)>) {
+    if let Err((promise, finding)) = judged {
+        panic!("{promise}: {}", finding.text);
     }
 }
 

@@ -123,8 +123,9 @@ impl Speakers {
                 } else {
                     self.aim(word)?
                 }
-                self.step(step)?;
+                let outcome = self.step(step);
                 (self.at, self.workflow, self.run) = before;
+                outcome?;
             }
             "repeat" => {
                 for round in 1..=word.parse::<usize>()? {

@@ -88,9 +88,9 @@ impl Speakers {
             ("time", _) => self.task()?.claim.started_time = self.stage.now + Duration::from_secs(1),
             _ => bail!("a token has no {part}"),
         }
-        self.step(step)?;
+        let outcome = self.step(step);
         (self.tasks, self.attempt) = before;
-        Ok(())
+        outcome
     }
 
     /// A call about the attempt that was taken last, or about the activity whose id it names.

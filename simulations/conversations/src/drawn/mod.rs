@@ -1,0 +1,192 @@
+//! Conversations that a seed draws. Nobody has written down their answers.
+//!
+//! Each is played twice: without faults, and with some. Both times the checkers have to be content, and the clusters have to
+//! agree in the end. Until a namespace moves, no fault may change an answer.
+
+mod mix;
+
+use std::{sync::LazyLock, time::Duration};
+
+use simulations::{
+    checkers::{Checkers, Finding, Violation},
+    coverage::Coverage,
+    plan::BEGIN,
+    random::Random,
+    run::guarded,
+    trace::{Place, Trace},
+    world::Outcome,
+};
+
+use self::mix::Stock;
+use crate::{
+    faults::{self, Bears},
+    play::{agree, steady},
+    script::{ALL, Conversation, Step},
+    stage::Cluster,
+    steps::Speakers,
+};
+
+const PROMISE: &str = "no fault changes an answer, and clusters agree, whatever is said to them";
+
+/// What clusters report when they cannot follow each other.
+const COMPLAINTS: [&str; 3] = ["has another state", "quarantines", "cannot send"];
+
+static STOCK: LazyLock<Stock> = LazyLock::new(|| Stock::of(&ALL));
+
+/// Play the conversation that a seed draws. If it breaks a promise, the finding has the fewest steps that do.
+#[must_use]
+pub fn of_seed(seed: u64, keeps_lines: bool) -> Outcome {
+    let mut random = Random::of(seed, "drawn conversation", 0);
+    let steps = STOCK.draw(&mut random);
+    let turns: Vec<_> = steps.into_iter().map(|says| Turn { says, fault: Some(random.number()) }).collect();
+    let mut trace = Trace::new(BEGIN, keeps_lines);
+    let judged = judge(&turns);
+    for (says, sees) in judged.iter().flatten() {
+        trace.note(BEGIN, Place::World, "step", None, format_args!("{says}: {sees}"));
+    }
+    let finding = judged.err().map(|wrong| Finding::of_all(shrink(turns, wrong).to_string()));
+    Outcome {
+        violation: finding.map(|finding| Violation { at: Duration::ZERO, promise: PROMISE, finding }),
+        coverage: Coverage::default(),
+        elapsed: Duration::ZERO,
+        begin: BEGIN,
+        happenings: trace.count(),
+        hash: trace.hash(),
+        lines: trace.into_lines(),
+        endings: Vec::new(),
+    }
+}
+
+/// A step, and the seed of the fault before it.
+#[derive(Clone)]
+struct Turn {
+    says: String,
+    fault: Option<u64>,
+}
+
+/// Steps with what was seen after each.
+type Transcript = Vec<(String, String)>;
+
+/// How a conversation went wrong.
+struct Wrong {
+    /// Is the same for the same mistake in a shorter conversation.
+    kind: String,
+    text: String,
+    /// The steps so far, with the faults.
+    steps: Vec<String>,
+}
+
+impl std::fmt::Display for Wrong {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}\nafter {}", self.text, self.steps.join(" & "))
+    }
+}
+
+fn judge(turns: &[Turn]) -> Result<Transcript, Wrong> {
+    let calm = perform(turns, None)?;
+    perform(turns, Some(&calm))?;
+    Ok(calm)
+}
+
+/// Play without faults; or with them, if it is known what is seen without.
+fn perform(turns: &[Turn], calm: Option<&Transcript>) -> Result<Transcript, Wrong> {
+    let steps = turns.iter().map(|turn| Step { says: turn.says.clone(), ..Step::default() }).collect();
+    let bears = Bears::of(&Conversation { steps, ..Conversation::default() });
+    let (mut said, mut transcript, mut difference) = (Vec::new(), Transcript::new(), None);
+    let mut all_steps = || {
+        let mut speakers = Speakers::new();
+        speakers.stage.is_directed = bears < Bears::Restarts;
+        (speakers.stage.checkers, speakers.stage.is_strict) = (Checkers::of_any_workflow(), true);
+        // After a conflict it depends on the order of reads which side notices what first.
+        let (mut is_comparable, mut has_admitted) = (Bears::Restarts <= bears, false);
+        for (number, Turn { says, fault }) in turns.iter().enumerate() {
+            // An update that is only admitted is in memory alone. A restart forgets requests that handlers have not seen.
+            let is_fragile = has_admitted || !speakers.stage.clusters[speakers.at].outbound.is_empty();
+            let fault = fault.filter(|_| calm.is_some() && !is_fragile);
+            let fault = fault.and_then(|seed| faults::draw(bears, &speakers, &mut Random::new(seed)));
+            let mut lines = Vec::new();
+            for says in fault.iter().chain([says]) {
+                said.push(says.clone());
+                lines.extend(say(&mut speakers, says));
+            }
+            if let Some(complaint) = lines.iter().find(|line| COMPLAINTS.iter().any(|words| line.contains(words))) {
+                return Err(format!("a cluster complains: {complaint}"));
+            }
+            let seen = lines.join("\n");
+            has_admitted |= seen.contains("Admitted") || says.contains("hang-up");
+            // Much is local to a cluster, such as the attempts of a request to a handler. A restart sends those in another order.
+            is_comparable &= !fault.is_some_and(|fault| fault.starts_with("move")) && !says.contains("handler");
+            let should = calm.filter(|_| is_comparable).map(|calm| &calm[number].1);
+            if let Some(should) = should.filter(|should| steady(should) != steady(&seen)) {
+                return Err(format!("a fault changes an answer: it is\n{seen}\nand without faults\n{should}"));
+            }
+            transcript.push((says.clone(), seen));
+        }
+        // Events behind a started workflow task have not been sent.
+        if speakers.stage.clusters.iter().flat_map(Cluster::states).any(|run| !run.local.buffered.is_empty()) {
+            return Ok(());
+        }
+        agree(&mut speakers.stage).map_err(|apart| format!("clusters differ: {apart}"))
+    };
+    let assertion = guarded(|| difference = all_steps().err());
+    match assertion.or(difference) {
+        Some(text) => Err(Wrong { kind: text.split(':').next().unwrap_or_default().into(), text, steps: said }),
+        None => Ok(transcript),
+    }
+}
+
+/// What is seen of a step. It may be about a run or a task that this conversation does not have.
+fn say(speakers: &mut Speakers, step: &str) -> Vec<String> {
+    speakers.line(step).unwrap_or_else(|mistake| {
+        let mut lines = speakers.stage.sights.take();
+        lines.push(format!("{mistake:#}"));
+        lines
+    })
+}
+
+/// Leave out steps and faults for as long as the same goes wrong.
+fn shrink(mut turns: Vec<Turn>, mut wrong: Wrong) -> Wrong {
+    loop {
+        let before = wrong.steps.len();
+        for place in (0..turns.len()).rev() {
+            let (mut without_step, mut without_fault) = (turns.clone(), turns.clone());
+            without_step.remove(place);
+            without_fault[place].fault = None;
+            let fails = |fewer: Vec<Turn>| Some((judge(&fewer).err().filter(|same| same.kind == wrong.kind)?, fewer));
+            if let Some(smaller) = fails(without_step).or_else(|| fails(without_fault)) {
+                (wrong, turns) = smaller;
+            }
+        }
+        if before <= wrong.steps.len() {
+            return wrong;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drawn_conversations_keep_their_promises() {
+        let broken =
+            (0..60).filter_map(|seed| Some(format!("seed {seed}: {}", of_seed(seed, false).violation?.finding.text)));
+        assert_eq!(broken.collect::<Vec<_>>(), [""; 0]);
+    }
+
+    #[test]
+    fn the_same_seed_draws_the_same_conversation() {
+        assert_eq!(of_seed(7, false).hash, of_seed(7, false).hash);
+        assert_ne!(of_seed(7, false).hash, of_seed(8, false).hash);
+    }
+
+    #[test]
+    fn a_finding_has_only_the_steps_that_matter() {
+        let steps = ["start", "signal one", "wait 1s", "spoil frames meridian.state_digest=1", "offers", "signal two"];
+        let turns = steps.map(|says| Turn { says: says.into(), fault: None }).to_vec();
+        let wrong = judge(&turns).expect_err("the clusters differ");
+        let smallest = shrink(turns, wrong);
+        assert_eq!(smallest.kind, "a cluster complains");
+        assert_eq!(smallest.steps, ["start", "wait 1s", "spoil frames meridian.state_digest=1", "signal two"]);
+    }
+}
