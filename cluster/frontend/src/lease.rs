@@ -1,8 +1,8 @@
 //! Whether this cluster may answer for a namespace that is active here by its own record.
 //!
 //! Where a quorum decides that, another cluster may have taken the namespace over without this one knowing. So it is asked
-//! before a call is handled, and again before the answer leaves. A call that only looks needs no lease, but it is never told
-//! that something is missing by a cluster without one.
+//! before a call is handled, and again before the answer leaves. A read needs no lease. But if it may be forwarded, a
+//! cluster without a lease does not answer it with NOT_FOUND.
 
 use std::{sync::Arc, time::Duration};
 
@@ -48,8 +48,8 @@ impl Frontend {
         }
     }
 
-    /// Refuse if another cluster is known to have the namespace. The record says so only when that is stored, which takes long
-    /// if the store is why the namespace has left.
+    /// Refuse if another cluster is known to have the namespace. The quorum knows that before the namespace's record does:
+    /// the record needs a write, and the store may be down.
     pub(crate) fn check_holder(&self, namespace: &Namespace) -> Result<(), Error> {
         match self.check_lease(namespace) {
             Err(elsewhere @ Error::Refused(_)) => Err(elsewhere),
@@ -57,7 +57,7 @@ impl Frontend {
         }
     }
 
-    /// What a caller is told of a look that failed. What is missing here may have begun elsewhere, and SDKs do not ask again.
+    /// The error of a read that failed. A run that is missing here may have begun elsewhere, and SDKs do not retry NOT_FOUND.
     pub(crate) fn doubt(&self, namespace: &Namespace, error: Error) -> Error {
         let is_missing = match &error {
             Error::Status(status) => status.code() == Code::NotFound,

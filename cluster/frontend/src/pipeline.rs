@@ -190,7 +190,7 @@ impl Frontend {
         check_state(caller.rpc, namespace)?;
         let is_active = namespace.is_active_in(&self.about.cluster);
         if !caller.rpc.needs_lease() || !is_active {
-            // Who would be sent to the active cluster expects what that one has.
+            // A caller whose read may be forwarded expects what the active cluster has.
             let expects_news = is_active && self.may_forward(caller);
             if expects_news {
                 self.check_holder(namespace)?;

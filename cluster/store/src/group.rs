@@ -228,8 +228,7 @@ impl<C> Queue<C> {
 /// Transactions of a group at most, so that the first of them does not wait for ever.
 const MAX_GROUP: usize = 256;
 
-/// With fewer writers nobody waits. A steady load has fewer at half of what a host sustains, and they do not write again
-/// soon: each group would wait for nothing.
+/// With fewer writers nobody waits. Under a moderate load they do not write again soon, so a group would wait in vain.
 const CROWD: usize = 24;
 
 /// A group of so many waits for no more.
