@@ -126,7 +126,8 @@ impl Draft<'_> {
             run.changes.archive_at = archive_at;
             run.changes.changed = true;
         }
-        request::tell_of_updates(self, id);
+        // Events of another cluster may have ended what callers wait for.
+        request::release_callers(self, id);
     }
 
     /// Runs whose first batch travels with the batch of the run that started them.

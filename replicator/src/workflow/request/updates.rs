@@ -161,7 +161,7 @@ pub(super) fn reject_ignored(run: &mut Run, replies: &mut Vec<(RequestId, Reply)
 
 /// Answer those who wait for what the run's events tell already, because another cluster wrote them. If the run is over,
 /// answer all.
-pub(in crate::workflow) fn tell_of_updates(draft: &mut Draft<'_>, run: RunId) {
+pub(super) fn tell_of_updates(draft: &mut Draft<'_>, run: RunId) {
     let Some(entry) = draft.runs.get_mut(&run) else { return };
     if find::is_running(&entry.state) {
         let known = &entry.state.updates;
