@@ -83,8 +83,8 @@ impl MutableState {
 
     /// Whether a build with an id or a checksum has completed its first task with this event or a later one.
     pub(super) fn names_build_since(&self, event: EventId) -> bool {
-        let newest = self.execution.builds.last();
-        newest.is_some_and(|build| event <= build.event && !(build.id.is_empty() && build.checksum.is_empty()))
+        let mut new = self.execution.builds.iter().rev().take_while(|build| event <= build.event);
+        new.any(|build| !(build.id.is_empty() && build.checksum.is_empty()))
     }
 
     /// What lists find the run by: its builds, and the checksums of older workers.
