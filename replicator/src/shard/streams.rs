@@ -86,7 +86,8 @@ impl Shard {
         let elsewhere: Vec<(NamespaceId, FailoverVersion)> = self
             .namespaces
             .values()
-            .filter(|namespace| namespace.is_replicated() && !namespace.is_active_in(self.topology.current()))
+            // Also those that this cluster is out of: it may be back before the next failover.
+            .filter(|namespace| !namespace.is_active_in(self.topology.current()))
             .filter(|namespace| !self.gates.is_settling(namespace.id))
             .map(|namespace| (namespace.id, namespace.failover_version))
             .collect();
