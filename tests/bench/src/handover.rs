@@ -34,6 +34,9 @@ pub(crate) struct Options {
     /// How many of them at a time, and so many workers of each kind on each side.
     #[arg(long, default_value_t = 50)]
     concurrency: usize,
+    /// Workflows a second while the namespace moves, instead of half of what the pair sustains. Use it to compare two builds.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
     /// Milliseconds between two moves.
     #[arg(long, default_value_t = 1_000)]
     every: u64,
@@ -48,7 +51,7 @@ pub(crate) struct Options {
 /// What was found.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
-    /// What the pair sustains, and half of it: the load of what follows.
+    /// What the pair sustains, and the load of what follows.
     sustained_per_second: f64,
     load_per_second: f64,
     moves: usize,
@@ -105,7 +108,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     register(&a, &b).await?;
     let addresses = [a.address(0).to_owned(), b.address(0).to_owned()];
     let sustained = sustained(&addresses[0], options).await?;
-    let rate = sustained / 2.0;
+    let rate = options.rate.map_or(sustained / 2.0, f64::from);
 
     let place = Place { namespace: NAMESPACE.to_owned(), queue: "moving".to_owned() };
     let signalled: Vec<_> = (0..options.signalled).map(|run| format!("signalled-{run}")).collect();
