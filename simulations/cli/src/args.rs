@@ -57,6 +57,9 @@ pub(crate) struct Conversations {
     /// The first seed.
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     pub(crate) from: u64,
+    /// Seeds of drawn conversations that are not played.
+    #[arg(long, value_name = "SEED", value_delimiter = ',', requires = "drawn", hide = true)]
+    pub(crate) except: Vec<u64>,
     /// Go on after a conversation went otherwise.
     #[arg(long)]
     pub(crate) keep_going: bool,

@@ -39,7 +39,7 @@ pub(crate) fn draw(bears: Bears, speakers: &Speakers, random: &mut Random) -> Op
     }
     let (here, any) = (&speakers.stage.clusters[speakers.at], name(random.index(speakers.stage.clusters.len())));
     Some(match random.below(8) {
-        0..3 if Bears::Failovers <= bears && here.outbound.is_empty() && here.states().all(|run| is_shared(&run)) => {
+        0..3 if Bears::Failovers <= bears && here.outbound.is_empty() && here.states().all(is_shared) => {
             format!("move {} & forget-offers", name(1 - speakers.at))
         }
         3 | 4 if Bears::Restarts <= bears => format!("at {any} restart"),

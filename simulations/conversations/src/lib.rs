@@ -1,5 +1,5 @@
-//! This crate has no model of workflows. It knows what a cluster should answer only from the files in `scripts/`.
-//! Conversations that a seed draws ([`drawn`]) have no written answers; the simulator's checkers judge them.
+//! What a cluster should answer in a written conversation is in the files in `scripts/`. Conversations that a seed draws
+//! ([`drawn`]) have no written answers. The simulator's checkers and the module `rules` judge them.
 //!
 //! A conversation is what clients, workers and operators say to clusters, with everything that they see in return. The
 //! shards are real. Between two steps a seed draws faults that nobody should notice: a restart, an emptied cache, broken
@@ -15,6 +15,8 @@ mod sights;
 mod stage;
 
 mod steps;
+
+mod rules;
 
 mod faults;
 mod play;

@@ -4,26 +4,39 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use proto::temporal::api::{
     enums::v1::{ContinueAsNewInitiator as Initiator, RetryState},
-    history::v1::history_event::Attributes as E,
+    history::v1::{WorkflowExecutionStartedEventAttributes as Started, history_event::Attributes as E},
 };
 use replicator::{
     ids::RunId,
-    time::duration,
+    time::Timestamp,
     workflow::{MutableState, execution::Start},
 };
 
 use super::{
-    Checker, Finding, Replay, Seen, is_ordinary,
-    retried::delay,
+    Checker, Finding, Replay, Seen,
+    cron::Cron,
+    filled::span,
+    is_ordinary,
+    retried::{is_about, next_try},
     verdict::{Verdict, require, same},
 };
-use crate::plan::Plan;
 
 /// How each run was started, as the first cluster stored it.
 pub(super) struct Chained {
     starts: BTreeMap<RunId, Arc<Start>>,
     /// Whether all clusters speak the fields that carry request ids.
     has_ids: bool,
+    /// What a run that has just closed says of the next one.
+    heirs: BTreeMap<RunId, Heir>,
+}
+
+/// How a run follows one that did not continue as new.
+struct Heir {
+    /// When the run before it began.
+    last: Timestamp,
+    /// The wait before a retry. `None`: its schedule repeats it.
+    delay: Option<Duration>,
+    start: Started,
 }
 
 impl Checker for Chained {
@@ -37,15 +50,19 @@ impl Checker for Chained {
                 .iter()
                 .filter(|state| is_ordinary(state))
                 .try_for_each(|state| self.check(state).map_err(|text| Finding::of(&state.run, text))),
-            Seen::Decided { after, replay, .. } => check_end(replay).map_err(|text| Finding::of(&after.run, text)),
+            Seen::Decided { before, after, replay } if before.is_none_or(MutableState::is_open) => {
+                let inherits =
+                    self.heirs.remove(&after.run.run).map_or(Ok(()), |heir| heir.check(&after.execution.start));
+                inherits.and_then(|()| self.check_end(replay)).map_err(|text| Finding::of(&after.run, text))
+            }
             _ => Ok(()),
         }
     }
 }
 
 impl Chained {
-    pub(super) fn new(plan: &Plan) -> Self {
-        Self { starts: BTreeMap::new(), has_ids: !plan.old_wire.contains(&true) }
+    pub(super) fn new(has_ids: bool) -> Self {
+        Self { starts: BTreeMap::new(), has_ids, heirs: BTreeMap::new() }
     }
 
     fn check(&mut self, state: &MutableState) -> Verdict {
@@ -62,8 +79,6 @@ impl Chained {
         let Some((old, new)) = before.map(|before| (&before.attributes, &start.attributes)) else { return Ok(()) };
         same("its first run", &new.first_execution_run_id, &old.first_execution_run_id)?;
         same("its workflow id", &new.workflow_id, &old.workflow_id)?;
-        same("its type", &new.workflow_type, &old.workflow_type)?;
-        same("its queue", &new.task_queue, &old.task_queue)?;
         same("its parent", &new.parent_workflow_execution, &old.parent_workflow_execution)?;
         same("its place in the parent", &new.parent_initiated_event_id, &old.parent_initiated_event_id)?;
         same("its version in the parent", &new.parent_initiated_event_version, &old.parent_initiated_event_version)?;
@@ -71,42 +86,77 @@ impl Chained {
         same("its parent's namespace id", &new.parent_workflow_namespace_id, &old.parent_workflow_namespace_id)?;
         same("its root", &new.root_workflow_execution, &old.root_workflow_execution)?;
         same("its chain's timeout", &new.workflow_execution_timeout, &old.workflow_execution_timeout)?;
-        same("its tasks' timeout", &new.workflow_task_timeout, &old.workflow_task_timeout)?;
-        same("its timeout", duration(new.workflow_run_timeout.as_ref()), duration(old.workflow_run_timeout.as_ref()))?;
         same(
             "whether its chain ends",
             new.workflow_execution_expiration_time.is_some(),
             old.workflow_execution_expiration_time.is_some(),
         )?;
-        require(new.initiator() != Initiator::Unspecified, "it says why it follows")?;
-        if new.initiator() != Initiator::Retry {
-            return same("its attempt", new.attempt, 1);
+        require(new.initiator() != Initiator::Unspecified && new.identity.is_empty(), "it says why it follows")
+    }
+
+    /// A run that ends badly is tried again if its policy and its chain's time allow that. Otherwise its schedule repeats it.
+    fn check_end(&mut self, replay: &Replay<'_>) -> Verdict {
+        let Some((end, now)) = replay.event(replay.events.len() as i64) else { return Ok(()) };
+        let mut start = replay.start()?.clone();
+        let has_time = replay.expires[1].is_none_or(|end| now < end);
+        let retry = |failure| match has_time {
+            true => next_try(start.retry_policy.as_ref(), start.attempt, failure, now, replay.expires[1]),
+            false => Err(RetryState::Timeout),
+        };
+        let (next, retried, is_repeated) = match end {
+            E::WorkflowExecutionCompletedEventAttributes(end) => {
+                (start.last_completion_result, start.continued_failure) = (end.result.clone(), None);
+                (&end.new_execution_run_id, None, true)
+            }
+            E::WorkflowExecutionFailedEventAttributes(end) => {
+                let retried = retry(end.failure.as_ref());
+                start.continued_failure.clone_from(&end.failure);
+                (&end.new_execution_run_id, Some((retried, end.retry_state())), true)
+            }
+            E::WorkflowExecutionTimedOutEventAttributes(end) => {
+                let failure = super::retried::timeout_of_run();
+                let retried = retry(Some(&failure));
+                start.continued_failure = Some(failure);
+                (&end.new_execution_run_id, Some((retried, end.retry_state())), has_time)
+            }
+            _ => return Ok(()),
+        };
+        if let Some((retried, told)) = retried {
+            same("why it is tried again, or not", told, retried.err().unwrap_or(RetryState::InProgress))?;
         }
-        let backoff = duration(new.first_workflow_task_backoff.as_ref());
-        let is_timely = delay(old.retry_policy.as_ref(), old.attempt)
-            .is_some_and(|delay| delay.abs_diff(backoff) < Duration::from_micros(1));
-        require(is_timely && new.continued_failure.is_some(), "it follows a failure as the policy says")?;
-        same("its attempt and input", (new.attempt, &new.input), (old.attempt + 1, &old.input))
+        let delay = retried.and_then(|(retried, _)| retried.ok());
+        let follows = delay.is_some() || is_repeated && !start.cron_schedule.is_empty();
+        same("whether a run follows", !next.is_empty(), follows)?;
+        self.heirs.extend(RunId::parse(next).ok().map(|next| (next, Heir { last: replay.began.1, delay, start })));
+        Ok(())
     }
 }
 
-/// A run that ends badly is tried again if its policy and its chain's time allow that.
-fn check_end(replay: &Replay<'_>) -> Verdict {
-    let (state, next, now) = match replay.event(replay.events.len() as i64) {
-        Some((E::WorkflowExecutionFailedEventAttributes(end), now)) => {
-            (end.retry_state(), &end.new_execution_run_id, now)
-        }
-        Some((E::WorkflowExecutionTimedOutEventAttributes(end), now)) => {
-            (end.retry_state(), &end.new_execution_run_id, now)
-        }
-        _ => return Ok(()),
-    };
-    let start = replay.start()?;
-    let is_retried = delay(start.retry_policy.as_ref(), start.attempt)
-        .is_some_and(|delay| replay.expires[1].is_none_or(|end| now + delay <= end));
-    same(
-        "whether it is tried again",
-        (state == RetryState::InProgress, !next.is_empty()),
-        (is_retried, is_retried || !start.cron_schedule.is_empty()),
-    )
+impl Heir {
+    fn check(&self, start: &Start) -> Verdict {
+        let (old, new) = (&self.start, &start.attributes);
+        let options = |it: &Started| {
+            let timeouts = [it.workflow_run_timeout, it.workflow_task_timeout].map(span);
+            let names = (it.workflow_type.clone(), it.task_queue.clone(), it.cron_schedule.clone());
+            (
+                timeouts,
+                names,
+                it.input.clone(),
+                it.header.clone(),
+                it.retry_policy.clone(),
+                it.last_completion_result.clone(),
+            )
+        };
+        same("its options", options(new), options(old))?;
+        let kind = |it: &Started| it.continued_failure.clone().map(|failure| failure.failure_info);
+        same("the failure before it", kind(new), kind(old))?;
+        let waits = span(new.first_workflow_task_backoff);
+        let Some(delay) = self.delay else {
+            same("its attempt", (new.initiator(), new.attempt), (Initiator::CronSchedule, 1))?;
+            require(new.inherited_pinned_version.is_none(), "each time begins on the current version")?;
+            return Cron::read(&new.cron_schedule).ok_or("its schedule is none")?.check(self.last, start.time, waits);
+        };
+        same("its attempt", (new.initiator(), new.attempt), (Initiator::Retry, old.attempt + 1))?;
+        require(is_about(waits, delay), "it follows a failure as the policy says")
+    }
 }

@@ -3,25 +3,34 @@
 use proto::temporal::api::{
     enums::v1::{EventType, PendingActivityState as State, PendingNexusOperationState},
     history::v1::history_event::Attributes as E,
-    workflow::v1::PendingActivityInfo,
+    workflow::v1::{PendingActivityInfo, pending_activity_info::pause_info::PausedBy},
     workflowservice::v1::DescribeWorkflowExecutionResponse,
 };
 use replicator::{
     namespace::Namespace,
-    time::Timestamp,
+    time::{Timestamp, proto_duration},
     workflow::{MutableState, activity::Activity, describe::describe},
 };
 
 use super::{
     Checker, Finding, Replay, Seen,
+    replay::time,
+    retried::end_of,
     verdict::{Verdict, require, same},
 };
 use crate::program::NOTE;
 
 /// Describes a run after some decisions, so that runs of which no client asks are looked at, too.
-#[derive(Default)]
 pub(super) struct Described {
     decisions: u32,
+    every: u32,
+}
+
+impl Described {
+    /// Looks at one decision of so many.
+    pub(super) fn every(every: u32) -> Self {
+        Self { decisions: 0, every }
+    }
 }
 
 impl Checker for Described {
@@ -32,15 +41,22 @@ impl Checker for Described {
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         let Seen::Decided { after, replay, .. } = seen else { return Ok(()) };
         self.decisions += 1;
-        if !self.decisions.is_multiple_of(5) {
+        if !self.decisions.is_multiple_of(self.every) {
             return Ok(());
         }
         let namespace = Namespace::local(after.run.workflow.namespace, "", "".into(), Default::default());
-        check(&describe(after, &namespace, replay.began.0), after, replay).map_err(|text| Finding::of(&after.run, text))
+        let now = replay.events.last().map_or(Timestamp::ZERO, |event| time(event));
+        check(&describe(after, &namespace, now), after, replay, Some(now)).map_err(|text| Finding::of(&after.run, text))
     }
 }
 
-pub(super) fn check(told: &DescribeWorkflowExecutionResponse, state: &MutableState, replay: &Replay<'_>) -> Verdict {
+/// `now`: when it was said, if that is known.
+pub(super) fn check(
+    told: &DescribeWorkflowExecutionResponse,
+    state: &MutableState,
+    replay: &Replay<'_>,
+    now: Option<Timestamp>,
+) -> Verdict {
     let (info, more) =
         told.workflow_execution_info.as_ref().zip(told.workflow_extended_info.as_ref()).ok_or("it has no info")?;
     let (start, time) = (replay.start()?, |time: Option<_>| time.map(Timestamp::from));
@@ -55,6 +71,20 @@ pub(super) fn check(told: &DescribeWorkflowExecutionResponse, state: &MutableSta
     )?;
     same("its root", info.root_execution.as_ref(), start.root_workflow_execution.as_ref().or(info.execution.as_ref()))?;
     same("its length", info.history_length, replay.events.len() as i64)?;
+    let config = told.execution_config.clone().unwrap_or_default();
+    same(
+        "its options",
+        (
+            &config.task_queue,
+            [config.workflow_execution_timeout, config.workflow_run_timeout, config.default_workflow_task_timeout],
+        ),
+        (
+            &start.task_queue,
+            [start.workflow_execution_timeout, start.workflow_run_timeout, start.workflow_task_timeout],
+        ),
+    )?;
+    same("what people call it", &config.user_metadata, &replay.events[0].user_metadata)?;
+    same("its last reset", time(more.last_reset_time), state.lineage.begin(state.run.run).map(|_| replay.began.0))?;
     require(info.history_length < info.history_size_bytes && 0 < info.state_transition_count, "it has a size")?;
     same("its start", time(info.start_time).zip(time(info.execution_time)), Some(replay.began))?;
     same("its first start", time(more.original_start_time), replay.event(1).map(|(_, time)| time))?;
@@ -96,10 +126,15 @@ pub(super) fn check(told: &DescribeWorkflowExecutionResponse, state: &MutableSta
         replay.joined.iter().all(|id| more.request_id_infos.contains_key(*id)),
         "it names the requests that joined it",
     )?;
-    if replay.close.is_some() { Ok(()) } else { check_pending(told, state, replay) }
+    if replay.close.is_some() { Ok(()) } else { check_pending(told, state, replay, now) }
 }
 
-fn check_pending(told: &DescribeWorkflowExecutionResponse, state: &MutableState, replay: &Replay<'_>) -> Verdict {
+fn check_pending(
+    told: &DescribeWorkflowExecutionResponse,
+    state: &MutableState,
+    replay: &Replay<'_>,
+    now: Option<Timestamp>,
+) -> Verdict {
     if let Some((_, started)) = replay.task {
         same(
             "whether its task has started",
@@ -109,6 +144,18 @@ fn check_pending(told: &DescribeWorkflowExecutionResponse, state: &MutableState,
     }
     let children = told.pending_children.iter().map(|child| (child.initiated_id, child.run_id.is_empty()));
     require(children.eq(replay.children.iter().map(|(id, started)| (*id, *started == 0))), "it names its children")?;
+    for child in &told.pending_children {
+        let Some((E::StartChildWorkflowExecutionInitiatedEventAttributes(wanted), _)) =
+            replay.event(child.initiated_id)
+        else {
+            continue;
+        };
+        same(
+            "a child",
+            (&child.workflow_id, Some(&child.workflow_type_name), child.parent_close_policy),
+            (&wanted.workflow_id, wanted.workflow_type.as_ref().map(|kind| &kind.name), wanted.parent_close_policy),
+        )?;
+    }
     same("its operations", told.pending_nexus_operations.len(), replay.operations.len())?;
     for (told, (id, is_started)) in told.pending_nexus_operations.iter().zip(&replay.operations) {
         let Some((E::NexusOperationScheduledEventAttributes(wanted), _)) = replay.event(*id) else { continue };
@@ -117,6 +164,12 @@ fn check_pending(told: &DescribeWorkflowExecutionResponse, state: &MutableState,
             [&told.endpoint, &told.service, &told.operation],
             [&wanted.endpoint, &wanted.service, &wanted.operation],
         )?;
+        same(
+            "its timeouts",
+            [told.schedule_to_close_timeout, told.schedule_to_start_timeout, told.start_to_close_timeout],
+            [wanted.schedule_to_close_timeout, wanted.schedule_to_start_timeout, wanted.start_to_close_timeout],
+        )?;
+        same("when it was scheduled", told.scheduled_time, replay.events[*id as usize - 1].event_time)?;
         same(
             "its state",
             (told.scheduled_event_id, told.state() == PendingNexusOperationState::Started),
@@ -145,8 +198,51 @@ fn check_pending(told: &DescribeWorkflowExecutionResponse, state: &MutableState,
             known.cancel_requested != 0 && stored.started.is_some(),
         )?;
         check_attempt(told, stored)?;
+        check_options(told, stored)?;
+        if let Some(now) = now {
+            let waits = stored.started.is_none() && stored.control.pause.is_none() && now < stored.scheduled_time;
+            let next = waits.then_some(stored.scheduled_time);
+            let rest =
+                next.zip(stored.last_attempt_complete_time).map(|(next, ended)| proto_duration(next.since(ended)));
+            same(
+                "its next attempt",
+                (told.next_attempt_schedule_time, told.current_retry_interval),
+                (next.map(Into::into), rest),
+            )?;
+        }
     }
     Ok(())
+}
+
+fn check_options(told: &PendingActivityInfo, stored: &Activity) -> Verdict {
+    let (shown, has) = (told.activity_options.clone().unwrap_or_default(), &stored.attributes);
+    same(
+        "its timeouts",
+        [
+            shown.schedule_to_close_timeout,
+            shown.schedule_to_start_timeout,
+            shown.start_to_close_timeout,
+            shown.heartbeat_timeout,
+        ],
+        [
+            has.schedule_to_close_timeout,
+            has.schedule_to_start_timeout,
+            has.start_to_close_timeout,
+            has.heartbeat_timeout,
+        ],
+    )?;
+    same(
+        "its options",
+        (shown.task_queue.map(|queue| queue.name), &shown.retry_policy, &shown.priority, &told.priority),
+        (has.task_queue.clone().map(|queue| queue.name), &has.retry_policy, &has.priority, &has.priority),
+    )?;
+    same("its expiry", told.expiration_time.map(Timestamp::from), end_of(stored))?;
+    let by = told.pause_info.clone().and_then(|pause| match pause.paused_by? {
+        PausedBy::Manual(by) => Some((pause.pause_time, by.identity, by.reason, String::new())),
+        PausedBy::Rule(by) => Some((pause.pause_time, by.identity, by.reason, by.rule_id)),
+    });
+    let pause = stored.control.pause.clone();
+    same("who paused it", by, pause.map(|it| (Some(it.time.into()), it.identity, it.reason, it.rule_id)))
 }
 
 /// No event tells of an attempt. Other checkers hold what is stored of it to what its worker did.

@@ -57,11 +57,22 @@ impl Listed {
         same("its status", record.status, state.status().into())?;
         same("its close time", record.close_time, close.map(|close| close.time))?;
         same("its length", record.history_length, close.map_or(0, |close| close.event.0))?;
+        let start = &state.execution.start.attributes;
+        same("its type", Some(&record.workflow_type), start.workflow_type.as_ref().map(|kind| &kind.name))?;
+        same("its queue", Some(&record.task_queue), start.task_queue.as_ref().map(|queue| &queue.name))?;
+        same("its times", (record.start_time, record.execution_time), (state.began(), state.execution_time()))?;
+        same("its parent", &record.parent, &start.parent_workflow_execution)?;
+        same("whether it has a size", [0 < record.history_size, 0 < record.state_transitions], [close.is_some(); 2])?;
         if !is_ordinary(state) {
             return Ok(());
         }
         same("its memo", &memo.fields, &state.execution.memo)?;
         same("its search attribute", attributes.get(NOTE), state.execution.search_attributes.get(NOTE))?;
+        let VisibilityWrite::Put(now) = state.visibility();
+        let now = SearchAttributes::decode(now.search_attributes).unwrap_or_default().indexed_fields;
+        // The marks of builds come with a later write.
+        let differs = |name: &&String| *name != "BuildIds" && attributes.get(*name) != now.get(*name);
+        same("a search attribute that is out of date", now.keys().chain(attributes.keys()).find(differs), None)?;
         let is_paused = state.pause().is_some()
             || state.activities.table.iter().any(|(_, activity)| activity.control.pause.is_some());
         same("whether something is paused", attributes.contains_key("TemporalPauseInfo"), is_paused)

@@ -11,8 +11,10 @@ mod booked;
 mod branches;
 mod chained;
 mod confirmed;
+mod cron;
 mod described;
 mod dispatched;
+mod filled;
 mod given_again;
 mod granted;
 mod kin;
@@ -35,7 +37,8 @@ mod tasks;
 mod timers;
 mod unbroken;
 mod unstuck;
-mod verdict;
+pub mod verdict;
+mod versioned;
 mod watermark;
 mod zombies;
 
@@ -54,9 +57,10 @@ use replicator::{
 
 use crate::{plan::Plan, program::Errand, store::Store};
 
-pub use answers::Exchange;
+pub use answers::{Exchange, Setting};
+pub use filled::priority;
 pub use granted::Attempt;
-pub use replay::Replay;
+pub use replay::{Replay, history};
 
 /// Something that checkers are shown.
 pub enum Seen<'a> {
@@ -316,7 +320,8 @@ fn state_of(store: &Store, run: &RunKey) -> Result<MutableState, Finding> {
 }
 
 /// Whether workers decide what a run does. Schedules, batch jobs and the like have histories of their own kind.
-fn is_ordinary(state: &MutableState) -> bool {
+#[must_use]
+pub fn is_ordinary(state: &MutableState) -> bool {
     !state.run.workflow.workflow.as_str().starts_with("temporal-sys-")
 }
 
@@ -368,8 +373,8 @@ impl Checkers {
             Box::new(ruled::Ruled { has_rule: plan.has_rule }),
             Box::new(kin::Kin::new(plan.may_conflict())),
             Box::new(answers::Answers),
-            Box::new(chained::Chained::new(plan)),
-            Box::new(described::Described::default()),
+            Box::new(chained::Chained::new(!plan.old_wire.contains(&true))),
+            Box::new(described::Described::every(5)),
             Box::new(given_again::GivenAgain::default()),
             Box::new(listed::Listed::default()),
             Box::new(removed::Removed::new(plan)),
@@ -393,20 +398,22 @@ impl Checkers {
         ])
     }
 
-    /// Those of stores, and all others that hold whatever workflows do.
+    /// The others that hold whatever workflows do.
     #[must_use]
     pub fn of_any_workflow() -> Self {
-        let mut checkers = Self::of_stores(true);
-        checkers.0.extend::<[Box<dyn Checker + Send>; 7]>([
+        Self(vec![
             Box::new(branches::Branches),
             Box::new(dispatched::Dispatched),
-            Box::new(described::Described::default()),
+            Box::new(described::Described::every(1)),
             Box::new(given_again::GivenAgain::default()),
             Box::new(listed::Listed::default()),
             Box::new(retried::Retried::default()),
             Box::new(unstuck::Unstuck),
-        ]);
-        checkers
+            Box::new(alone::Alone),
+            Box::new(answers::Answers),
+            Box::new(chained::Chained::new(true)),
+            Box::new(versioned::Versioned),
+        ])
     }
 
     /// Look at something.

@@ -1,7 +1,10 @@
 //! A history as an SDK reads it. This model shares no code with the core. It holds that every event refers to something
 //! that is pending, and that no timeout comes early.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use proto::temporal::api::{
     common::v1::Payload,
@@ -64,7 +67,8 @@ pub(super) struct Activity<'a> {
 }
 
 /// The stored events of a run's current branch.
-pub(super) fn history<'a>(state: &MutableState, store: &'a Store) -> Vec<&'a HistoryEvent> {
+#[must_use]
+pub fn history<'a>(state: &MutableState, store: &'a Store) -> Vec<&'a HistoryEvent> {
     store
         .events(&state.histories.current().branch, EventId::FIRST, state.next_event_id())
         .flat_map(|batch| batch.iter())
@@ -167,7 +171,8 @@ impl<'a> Replay<'a> {
                 if let (Some((E::WorkflowTaskScheduledEventAttributes(task), _)), Some((_, began))) =
                     (self.event(a.scheduled_event_id), started)
                 {
-                    require(began + duration(task.start_to_close_timeout.as_ref()) <= now, "its time is over")?;
+                    let end = (began + duration(task.start_to_close_timeout.as_ref())).min(self.began.0 + LONGEST_TASK);
+                    require(end <= now, "its time is over")?;
                 }
                 self.news = id;
                 (a.scheduled_event_id, a.started_event_id)
@@ -214,13 +219,11 @@ impl<'a> Replay<'a> {
                 a.workflow_task_completed_event_id
             }
             E::WorkflowPropertiesModifiedEventAttributes(a) => {
-                self.memo.extend(a.upserted_memo.iter().flat_map(|memo| &memo.fields));
-                self.memo.retain(|_, value| !is_nothing(value));
+                upsert(&mut self.memo, a.upserted_memo.iter().flat_map(|memo| &memo.fields));
                 a.workflow_task_completed_event_id
             }
             E::UpsertWorkflowSearchAttributesEventAttributes(a) => {
-                self.attributes.extend(a.search_attributes.iter().flat_map(|all| &all.indexed_fields));
-                self.attributes.retain(|_, value| !is_nothing(value));
+                upsert(&mut self.attributes, a.search_attributes.iter().flat_map(|all| &all.indexed_fields));
                 a.workflow_task_completed_event_id
             }
             E::MarkerRecordedEventAttributes(a) => a.workflow_task_completed_event_id,
@@ -338,6 +341,7 @@ impl<'a> Replay<'a> {
         else {
             return Err("its failure is no timeout".into());
         };
+        same("who found that out", end.failure.as_ref().map(|failure| failure.source.as_str()), Some("Server"))?;
         match (info.timeout_type(), self.event(end.started_event_id)) {
             (TimeoutType::StartToClose, Some((_, began))) => {
                 require(began + duration(activity.start_to_close_timeout.as_ref()) <= now, "its time is over")
@@ -395,10 +399,18 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Whether a value says that its key is to go.
-fn is_nothing(value: &Payload) -> bool {
-    value.data == "[]" || value.metadata.get("encoding").is_some_and(|encoding| encoding == "binary/null")
+/// An empty value says that its key is to go.
+fn upsert<'a>(all: &mut BTreeMap<&'a String, &'a Payload>, new: impl Iterator<Item = (&'a String, &'a Payload)>) {
+    for (key, value) in new {
+        match value.data == "[]" || value.metadata.get("encoding").is_some_and(|encoding| encoding == "binary/null") {
+            true => all.remove(key),
+            false => all.insert(key, value),
+        };
+    }
 }
+
+/// For so long a worker may ask for more time again and again.
+const LONGEST_TASK: Duration = Duration::from_mins(30);
 
 const PENDING: &str = "what it ends is pending";
 const NOT_PENDING: &str = "what it is about is not pending";

@@ -3,11 +3,17 @@
 
 use std::time::Duration;
 
-use proto::temporal::api::{common::v1::RetryPolicy, failure::v1::failure::FailureInfo};
-use replicator::{time::duration, workflow::activity::Activity};
+use prost::Message;
+use proto::temporal::api::{
+    common::v1::RetryPolicy,
+    enums::v1::{RetryState, TimeoutType},
+    failure::v1::{Failure, TimeoutFailureInfo, failure::FailureInfo},
+};
+use replicator::{time::Timestamp, workflow::activity::Activity};
 
 use super::{
     Checker, Finding, Seen,
+    filled::span,
     unstuck::deadlines,
     verdict::{Verdict, require, same},
 };
@@ -44,21 +50,73 @@ fn check(old: &Activity, new: &Activity) -> Verdict {
     same("the attempt", new.attempt, old.attempt + 1)?;
     let (ended, failure) =
         new.last_attempt_complete_time.zip(new.last_failure.as_ref()).ok_or("a retry has no cause")?;
-    if let Some(FailureInfo::TimeoutFailureInfo(_)) = failure.failure_info {
+    if let Some(FailureInfo::TimeoutFailureInfo(_)) = failure.failure_info
+        && failure.source == "Server"
+    {
         require(deadlines(old).any(|due| due <= ended), "the time of the attempt is over")?;
     }
     require(old.cancel_requested.is_none(), "only an activity that is wanted is tried again")?;
     require(old.heartbeat.is_none() || new.heartbeat.is_some(), "a retry keeps the progress")?;
+    let (policy, attempt) = (old.attributes.retry_policy.as_ref(), old.attempt - old.control.passed);
     let delay =
-        delay(old.attributes.retry_policy.as_ref(), old.attempt - old.control.passed).ok_or("a retry too many")?;
-    let is_timely = new.scheduled_time.since(ended).abs_diff(delay) < Duration::from_micros(1);
+        next_try(policy, attempt, Some(failure), ended, end_of(old)).map_err(|why| format!("a retry after {why:?}"))?;
+    // What is kept of a long failure does not say how long to wait.
+    let is_timely = is_about(new.scheduled_time.since(ended), delay) || LONG < failure.encoded_len();
     require(is_timely || new.control.pause.is_some(), "a retry waits for as long as its policy says")
 }
 
-/// The time between an attempt and the next one, if there is one.
-pub(super) fn delay(policy: Option<&RetryPolicy>, attempt: i32) -> Option<Duration> {
-    let policy = policy.filter(|policy| policy.maximum_attempts == 0 || attempt < policy.maximum_attempts)?;
-    let grow =
-        |delay: Duration, _| delay.mul_f64(policy.backoff_coefficient).min(duration(policy.maximum_interval.as_ref()));
-    Some((1..attempt).fold(duration(policy.initial_interval.as_ref()), grow))
+/// When the time for all attempts is over.
+pub(super) fn end_of(activity: &Activity) -> Option<Timestamp> {
+    let whole = span(activity.attributes.schedule_to_close_timeout);
+    (!whole.is_zero()).then(|| activity.first_scheduled_time + whole)
 }
+
+/// The time between an attempt that failed and the next one; or why there is none.
+pub(super) fn next_try(
+    policy: Option<&RetryPolicy>,
+    attempt: i32,
+    failure: Option<&Failure>,
+    now: Timestamp,
+    end: Option<Timestamp>,
+) -> Result<Duration, RetryState> {
+    let policy = policy.ok_or(RetryState::RetryPolicyNotSet)?;
+    let is_listed = |kind: &String| policy.non_retryable_error_types.contains(kind);
+    let (is_final, asked) = match failure.and_then(|failure| failure.failure_info.as_ref()) {
+        Some(FailureInfo::TimeoutFailureInfo(info)) => match info.timeout_type() {
+            TimeoutType::ScheduleToStart | TimeoutType::ScheduleToClose => return Err(RetryState::Timeout),
+            kind => (is_listed(&format!("TemporalTimeout:{kind:?}")), None),
+        },
+        Some(FailureInfo::ApplicationFailureInfo(info)) => {
+            (info.non_retryable || is_listed(&info.r#type), info.next_retry_delay)
+        }
+        Some(FailureInfo::ServerFailureInfo(info)) => (info.non_retryable, None),
+        Some(FailureInfo::CanceledFailureInfo(_) | FailureInfo::TerminatedFailureInfo(_)) => (true, None),
+        _ => (false, None),
+    };
+    if is_final {
+        return Err(RetryState::NonRetryableFailure);
+    }
+    if (1..=attempt).contains(&policy.maximum_attempts) {
+        return Err(RetryState::MaximumAttemptsReached);
+    }
+    let longest = span(policy.maximum_interval);
+    let grow = |delay: Duration, _| {
+        Duration::try_from_secs_f64(delay.as_secs_f64() * policy.backoff_coefficient).unwrap_or(longest).min(longest)
+    };
+    let delay = if asked.is_some() { span(asked) } else { (1..attempt).fold(span(policy.initial_interval), grow) };
+    if end.is_some_and(|end| end < now + delay) { Err(RetryState::Timeout) } else { Ok(delay) }
+}
+
+/// How a run fails whose own time is over.
+pub(super) fn timeout_of_run() -> Failure {
+    let info = TimeoutFailureInfo { timeout_type: TimeoutType::StartToClose.into(), last_heartbeat_details: None };
+    Failure { failure_info: Some(FailureInfo::TimeoutFailureInfo(info)), ..Failure::default() }
+}
+
+/// Whether two times differ only by rounding.
+pub(super) fn is_about(one: Duration, other: Duration) -> bool {
+    one.abs_diff(other) < Duration::from_micros(1)
+}
+
+/// A cluster may shorten a failure of more bytes.
+pub(super) const LONG: usize = 1_000;

@@ -9,8 +9,12 @@ use replicator::{
     workflow::MutableState,
 };
 
-use super::{Cluster, World, calls::CallId, shards::NodeId};
-use crate::checkers::{Exchange, Seen};
+use super::{
+    Cluster, World,
+    calls::CallId,
+    shards::{NodeId, limits},
+};
+use crate::checkers::{Exchange, Seen, Setting};
 
 /// A request that a shard has not answered yet.
 pub(super) struct Arrived {
@@ -79,6 +83,7 @@ impl World {
             after,
             current: here.state(&request.workflow, None).map(AsRef::as_ref),
             store: &here.store,
+            setting: Setting { limits: &limits(), is_surely_active: false, may_route: true, has_programs: true },
         };
         if let Err((promise, finding)) = self.checkers.see(&Seen::Answered { exchange: &exchange }) {
             self.find(promise, finding);

@@ -60,8 +60,7 @@ impl World {
         let id = NodeId(self.fresh());
         let seed = self.plan.seed ^ (id.0 << 20);
         let mut core = Shard::new(ShardId(shard), self.clusters[cluster].topology.clone(), seed);
-        let limits = RunLimits { other_namespaces: true, blob: LARGEST, ..RunLimits::default() };
-        core.limit_runs(Limits { usual: limits, ..Limits::default() }.into());
+        core.limit_runs(Limits { usual: limits(), ..Limits::default() }.into());
         let endpoints = (0..self.plan.namespaces.len() as u32).map(|number| (tenant_name(number), number.to_string()));
         core.know_endpoints(std::sync::Arc::new(endpoints.collect()));
         if let Some(bytes) = self.plan.memory {
@@ -311,3 +310,8 @@ impl World {
 
 /// The least time that passes between two looks at the clock.
 const TICK: Duration = Duration::from_micros(1);
+
+/// The limits of runs in every cluster.
+pub(super) fn limits() -> RunLimits {
+    RunLimits { other_namespaces: true, blob: LARGEST, ..RunLimits::default() }
+}

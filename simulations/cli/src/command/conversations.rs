@@ -39,7 +39,7 @@ fn play(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
 /// Answers how many drawn conversations broke a promise.
 fn play_drawn(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
     let (mut wrong, mut played) = (0, 0);
-    for seed in args.from..args.from.saturating_add(args.seeds) {
+    for seed in (args.from..args.from.saturating_add(args.seeds)).filter(|seed| !args.except.contains(seed)) {
         played += 1;
         let Some(violation) = conversations::drawn::of_seed(seed, false).violation else { continue };
         wrong += 1;

@@ -74,10 +74,7 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     for (number, trial) in all_at_once(&reached, &trials, jobs)? {
         found.insert(number, of_worlds(&trial, &sound));
     }
-    let drawn = format!("conversations --drawn --from={seed} --seeds={}", args.seeds);
-    let drawn = drawn.split(' ').map(String::from).collect();
-    let drawn = Trials::new(&worlds.program, drawn, &folder.join("drawn"), worlds.patience())?;
-    try_survivors(&mut found, &drawn, jobs, &Finder::DrawnConversations)?;
+    try_survivors(&mut found, &worlds.drawn(seed, out)?, jobs, &Finder::DrawnConversations)?;
     // Each written one once without faults, and once with.
     let talks = ["conversations".into(), format!("--seeds={}", 2 * conversations::script::ALL.len())];
     let talks = Trials::new(&worlds.program, talks.into(), &folder.join("conversations"), worlds.patience())?;
@@ -133,6 +130,22 @@ impl Worlds {
     fn trials(&self, options: &str) -> anyhow::Result<Trials> {
         let arguments = format!("run --corpus {SEEDS} --seeds 0 --format json {options}");
         Trials::new(&self.program, arguments.split(' ').map(str::to_owned).collect(), &self.folder, self.patience())
+    }
+
+    /// How a mutant plays the drawn conversations from a seed on, without those that break a promise anyway.
+    fn drawn(&self, first: u64, out: &mut impl Write) -> anyhow::Result<Trials> {
+        let trials = |more: &str| {
+            let arguments = format!("conversations --drawn --from={first} --seeds={} {more}", self.seeds);
+            let arguments = arguments.split_whitespace().map(String::from).collect();
+            Trials::new(&self.program, arguments, &self.folder.join("drawn"), self.patience())
+        };
+        let printed = trials("--keep-going")?.run(0)?.printed;
+        let mut except = String::new();
+        for (seed, _) in printed.lines().filter_map(|line| line.strip_prefix("seed ")?.split_once(':')) {
+            writeln!(out, "the drawn conversation of seed {seed} is left out, because it breaks a promise anyway")?;
+            except += &format!(" --except={seed}");
+        }
+        trials(&except)
     }
 
     /// Choose the seeds: those from `first` on that break no promise without a mutant. Answers how a mutant plays them, and

@@ -4,39 +4,61 @@ use std::time::Duration;
 
 use simulations::random::Random;
 
+use super::garnish::garnish;
 use crate::{faults::Bears, notation::duration, script::Conversation};
 
-/// The written conversations that fit into others. They hold nothing up, and do not say where they happen.
+/// The steps of written conversations.
 pub(super) struct Stock(Vec<Part>);
 
 struct Part {
     file: String,
     /// What it is about, if that is no workflow. The frontend keeps calls for one kind away from the others.
     subject: Option<&'static str>,
+    /// Whether it fits into others: it holds nothing up, and does not say where it happens.
+    fits: bool,
+    /// Whether it waits for minutes or days. Nothing may repeat itself meanwhile.
+    is_long: bool,
     steps: Vec<String>,
 }
 
 impl Stock {
     pub(super) fn of(all: &[Conversation]) -> Self {
-        let parts = all.iter().filter(|one| Bears::Restarts <= Bears::of(one)).map(Part::of);
-        Self(parts.filter(|part| !part.steps.is_empty() && !part.steps.iter().any(|step| is_unfit(step))).collect())
+        let is_costly = |part: &Part| {
+            part.steps.iter().any(|step| {
+                step.contains("x*2000000")
+                    || number_after("repeat", step, |count| count.parse().ok()) > Some(MOST_ROUNDS)
+            })
+        };
+        Self(all.iter().map(Part::of).filter(|part| !part.steps.is_empty() && !is_costly(part)).collect())
     }
 
-    /// Two or three conversations, shuffled into each other. In every second draw, the clusters are apart for some steps.
-    pub(super) fn draw(&self, random: &mut Random) -> Vec<String> {
-        let first = random.pick(&self.0);
-        let mut steps = first.steps.clone();
-        for _ in 0..=random.below(2) {
-            let is_related = random.chance(400_000);
-            let fits = |other: &&Part| other.subject == first.subject && (!is_related || other.file == first.file);
-            let others: Vec<_> = self.0.iter().filter(fits).collect();
-            steps = shuffle(steps, &random.pick(&others).steps, random);
+    /// Seeds take the conversations in turn, and each is followed by another one or shuffled with it. Some of those that fit
+    /// into others get a spell of trouble, or clusters that are apart.
+    pub(super) fn draw(&self, seed: u64, random: &mut Random) -> Vec<String> {
+        let first = &self.0[(seed % self.0.len() as u64) as usize];
+        let is_related = random.chance(500_000);
+        let fits = |other: &&Part| other.fits && other.subject == first.subject;
+        let mut others: Vec<_> = self.0.iter().filter(fits).collect();
+        if is_related && others.iter().any(|other| other.file == first.file) {
+            others.retain(|other| other.file == first.file);
         }
+        let (mut steps, other) = (first.steps.clone(), &random.pick(&others).steps);
+        let is_whole = !first.fits || random.chance(600_000);
+        // Where other steps may come in.
+        let from = if is_whole { steps.len() } else { 1 };
+        steps = shuffle(steps, from, other, random);
         let extras = if first.subject.is_none() { &EXTRAS } else { &EXTRAS[..FOR_ANY_SUBJECT] };
         for _ in 0..random.below(3) {
-            steps.insert(1 + random.index(steps.len()), (*random.pick(extras)).into());
+            steps.insert(from + random.index(steps.len() + 1 - from), (*random.pick(extras)).into());
         }
-        if random.chance(500_000) { apart(steps, random) } else { steps }
+        let (plenty, daring) =
+            (*random.pick(&[300_000, 900_000]), if first.is_long { 0 } else { *random.pick(&[0, 0, 200_000]) });
+        let steps = steps.iter().map(|step| garnish(step, plenty, daring, random)).collect();
+        match random.below(if first.fits { 6 } else { 1 }) {
+            3 => apart(steps, random),
+            4 | 5 => troubled(steps, first.subject.is_none(), random),
+            _ => steps,
+        }
     }
 }
 
@@ -54,24 +76,22 @@ impl Part {
         let is_steady = |step: &&str| !(step.starts_with("show") && step.contains("links") || step.contains("jitter"));
         let steps: Vec<_> = lines.flat_map(|line| line.split(" & ")).filter(is_steady).map(bare).collect();
         let subject = SUBJECTS.into_iter().find(|begins| steps.iter().any(|step| step.contains(begins)));
-        Self { file: conversation.file.clone(), subject, steps }
+        let is_local = steps.iter().flat_map(|step| step.split(' ')).any(|word| OF_ONE_CLUSTER.contains(&word));
+        let is_long =
+            steps.iter().any(|step| number_after("wait", step, |time| duration(time).ok()) > Some(LONGEST_WAIT));
+        let fits = !is_local && !is_long && Bears::Restarts <= Bears::of(conversation);
+        Self { file: conversation.file.clone(), subject, fits, is_long, steps }
     }
 }
 
-/// Whether a step lets clusters differ, or takes long.
-fn is_unfit(step: &str) -> bool {
-    let words: Vec<_> = step.split(' ').collect();
-    let takes_long = |pair: &[&str]| match pair {
-        ["wait", time] => duration(time).is_ok_and(|time| LONGEST_WAIT < time),
-        ["repeat", count] => count.parse().is_ok_and(|count: usize| MOST_ROUNDS < count),
-        _ => false,
-    };
-    words.iter().any(|word| OF_ONE_CLUSTER.contains(word)) || words.windows(2).any(takes_long)
+/// What follows a word in a step.
+fn number_after<T>(word: &str, step: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
+    Vec::from_iter(step.split(' ')).windows(2).filter(|pair| pair[0] == word).find_map(|pair| read(pair[1]))
 }
 
-/// The steps of both in their order. The second one joins in somewhere behind the first step.
-fn shuffle(mut one: Vec<String>, other: &[String], random: &mut Random) -> Vec<String> {
-    let mut place = 1 + random.index(one.len());
+/// The steps of both in their order. The second one joins in behind so many steps, or later.
+fn shuffle(mut one: Vec<String>, from: usize, other: &[String], random: &mut Random) -> Vec<String> {
+    let mut place = from + random.index(one.len() + 1 - from);
     for step in other {
         one.insert(place, step.clone());
         place += 1;
@@ -89,6 +109,7 @@ fn apart(mut steps: Vec<String>, random: &mut Random) -> Vec<String> {
     let cut = random.index(steps.len() + 1);
     let join = cut + random.index(steps.len() + 1 - cut);
     let mut all = steps[..cut].to_vec();
+    all.extend(random.chance(250_000).then(|| BEGINS_AGAIN.into()));
     all.extend(["cut a b", "move b"].map(String::from));
     for step in &steps[cut..join] {
         let places: &[&str] = if step.starts_with("wait") { &[""] } else { random.pick::<&[&str]>(&PLACES) };
@@ -102,6 +123,47 @@ fn apart(mut steps: Vec<String>, random: &mut Random) -> Vec<String> {
     all
 }
 
+/// Something is out of order for some steps.
+fn troubled(mut steps: Vec<String>, is_workflow: bool, random: &mut Random) -> Vec<String> {
+    let (begins, ends) = random.pick(&SPELLS[if is_workflow { 0 } else { FOR_WORKFLOWS }..]);
+    let from = random.index(steps.len() + 1);
+    let to = from + random.index(steps.len() + 1 - from);
+    steps.splice(to..to, ends.split(" & ").map(String::from));
+    steps.splice(from..from, begins.split(" & ").map(String::from));
+    steps
+}
+
+/// How a spell of trouble begins, and how it ends.
+const SPELLS: [(&str, &str); 25] = [
+    ("pause", "unpause"),
+    ("poll", "fail-task"),
+    ("poll", "wait 11s"),
+    ("update extra", "decide accept extra; answer extra"),
+    ("query", "decide reply"),
+    ("move b", "move a"),
+    ("cut a b & wait 1s", "join a b & wait 1s"),
+    ("hold writes", "free writes"),
+    ("at b hold writes", "at b free writes"),
+    ("evict & hold workflows", "free workflows"),
+    ("spoil writes unanswered", "wait 1s"),
+    ("spoil writes lost", "wait 1s"),
+    ("spoil writes unexpected", "wait 1s"),
+    ("break writes", "mend writes & wait 1s"),
+    ("at b break writes", "at b mend writes & wait 1s"),
+    ("evict & break workflows", "mend workflows & wait 1s"),
+    ("break calls", "mend calls & wait 11s"),
+    ("evict & set cache 0 & at b evict & at b set cache 0", "wait 1s"),
+    ("set tail 0 & cut a b", "join a b & wait 1s"),
+    ("set backlog-rows 1 & restart & cut a b", "wait 3s & join a b & wait 1s"),
+    ("members a", "members a b & wait 1s"),
+    ("at b back-up", "at b restore & wait 1s"),
+    ("approach b & namespace stop b 1 5s", "wait 200ms & namespace switch b 1 1s"),
+    ("namespace stop b 1 5s", "wait 4s & namespace release"),
+    ("namespace pair b", "wait 1s & namespace pair"),
+];
+/// So many of the first need a workflow.
+const FOR_WORKFLOWS: usize = 5;
+
 /// The steps that begin something other than a workflow.
 const SUBJECTS: [&str; 4] = ["activity start", "operation start", "schedule create", "batch start"];
 
@@ -114,6 +176,9 @@ const FOR_ANY_SUBJECT: usize = 6;
 /// Where a step is said while the clusters are apart. Without a place, that is `b`.
 const PLACES: [&[&str]; 4] = [&["at a "], &[""], &["at a ", ""], &["", "at a "]];
 
+/// The namespace begins a workflow again for inputs of a losing side.
+const BEGINS_AGAIN: &str = "namespace update update_info.data={'meridian.closed-runs'=reset}";
+
 /// The side that lost the namespace takes it back before it has heard of the other one's runs.
 const TAKEN_BACK: [&str; 2] =
     ["at a namespace hear failover_version=2 replication_config.active_cluster_name=b", "move a"];
@@ -123,4 +188,4 @@ const OF_ONE_CLUSTER: [&str; 8] =
     ["ends-apart", "restart", "doubt", "back-up", "restore", "release", "disconnect", "remove-cluster"];
 
 const LONGEST_WAIT: Duration = Duration::from_secs(70);
-const MOST_ROUNDS: usize = 30;
+const MOST_ROUNDS: usize = 140;

@@ -3,12 +3,13 @@
 //! Each is played twice: without faults, and with some. Both times the checkers have to be content, and the clusters have to
 //! agree in the end. Until a namespace moves, no fault may change an answer.
 
+mod garnish;
 mod mix;
 
 use std::{sync::LazyLock, time::Duration};
 
 use simulations::{
-    checkers::{Checkers, Finding, Violation},
+    checkers::{Finding, Violation},
     coverage::Coverage,
     plan::BEGIN,
     random::Random,
@@ -21,6 +22,7 @@ use self::mix::Stock;
 use crate::{
     faults::{self, Bears},
     play::{agree, steady},
+    rules::{Rules, Trouble},
     script::{ALL, Conversation, Step},
     stage::Cluster,
     steps::Speakers,
@@ -37,14 +39,14 @@ static STOCK: LazyLock<Stock> = LazyLock::new(|| Stock::of(&ALL));
 #[must_use]
 pub fn of_seed(seed: u64, keeps_lines: bool) -> Outcome {
     let mut random = Random::of(seed, "drawn conversation", 0);
-    let steps = STOCK.draw(&mut random);
+    let steps = STOCK.draw(seed, &mut random);
     let turns: Vec<_> = steps.into_iter().map(|says| Turn { says, fault: Some(random.number()) }).collect();
     let mut trace = Trace::new(BEGIN, keeps_lines);
     let judged = judge(&turns);
     for (says, sees) in judged.iter().flatten() {
         trace.note(BEGIN, Place::World, "step", None, format_args!("{says}: {sees}"));
     }
-    let finding = judged.err().map(|wrong| Finding::of_all(shrink(turns, wrong).to_string()));
+    let finding = judged.err().map(|wrong| Finding::of_all(shrink(turns, wrong, judge).to_string()));
     Outcome {
         violation: finding.map(|finding| Violation { at: Duration::ZERO, promise: PROMISE, finding }),
         coverage: Coverage::default(),
@@ -83,20 +85,22 @@ impl std::fmt::Display for Wrong {
 }
 
 fn judge(turns: &[Turn]) -> Result<Transcript, Wrong> {
-    let calm = perform(turns, None)?;
-    perform(turns, Some(&calm))?;
+    let steps = turns.iter().map(|turn| Step { says: turn.says.clone(), ..Step::default() }).collect();
+    let bears = Bears::of(&Conversation { steps, ..Conversation::default() });
+    let calm = perform(turns, bears, None)?;
+    if Bears::Nothing < bears {
+        perform(turns, bears, Some(&calm))?;
+    }
     Ok(calm)
 }
 
 /// Play without faults; or with them, if it is known what is seen without.
-fn perform(turns: &[Turn], calm: Option<&Transcript>) -> Result<Transcript, Wrong> {
-    let steps = turns.iter().map(|turn| Step { says: turn.says.clone(), ..Step::default() }).collect();
-    let bears = Bears::of(&Conversation { steps, ..Conversation::default() });
+fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Transcript, Wrong> {
     let (mut said, mut transcript, mut difference) = (Vec::new(), Transcript::new(), None);
     let mut all_steps = || {
         let mut speakers = Speakers::new();
         speakers.stage.is_directed = bears < Bears::Restarts;
-        (speakers.stage.checkers, speakers.stage.is_strict) = (Checkers::of_any_workflow(), true);
+        speakers.stage.rules = Some(Rules::new().into());
         // After a conflict it depends on the order of reads which side notices what first.
         let (mut is_comparable, mut has_admitted) = (Bears::Restarts <= bears, false);
         for (number, Turn { says, fault }) in turns.iter().enumerate() {
@@ -109,13 +113,17 @@ fn perform(turns: &[Turn], calm: Option<&Transcript>) -> Result<Transcript, Wron
                 said.push(says.clone());
                 lines.extend(say(&mut speakers, says));
             }
-            if let Some(complaint) = lines.iter().find(|line| COMPLAINTS.iter().any(|words| line.contains(words))) {
+            if let Some(complaint) = lines.iter().find(|line| COMPLAINTS.iter().any(|words| line.contains(words)))
+                && !had(&speakers, &[Trouble::Forgery, Trouble::Valve])
+            {
                 return Err(format!("a cluster complains: {complaint}"));
             }
             let seen = lines.join("\n");
             has_admitted |= seen.contains("Admitted") || says.contains("hang-up");
             // Much is local to a cluster, such as the attempts of a request to a handler. A restart sends those in another order.
             is_comparable &= !fault.is_some_and(|fault| fault.starts_with("move")) && !says.contains("handler");
+            // Only its memory tells a shard that a worker has tried to close a run.
+            is_comparable &= !calm.is_some_and(|calm| calm[number].1.contains("workflow is closing"));
             let should = calm.filter(|_| is_comparable).map(|calm| &calm[number].1);
             if let Some(should) = should.filter(|should| steady(should) != steady(&seen)) {
                 return Err(format!("a fault changes an answer: it is\n{seen}\nand without faults\n{should}"));
@@ -123,16 +131,33 @@ fn perform(turns: &[Turn], calm: Option<&Transcript>) -> Result<Transcript, Wron
             transcript.push((says.clone(), seen));
         }
         // Events behind a started workflow task have not been sent.
-        if speakers.stage.clusters.iter().flat_map(Cluster::states).any(|run| !run.local.buffered.is_empty()) {
-            return Ok(());
+        let is_buffering =
+            speakers.stage.clusters.iter().flat_map(Cluster::states).any(|run| !run.local.buffered.is_empty());
+        if !is_buffering
+            && !had(&speakers, &[Trouble::Forgery, Trouble::Valve, Trouble::Setting, Trouble::Restore])
+            && Bears::Restarts <= bears
+        {
+            agree(&mut speakers.stage).map_err(|apart| format!("clusters differ: {apart}"))?;
         }
-        agree(&mut speakers.stage).map_err(|apart| format!("clusters differ: {apart}"))
+        if calm.is_none() {
+            said.push("rest".into());
+            say(&mut speakers, "rest");
+        }
+        Ok(())
     };
     let assertion = guarded(|| difference = all_steps().err());
     match assertion.or(difference) {
-        Some(text) => Err(Wrong { kind: text.split(':').next().unwrap_or_default().into(), text, steps: said }),
+        Some(text) => Err(Wrong {
+            kind: text.split(':').take(2).flat_map(str::chars).filter(char::is_ascii_alphabetic).take(80).collect(),
+            text,
+            steps: said,
+        }),
         None => Ok(transcript),
     }
+}
+
+fn had(speakers: &Speakers, kinds: &[Trouble]) -> bool {
+    speakers.stage.rules.as_ref().is_some_and(|rules| rules.borrow().past.had(kinds))
 }
 
 /// What is seen of a step. It may be about a run or a task that this conversation does not have.
@@ -145,7 +170,7 @@ fn say(speakers: &mut Speakers, step: &str) -> Vec<String> {
 }
 
 /// Leave out steps and faults for as long as the same goes wrong.
-fn shrink(mut turns: Vec<Turn>, mut wrong: Wrong) -> Wrong {
+fn shrink(mut turns: Vec<Turn>, mut wrong: Wrong, judge: impl Fn(&[Turn]) -> Result<Transcript, Wrong>) -> Wrong {
     loop {
         let before = wrong.steps.len();
         for place in (0..turns.len()).rev() {
@@ -182,11 +207,18 @@ mod tests {
 
     #[test]
     fn a_finding_has_only_the_steps_that_matter() {
-        let steps = ["start", "signal one", "wait 1s", "spoil frames meridian.state_digest=1", "offers", "signal two"];
+        // A judge that objects to a second signal of a workflow.
+        let strict = |turns: &[Turn]| {
+            let transcript = judge(turns)?;
+            if transcript.iter().filter(|(_, seen)| seen.contains("Signaled")).count() < 2 {
+                return Ok(transcript);
+            }
+            let steps = transcript.into_iter().map(|(says, _)| says).collect();
+            Err(Wrong { kind: "twice".into(), text: String::new(), steps })
+        };
+        let steps = ["start", "signal one", "wait 1s", "offers", "signal two", "describe"];
         let turns = steps.map(|says| Turn { says: says.into(), fault: None }).to_vec();
-        let wrong = judge(&turns).expect_err("the clusters differ");
-        let smallest = shrink(turns, wrong);
-        assert_eq!(smallest.kind, "a cluster complains");
-        assert_eq!(smallest.steps, ["start", "wait 1s", "spoil frames meridian.state_digest=1", "signal two"]);
+        let wrong = strict(&turns).expect_err("there are two signals");
+        assert_eq!(shrink(turns, wrong, strict).steps, ["start", "signal one", "signal two"]);
     }
 }

@@ -4,6 +4,7 @@ mod outputs;
 mod records;
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
@@ -11,7 +12,7 @@ use std::{
 
 use proto::{meridian::routing::v1::Record, temporal::server::api::replication::v1::NamespaceTaskAttributes};
 use replicator::{
-    ids::{ClusterId, EventId, NamespaceId, RunKey, ShardId},
+    ids::{ClusterId, EventId, NamespaceId, RunId, RunKey, ShardId, WorkflowKey},
     io::{
         CallId, Dispatch, LoadId, Outbound, OutboundId, Output, Reply, Request, RequestId, StreamEvent, StreamKey,
         StreamRole, VisibilityRecord,
@@ -27,7 +28,10 @@ use replicator::{
 use simulations::{checkers::Checkers, plan::BEGIN, store::Store, trace::name};
 
 pub(crate) use self::outputs::CHANNELS;
-use crate::sights::Sights;
+use crate::{
+    rules::{Moment, Rules},
+    sights::Sights,
+};
 
 pub(crate) struct Stage {
     pub(crate) now: Timestamp,
@@ -35,8 +39,8 @@ pub(crate) struct Stage {
     pub(crate) settings: Settings,
     pub(crate) sights: Sights,
     pub(crate) checkers: Checkers,
-    /// Whether the checkers also see decisions and offers. Written conversations may spoil what these rest on.
-    pub(crate) is_strict: bool,
+    /// What judges a conversation whose answers nobody has written down.
+    pub(crate) rules: Option<RefCell<Rules>>,
     /// Requests without an answer, each with its cluster.
     pub(crate) callers: BTreeMap<RequestId, (usize, Caller)>,
     /// Answers to steps, for workers to take their tasks from.
@@ -50,6 +54,10 @@ pub(crate) struct Stage {
 pub(crate) struct Cluster {
     pub(crate) shard: Shard,
     pub(crate) store: Store,
+    /// The runs of the store, as a shard would read them.
+    runs: BTreeMap<RunKey, Arc<MutableState>>,
+    /// What its shard may keep for peers that are away.
+    pub(crate) backlog: BacklogLimit,
     pub(crate) federation: Federation,
     pub(crate) records: BTreeMap<NamespaceId, Namespace>,
     pub(crate) lists: BTreeMap<RunKey, VisibilityRecord>,
@@ -100,7 +108,7 @@ impl Stage {
             settings: Settings::default(),
             sights: Sights::default(),
             checkers: Checkers::of_stores(true),
-            is_strict: false,
+            rules: None,
             callers: BTreeMap::new(),
             replies: Vec::new(),
             is_directed: false,
@@ -122,7 +130,8 @@ impl Stage {
         self.last_id += 1;
         let here = &mut self.clusters[at];
         let shard = Shard::new(SHARD, here.federation.topology.clone(), self.last_id);
-        let shard = shard.with_backlog_limit(self.settings.backlog);
+        here.backlog = self.settings.backlog;
+        let shard = shard.with_backlog_limit(here.backlog);
         here.shard = if self.settings.has_rivals { shard.with_rivals() } else { shard };
         here.offers.clear();
         here.outbound.clear();
@@ -130,6 +139,7 @@ impl Stage {
         here.records.values().for_each(|record| here.shard.handle_namespace(self.now, record.clone()));
         here.shard.acquire();
         self.configure();
+        self.witness(at, &Moment::Restarted);
         self.settle();
         peers.iter().for_each(|peer| self.link(at, *peer, true));
     }
@@ -181,6 +191,7 @@ impl Stage {
 
     pub(crate) fn ask(&mut self, at: usize, request: Request, caller: Caller) {
         let id = self.expect(at, caller);
+        self.witness(at, &Moment::Asked(id, &request));
         self.clusters[at].shard.handle_request(self.now, id, request);
     }
 
@@ -194,7 +205,7 @@ impl Stage {
             } else if let Some(cluster) = self.clusters.iter_mut().find(is_due) {
                 cluster.shard.handle_timeout(self.now);
             } else {
-                return;
+                return (0..self.clusters.len()).for_each(|at| self.witness(at, &Moment::Settled));
             }
         }
         panic!("the same moment never ends");
@@ -210,6 +221,13 @@ impl Stage {
             self.now = self.clusters.iter().filter_map(|cluster| cluster.shard.poll_timeout()).fold(end, Ord::min);
         }
         panic!("the shards never rest");
+    }
+
+    /// Show the rules what happens in a cluster. A broken one ends the conversation.
+    pub(crate) fn witness(&self, at: usize, moment: &Moment<'_>) {
+        if let Some(Err(broken)) = self.rules.as_ref().map(|rules| rules.borrow_mut().see(self, at, moment)) {
+            panic!("{broken}\nin {}", name(at));
+        }
     }
 
     pub(crate) fn see(&mut self, text: &str) {
@@ -230,6 +248,8 @@ impl Cluster {
         Self {
             shard: Shard::new(SHARD, topology.clone(), 0),
             store: Store::default(),
+            runs: BTreeMap::new(),
+            backlog: BacklogLimit::default(),
             federation: Federation::alone(topology),
             records: [(FIRST, record)].into(),
             lists: BTreeMap::new(),
@@ -241,12 +261,33 @@ impl Cluster {
     }
 
     /// A run as it is stored.
-    pub(crate) fn state(&self, run: &RunKey) -> Option<MutableState> {
-        Some(MutableState::decode(self.store.run(run)?).expect("a shard can read what it wrote"))
+    pub(crate) fn state(&self, run: &RunKey) -> Option<&Arc<MutableState>> {
+        self.runs.get(run)
     }
 
-    pub(crate) fn states(&self) -> impl Iterator<Item = MutableState> {
-        self.store.runs().filter_map(|run| self.state(run))
+    /// One run of a workflow, or its current one.
+    pub(crate) fn run(&self, workflow: &WorkflowKey, run: Option<RunId>) -> Option<&Arc<MutableState>> {
+        self.state(&RunKey { workflow: workflow.clone(), run: run.or_else(|| self.store.current(workflow))? })
+    }
+
+    pub(crate) fn states(&self) -> impl Iterator<Item = &MutableState> {
+        self.runs.values().map(AsRef::as_ref)
+    }
+
+    /// Read a run again after a write.
+    fn read(&mut self, run: &RunKey) {
+        match self.store.run(run).map(|stored| MutableState::decode(stored).expect("a shard can read what it wrote")) {
+            Some(state) => self.runs.insert(run.clone(), state.into()),
+            None => self.runs.remove(run),
+        };
+    }
+
+    /// A backup takes the place of the store.
+    pub(crate) fn restore(&mut self, backup: &Store) {
+        self.store = backup.restored(&self.store);
+        self.lists.retain(|run, _| backup.run(run).is_some());
+        self.runs.clear();
+        backup.runs().for_each(|run| self.read(run));
     }
 }
 
@@ -254,7 +295,7 @@ fn id_of(number: usize) -> ClusterId {
     ClusterId(number as i32 + 1)
 }
 
-fn number_of(id: ClusterId) -> usize {
+pub(crate) fn number_of(id: ClusterId) -> usize {
     id.0 as usize - 1
 }
 

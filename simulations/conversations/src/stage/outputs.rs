@@ -7,15 +7,17 @@ use replicator::io::{
     Answer, Call, CommitOutcome, Failure, Frame, Load, LoadId, Loaded, Output, Reply, Report, Request, RequestId,
     Response, StreamEvent, StreamKey, StreamRole, Transaction, VisibilityWrite,
 };
+use replicator::workflow::MutableState;
 use simulations::{
     checkers::{Finding, Seen},
     trace::{name, number},
-    world::{is_decided_here, peer_history},
+    world::peer_history,
 };
 
 use super::{Caller, SHARD, Stage, id_of, number_of};
 use crate::{
     notation::{change, show},
+    rules::Moment,
     sights::{self, Detail, only_if},
 };
 
@@ -66,6 +68,7 @@ fn is_routine(report: &Report) -> bool {
 
 impl Stage {
     pub(super) fn on_output(&mut self, at: usize, output: Output) {
+        self.witness(at, &Moment::Said(&output));
         if let Some(channel) = channel(&output)
             && let Some(valve) = self.clusters[at].valves.get_mut(channel)
         {
@@ -89,14 +92,7 @@ impl Stage {
             Output::Load(id, load) => self.read(at, id, load, fault.as_deref()),
             Output::Reply(id, reply) => self.answer(id, *reply),
             Output::Frame(key, frame) => self.send(at, key, frame, fault.as_deref()),
-            Output::Dispatch(offer) => {
-                if self.is_strict {
-                    let state = here.state(&offer.run);
-                    let seen = Seen::Dispatched { cluster: at, dispatch: &offer, state: state.as_ref() };
-                    insist(self.checkers.see(&seen));
-                }
-                here.offers.insert((offer.run.clone(), offer.scheduled), offer);
-            }
+            Output::Dispatch(offer) => drop(here.offers.insert((offer.run.clone(), offer.scheduled), offer)),
             Output::Withdraw(run, scheduled) => drop(here.offers.remove(&(run, scheduled))),
             Output::Outbound(id, request) => drop(here.outbound.insert(id, *request)),
             Output::Archive(key, run) => here.shard.handle_archived(now, run.workflow.namespace, key, fault.is_none()),
@@ -135,13 +131,14 @@ impl Stage {
 
     fn commit(&mut self, at: usize, transaction: &Transaction) -> CommitOutcome {
         let here = &mut self.clusters[at];
-        let states = transaction.runs.iter().filter(|_| self.is_strict).filter_map(|write| here.state(&write.run));
-        let before: Vec<_> = states.collect();
+        let before: Vec<_> = transaction.runs.iter().filter_map(|write| here.state(&write.run)).cloned().collect();
         let outcome = here.store.write(transaction);
         if outcome != CommitOutcome::Committed {
             return outcome;
         }
-        let runs: Vec<_> = transaction.runs.iter().filter_map(|write| here.state(&write.run)).collect();
+        transaction.runs.iter().for_each(|write| here.read(&write.run));
+        let runs = transaction.runs.iter().filter_map(|write| here.state(&write.run));
+        let runs: Vec<_> = runs.map(|run| MutableState::clone(run)).collect();
         for state in &runs {
             self.sights.names.meet(&state.run);
             for batch in &transaction.history {
@@ -156,9 +153,7 @@ impl Stage {
         }
         let seen = Seen::Committed { cluster: at, transaction, runs: &runs, store: &here.store };
         insist(self.checkers.see(&seen));
-        for after in runs.iter().filter(|after| self.is_strict && is_decided_here(at, transaction, &after.run)) {
-            insist(self.checkers.decided(before.iter().find(|old| old.run == after.run), after, &here.store));
-        }
+        self.witness(at, &Moment::Committed(transaction, &before));
         outcome
     }
 
@@ -201,7 +196,10 @@ impl Stage {
         if !self.links.contains(&(at, to)) || fault == Some("") {
             return;
         }
-        if let Some(Err(mistake)) = fault.map(|fields| alter(&mut frame, fields)) {
+        if let Some(Err(mistake)) = fault.map(|fields| alter(&mut frame, fields))
+            // A drawn conversation may send other tasks than the step was written for.
+            && self.rules.is_none()
+        {
             panic!("{mistake:#}");
         }
         let role = if key.role == StreamRole::Source { StreamRole::Target } else { StreamRole::Source };

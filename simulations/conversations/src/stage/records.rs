@@ -9,6 +9,7 @@ use replicator::namespace::{
 use simulations::trace::name;
 
 use super::Stage;
+use crate::rules::{Moment, Wanted, Wish};
 
 impl Stage {
     /// Store a change, and tell the shard and the peers.
@@ -22,6 +23,7 @@ impl Stage {
         }
         here.records.insert(record.id, record.clone());
         here.shard.handle_namespace(self.now, record);
+        self.witness(at, &Moment::Changed);
         self.share_records();
     }
 
@@ -44,7 +46,9 @@ impl Stage {
         let all = || self.clusters[at].records.values();
         let by_id = all().find(|record| record.id.to_string() == task.id);
         let by_name = all().find(|record| task.info.as_ref().is_some_and(|info| info.name == record.name));
-        let merged = merge::merge(Known { by_id, by_name }, task, &name(at).into())?;
-        Ok(merged.map(|namespace| Change { publish: merge::passed_on(by_id, &namespace), namespace }))
+        let change = |namespace| Change { publish: merge::passed_on(by_id, &namespace), namespace };
+        let decided = merge::merge(Known { by_id, by_name }, task, &name(at).into()).map(|merged| merged.map(change));
+        self.witness(at, &Moment::Wished(&Wish { old: by_id, what: Wanted::Merge(task), decided: &decided }));
+        decided
     }
 }

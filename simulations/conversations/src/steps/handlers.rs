@@ -10,6 +10,7 @@ use replicator::{
 use super::{Speakers, clients::with, first_word};
 use crate::{
     notation::{change, duration, message, show},
+    rules::Moment,
     sights::{Detail, only_if},
 };
 
@@ -34,7 +35,8 @@ impl Speakers {
         let next = here.outbound.extract_if(.., |id, _| id.run.workflow == self.workflow).next();
         let Some((id, request)) = next else { return self.stage.see("no request") };
         let what = format!("{:?}", id.purpose);
-        here.shard.handle_delivery(self.stage.now, id, delivery);
+        self.stage.witness(self.at, &Moment::Delivered(&id, &delivery));
+        self.stage.clusters[self.at].shard.handle_delivery(self.stage.now, id, delivery);
         let contents = match request {
             Outbound::Start { operation, reference, link, timeout } => {
                 self.operation = reference;

@@ -1,13 +1,13 @@
 //! Steps that only look: at lists, task queues, stores and what a shard says of itself.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use anyhow::{Context, Result};
 use prost::Message;
 use proto::temporal::api::{common::v1::WorkflowType, workflow::v1::WorkflowExecutionInfo};
 use replicator::{
     divergence::Input,
-    ids::{EventId, RunKey},
+    ids::EventId,
     io::{Call, Dispatch, VisibilityRecord},
     routing::Affinity,
     shard::{Exposure, Standing},
@@ -31,7 +31,7 @@ impl Speakers {
                 vec![self.stage.sights.news(&listed(record)?)]
             }
             "runs" => {
-                let run = |state: MutableState| {
+                let run = |state: &MutableState| {
                     let is_current = here.store.current(&state.run.workflow) == Some(state.run.run);
                     let (run, status, last) = (state.run.run, state.status(), state.next_event_id().previous());
                     let marks = [only_if(is_current, "current"), only_if(state.execution.is_zombie(), "zombie")];
@@ -98,10 +98,8 @@ impl Speakers {
     }
 
     /// The run that steps are about, as it is stored.
-    fn state(&self) -> Result<MutableState> {
-        let here = &self.stage.clusters[self.at];
-        let run = self.run.or(here.store.current(&self.workflow));
-        run.and_then(|run| here.state(&RunKey { workflow: self.workflow.clone(), run })).context("there is no such run")
+    fn state(&self) -> Result<Arc<MutableState>> {
+        self.stage.clusters[self.at].run(&self.workflow, self.run).cloned().context("there is no such run")
     }
 
     /// Ask what became of the inputs that were written under a version.

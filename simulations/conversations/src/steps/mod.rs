@@ -21,6 +21,7 @@ use replicator::{
 use simulations::{store::Store, trace::number};
 
 use crate::{
+    rules::Moment,
     sights::Detail,
     stage::{Caller, Cluster, FIRST, Stage},
 };
@@ -94,6 +95,7 @@ impl Speakers {
             Speakers::surroundings,
         ];
         let (verb, rest) = first_word(step);
+        self.stage.witness(self.at, &Moment::Step(verb, rest));
         for speaker in SPEAKERS {
             if speaker(self, verb, rest)? {
                 self.settle();

@@ -20,6 +20,7 @@ use simulations::trace::name;
 use super::{Speakers, clients::with, first_word};
 use crate::{
     notation::{change, changes, duration, message, reflect, show},
+    rules::{Moment, Wanted, Wish},
     sights::{only_if, words},
 };
 
@@ -58,18 +59,23 @@ impl Speakers {
         let highest = self.stage.clusters.iter().flat_map(|cluster| cluster.records.keys()).max();
         let id = NamespaceId::from_bytes([highest.map_or(1, |id| id.as_bytes()[0] + 1); 16]);
         let is_taken = self.here().records.values().any(|record| record.name == request.namespace);
-        let decided = register(&request, is_taken, id, &self.here().federation);
+        let decided = register(&request, is_taken, id, &self.here().federation).map(Some);
+        self.stage.witness(
+            self.at,
+            &Moment::Wished(&Wish { old: None, what: Wanted::Register(&request), decided: &decided }),
+        );
         if decided.is_ok() {
             self.stage.sights.names.add(id.to_string(), format!("#{name}"));
         }
-        Ok(decided.map(Some))
+        Ok(decided)
     }
 
     fn decide(&self, verb: &str, rest: &str) -> Result<Decided> {
         let (old, here, now) = (self.record()?, &self.stage.clusters[self.at], self.stage.now);
         let (federation, version) = (&here.federation, |word: &str| word.parse().map(FailoverVersion));
-        Ok(match (verb, &rest.split_whitespace().collect::<Vec<_>>()[..]) {
-            ("update", _) => update::update(old, &message(rest)?, now, federation).map(Some),
+        let request = if verb == "update" { Some(message(rest)?) } else { None };
+        let decided = match (verb, &rest.split_whitespace().collect::<Vec<_>>()[..]) {
+            ("update", _) => update::update(old, &request.clone().unwrap_or_default(), now, federation).map(Some),
             ("deprecate", _) => update::deprecate(old, federation).map(Some),
             ("remove", _) => {
                 removal::remove(old, |name| here.records.values().any(|it| it.name == name), now, federation)
@@ -97,7 +103,13 @@ impl Speakers {
                 Ok(handover::paired(old, partner.first().map(|name| ClusterName::from(*name)).as_ref()))
             }
             _ => bail!("nobody can {verb} a namespace so"),
-        })
+        };
+        let what = request.as_ref().map_or(Wanted::Other(verb, rest), Wanted::Update);
+        self.stage.witness(
+            self.at,
+            &Moment::Wished(&Wish { old: Some(old).filter(|_| verb != "hear"), what, decided: &decided }),
+        );
+        Ok(decided)
     }
 
     /// Show what changes, whether peers are told, and who is asked first whether the name is free.

@@ -7,11 +7,12 @@ use replicator::{
     namespace::{Archival, archival::Offer},
     routing::Version,
 };
-use simulations::checkers::Seen;
+use simulations::{checkers::Seen, trace::name};
 
 use super::{Speakers, first_word};
 use crate::{
     notation::{change, duration},
+    rules::{Moment, Rules},
     stage::{CHANNELS, Caller, Stage},
 };
 
@@ -21,7 +22,9 @@ impl Speakers {
         match verb {
             "wait" => self.stage.wait(duration(rest)?),
             "clusters" => {
+                let rules = self.stage.rules.take();
                 self.stage = Stage::new(rest.parse()?);
+                self.stage.rules = rules.map(|_| Rules::new().into());
                 (self.stage.is_directed, self.stage.sights.since) = (true, now);
             }
             "set" => {
@@ -67,6 +70,7 @@ impl Speakers {
                 let (task, id) = (self.quarantined(word)?, self.stage.expect(self.at, Caller::Step));
                 self.here().shard.skip_quarantined(id, &[task]);
             }
+            "rest" => self.rest()?,
             "ends-apart" => self.ends_apart = true,
             // These only limit the faults that a seed draws.
             "no-failovers" | "no-faults" => {}
@@ -143,16 +147,35 @@ impl Speakers {
         Ok(())
     }
 
+    /// Everything is repaired, and has time to come to rest. Then one cluster is restarted.
+    fn rest(&mut self) -> Result<()> {
+        for at in 0..self.stage.clusters.len() {
+            for channel in Vec::from_iter(self.stage.clusters[at].valves.keys().copied()) {
+                self.step(&format!("at {} mend {channel}", name(at)))?;
+                self.step(&format!("at {} free {channel}", name(at)))?;
+            }
+        }
+        self.stage.join_all();
+        for (steps, mark) in
+            [(["wait 7s", "evict"], "begins"), (["restart", "wait 2500ms"], ""), (["evict", "evict"], "ends")]
+        {
+            steps.into_iter().try_for_each(|step| self.step(step))?;
+            self.stage.witness(self.at, &Moment::Step("rest", mark));
+        }
+        Ok(())
+    }
+
     fn restore(&mut self) -> Result<()> {
         let (store, records) = self.backup.clone().context("there is no backup")?;
         let peers = self.stage.peers(self.at);
         peers.iter().for_each(|peer| self.stage.link(self.at, *peer, false));
         let here = &mut self.stage.clusters[self.at];
-        (here.store, here.records) = (store.restored(&here.store), records);
-        here.lists.retain(|run, _| store.run(run).is_some());
-        let runs: Vec<_> = here.states().collect();
+        here.restore(&store);
+        here.records = records;
+        let runs: Vec<_> = here.states().cloned().collect();
         let seen = Seen::Restored { cluster: self.at, runs: &runs, store: &here.store, lost: &[].into() };
         self.stage.checkers.see(&seen).map_err(|(_, finding)| anyhow!(finding.text))?;
+        self.stage.witness(self.at, &Moment::Restored);
         self.stage.restart(self.at);
         peers.iter().for_each(|peer| self.stage.link(self.at, *peer, true));
         Ok(())

@@ -1,20 +1,18 @@
-//! What workers and operators want of activities.
+//! What workers want of activities.
 
-use proto::temporal::api::{enums::v1::RetryState, history::v1::history_event::Attributes as E};
+use prost::Message;
+use proto::temporal::api::{enums::v1::RetryState, failure::v1::Failure, history::v1::history_event::Attributes as E};
 use replicator::{
-    io::{ActivityClaim, Call, Failure, Response, StartedActivity},
-    time::{Timestamp, duration},
+    io::{ActivityClaim, Call, Response, StartedActivity},
+    time::Timestamp,
     workflow::{MutableState, activity::Activity},
 };
 
 use super::{Exchange, runs};
-use crate::{
-    checkers::{
-        is_ordinary,
-        retried::delay,
-        verdict::{Verdict, require, same},
-    },
-    program::ORDINARY,
+use crate::checkers::{
+    filled, is_ordinary,
+    retried::{LONG, end_of, next_try},
+    verdict::{Verdict, require, same},
 };
 
 pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after: &'a MutableState) -> Verdict {
@@ -22,7 +20,12 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
         state.activities.table.get(id).filter(|activity| runs(state) && !activity.is_closing)
     };
     match (exchange.call, exchange.reply) {
-        (Call::StartActivity { scheduled, attempt, poll, .. }, reply) => {
+        (Call::StartActivity { scheduled, attempt, poll, request_id }, reply) => {
+            let start =
+                pending(before, scheduled).filter(|old| old.attempt == *attempt).and_then(|old| old.started.as_ref());
+            if let Some(start) = start {
+                return exchange.succeeds(start.request_id == *request_id).map(drop);
+            }
             let waiting = |state: &'a MutableState| {
                 pending(state, scheduled).filter(|activity| {
                     activity.attempt == *attempt
@@ -41,7 +44,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 pending(after, scheduled).map(|activity| &activity.last_worker_identity),
                 Some(&poll.identity),
             )?;
-            check_task(task, waiting(before).ok_or("the attempt did not wait")?, exchange.now)
+            check_task(task, before, waiting(before).ok_or("the attempt did not wait")?, exchange)
         }
         (
             Call::HeartbeatActivity { activity, .. }
@@ -50,28 +53,39 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             | Call::CancelActivity { activity, .. },
             _,
         ) => {
-            let ActivityClaim::Task { scheduled, attempt, version, started_time } = activity else { return Ok(()) };
-            let old = pending(before, scheduled).filter(|old| {
-                let start = old.started.as_ref().map(|start| (start.version, Some(start.time)));
-                old.attempt == *attempt && start == Some((*version, *started_time))
+            let old = match activity {
+                ActivityClaim::Task { scheduled, attempt, version, started_time } => {
+                    pending(before, scheduled).filter(|old| {
+                        let start =
+                            old.started.as_ref().filter(|start| started_time.is_none_or(|time| time == start.time));
+                        old.attempt == *attempt && start.is_some_and(|start| start.version == *version)
+                    })
+                }
+                ActivityClaim::ById(id) => {
+                    let mut all = before.activities.table.keys().filter_map(|scheduled| pending(before, scheduled));
+                    all.find(|activity| activity.attributes.activity_id == *id)
+                }
+            };
+            let old = old.filter(|old| match exchange.call {
+                Call::HeartbeatActivity { .. } => old.started.is_some(),
+                Call::CancelActivity { .. } => old.cancel_requested.is_some(),
+                Call::FailActivity { .. } => old.started.is_some() || is_ordinary(before),
+                _ => true,
             });
-            let old = old
-                .filter(|old| old.cancel_requested.is_some() || !matches!(exchange.call, Call::CancelActivity { .. }));
             exchange.succeeds(old.is_some())?;
-            old.map_or(Ok(()), |old| check_report(exchange, old, pending(after, scheduled), after))
-        }
-        (Call::UnpauseActivity(_) | Call::ResetActivity(_), Err(Failure::NotFound(_))) => {
-            require(!runs(before), "the run is over")
-        }
-        (_, Ok(_)) => {
-            let mut both = before.activities.table.keys().filter_map(|id| pending(before, id).zip(pending(after, id)));
-            both.try_for_each(|(old, new)| check_order(exchange, old, new))
+            old.map_or(Ok(()), |old| check_report(exchange, old, pending(after, &old.scheduled), after))
         }
         _ => Ok(()),
     }
 }
 
-fn check_task(task: &StartedActivity, old: &Activity, now: Timestamp) -> Verdict {
+pub(super) fn check_task(
+    task: &StartedActivity,
+    run: &MutableState,
+    old: &Activity,
+    exchange: &Exchange<'_>,
+) -> Verdict {
+    let now = exchange.now;
     let (has, options) = (&task.poll, &old.attributes);
     same("its attempt", has.attempt, old.attempt - old.control.passed)?;
     same(
@@ -79,11 +93,18 @@ fn check_task(task: &StartedActivity, old: &Activity, now: Timestamp) -> Verdict
         has.heartbeat_details.as_ref(),
         old.heartbeat.as_ref().and_then(|beat| beat.details.as_ref()),
     )?;
+    let start = &run.execution.start.attributes;
     same(
         "what it is",
-        (&has.activity_id, &has.activity_type, &has.input, &has.retry_policy),
-        (&options.activity_id, &options.activity_type, &options.input, &options.retry_policy),
+        (&has.activity_id, &has.activity_type, &has.retry_policy),
+        (&options.activity_id, &options.activity_type, &options.retry_policy),
     )?;
+    let given = if is_ordinary(run) { (&options.input, &options.header) } else { (&start.input, &start.header) };
+    same("what it is given", (&has.input, &has.header), given)?;
+    // An eager activity starts before a change of the run's priority that has waited behind the workflow task.
+    let inherited = [run, exchange.before.unwrap_or(run)]
+        .map(|run| filled::priority(options.priority.as_ref(), run.execution.priority()));
+    require(inherited.contains(&has.priority.clone().unwrap_or_default()), "it has its priority")?;
     same(
         "its timeouts",
         [has.schedule_to_close_timeout, has.start_to_close_timeout, has.heartbeat_timeout],
@@ -121,93 +142,62 @@ fn check_report<'a>(
         )
     };
     match (exchange.call, exchange.reply) {
-        (Call::HeartbeatActivity { details, .. }, Ok(Response::Heartbeat { cancel_requested, is_paused, .. })) => {
+        (
+            Call::HeartbeatActivity { details, .. },
+            Ok(Response::Heartbeat { cancel_requested, is_paused, is_reset }),
+        ) => {
             same(
                 "what the worker hears",
-                (*cancel_requested, *is_paused),
-                (old.cancel_requested.is_some(), old.control.pause.is_some()),
+                (*cancel_requested, *is_paused, *is_reset),
+                (
+                    old.cancel_requested.is_some(),
+                    old.control.pause.is_some(),
+                    old.control.reset.is_some_and(|reset| reset.is_told),
+                ),
             )?;
             same("its heartbeats", new.map(|new| new.heartbeats), Some(old.heartbeats + 1))?;
             beats(details)
         }
-        (Call::CompleteActivity { result, identity, .. }, _) => ends(
-            &|event| matches!(event, E::ActivityTaskCompletedEventAttributes(end) if (&end.result, &end.identity) == (result, identity)),
-        ),
-        (Call::CancelActivity { identity, .. }, _) => {
-            ends(&|event| matches!(event, E::ActivityTaskCanceledEventAttributes(end) if end.identity == *identity))
-        }
-        (Call::FailActivity { failure, last_heartbeat, identity, .. }, _) => match retry_state(old, exchange.now) {
-            RetryState::InProgress => {
-                same(
-                    "its next attempt",
-                    new.map(|new| (new.attempt, new.started.is_some(), new.last_failure.as_deref())),
-                    Some((old.attempt + 1, false, failure.as_deref())),
-                )?;
-                if last_heartbeat.is_some() && old.control.reset.is_none() { beats(last_heartbeat) } else { Ok(()) }
+        (Call::CompleteActivity { result, identity, .. }, _) => ends(&|event| {
+            matches!(event, E::ActivityTaskCompletedEventAttributes(end)
+                if (&end.result, &end.identity) == (result, identity))
+        }),
+        (Call::CancelActivity { identity, details, .. }, _) => ends(&|event| {
+            matches!(event, E::ActivityTaskCanceledEventAttributes(end)
+                if (&end.identity, &end.details) == (identity, details))
+        }),
+        (Call::FailActivity { failure, last_heartbeat, identity, .. }, _) => {
+            match retry_state(old, failure.as_deref(), exchange.now) {
+                RetryState::InProgress => {
+                    let (new, failure) = (new.ok_or("it is not tried again")?, failure.clone().unwrap_or_default());
+                    same("its next attempt", (new.attempt, new.started.is_some()), (old.attempt + 1, false))?;
+                    let kept = new.last_failure.as_deref().ok_or("it has no failure")?;
+                    let is_shortened = LONG < failure.encoded_len() && failure.message.starts_with(&kept.message);
+                    require(
+                        *kept == *failure && kept.encoded_len() <= 4_096 || is_shortened && kept.encoded_len() < 4_200,
+                        "it keeps the failure",
+                    )?;
+                    if old.control.reset.is_some_and(|reset| reset.forgets_progress) {
+                        return same("its progress", progress, None);
+                    }
+                    if last_heartbeat.is_some() { beats(last_heartbeat) } else { Ok(()) }
+                }
+                state => ends(&|event| {
+                    matches!(event, E::ActivityTaskFailedEventAttributes(end)
+                        if (end.retry_state(), end.failure.as_ref(), &end.identity)
+                            == (state, failure.as_deref(), identity))
+                }),
             }
-            state => ends(
-                &|event| matches!(event, E::ActivityTaskFailedEventAttributes(end) if (end.retry_state(), end.failure.as_ref(), &end.identity) == (state, failure.as_deref(), identity)),
-            ),
-        },
+        }
         _ => Ok(()),
     }
 }
 
 /// What follows when a worker fails an attempt.
-fn retry_state(activity: &Activity, now: Timestamp) -> RetryState {
-    let (policy, whole) =
-        (activity.attributes.retry_policy.as_ref(), duration(activity.attributes.schedule_to_close_timeout.as_ref()));
-    match delay(policy, activity.attempt - activity.control.passed) {
-        _ if activity.cancel_requested.is_some() => RetryState::CancelRequested,
-        _ if policy.is_some_and(|policy| policy.non_retryable_error_types == ["simulated"]) => {
-            RetryState::NonRetryableFailure
-        }
-        None => RetryState::MaximumAttemptsReached,
-        Some(delay) if !whole.is_zero() && activity.first_scheduled_time + whole < now + delay => RetryState::Timeout,
-        Some(_) => RetryState::InProgress,
-    }
-}
-
-/// What an operator's call does to one activity.
-fn check_order(exchange: &Exchange<'_>, old: &Activity, new: &Activity) -> Verdict {
-    let (was_paused, is_paused) = (old.control.pause.is_some(), new.control.pause.is_some());
-    let (was, attempt) = (old.attempt - old.control.passed, new.attempt - new.control.passed);
-    match exchange.call {
-        Call::PauseActivity(wanted) => {
-            let is_meant = old.attributes.activity_type.as_ref().is_some_and(|kind| kind.name == ORDINARY);
-            if let Some(pause) = new.control.pause.as_ref().filter(|_| is_meant) {
-                same("who paused it", (&pause.request_id, &pause.identity), (&wanted.request_id, &wanted.identity))?;
-                require(was_paused || pause.time == exchange.now, "the pause has its time")?;
-            }
-            same("whether it is paused", is_paused, was_paused || is_meant)
-        }
-        Call::UnpauseActivity(wanted) => {
-            // A cluster whose clock is ahead may have scheduled it.
-            let due = exchange.now.max(old.first_scheduled_time);
-            require(!was_paused || old.started.is_some() || new.scheduled_time == due, "it is due at once")?;
-            same(
-                "its pause and attempt",
-                (is_paused, attempt),
-                (false, if was_paused && wanted.reset_attempts { 1 } else { was }),
-            )
-        }
-        Call::ResetActivity(wanted) => {
-            let keeps_progress = old.started.is_some() || !wanted.reset_heartbeat;
-            same("its progress", new.heartbeat.as_ref(), old.heartbeat.as_ref().filter(|_| keeps_progress))?;
-            same(
-                "its pause, attempt and notice",
-                (is_paused, attempt, new.control.reset.is_some()),
-                (was_paused, 1, old.started.is_some()),
-            )
-        }
-        Call::UpdateActivityOptions(wanted) => {
-            let has = (
-                new.attributes.retry_policy.as_ref().map(|policy| policy.backoff_coefficient),
-                new.attributes.priority.is_some(),
-            );
-            same("its other timeouts", new.attributes.start_to_close_timeout, old.attributes.start_to_close_timeout)?;
-            same("its options", has, if wanted.restore_original { (Some(2.0), false) } else { (Some(3.0), true) })
-        }
-        _ => Ok(()),
+fn retry_state(activity: &Activity, failure: Option<&Failure>, now: Timestamp) -> RetryState {
+    let (policy, attempt) = (activity.attributes.retry_policy.as_ref(), activity.attempt - activity.control.passed);
+    match activity.cancel_requested {
+        Some(_) => RetryState::CancelRequested,
+        None => next_try(policy, attempt, failure, now, end_of(activity)).err().unwrap_or(RetryState::InProgress),
     }
 }

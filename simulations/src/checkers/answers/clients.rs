@@ -1,7 +1,7 @@
 //! What clients, operators and other workflows want of a run.
 
 use proto::{
-    meridian::errand::v1::{Errand, errand::What},
+    meridian::errand::v1::{Cancel, Errand, Signal, errand::What},
     temporal::api::{
         enums::v1::{
             QueryRejectCondition, UpdateWorkflowExecutionLifecycleStage as Stage, WorkflowExecutionStatus as Status,
@@ -11,15 +11,14 @@ use proto::{
     },
 };
 use replicator::{
-    io::{Call, Response, UpdateOutcome, UpdateStage, Updated},
+    io::{Call, Failure, Response, UpdateOutcome, UpdateStage, Updated},
     workflow::MutableState,
 };
 
 use super::{Exchange, runs};
 use crate::{
     checkers::{
-        Replay, described,
-        replay::history,
+        Replay, described, filled,
         verdict::{Verdict, require, same},
     },
     program::BAD_UPDATE,
@@ -27,15 +26,34 @@ use crate::{
 
 pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after: &'a MutableState) -> Verdict {
     match (exchange.call, exchange.reply) {
-        // A run that is over still answers for a signal that it has.
-        (Call::Signal(wanted), reply) if reply.is_ok() && !runs(before) || exchange.succeeds(runs(before))? => {
-            let mut events = exchange.events(if runs(before) { after } else { before }).rev();
-            let is_it = |event: &E| matches!(event, E::WorkflowExecutionSignaledEventAttributes(has) if (&has.request_id, &has.signal_name, &has.identity) == (&wanted.request_id, &wanted.signal_name, &wanted.identity));
-            require(events.any(is_it), "the run has the signal")
+        (Call::Signal(wanted), _) => {
+            // A run that is over still answers for a signal that it has.
+            let is_known = exchange.signals(before).any(|id| *id == wanted.request_id && !id.is_empty());
+            let is_new = exchange.succeeds(is_known || runs(before))? && !is_known;
+            same(
+                "its signals",
+                exchange.signals(after).count(),
+                exchange.signals(before).count() + usize::from(is_new),
+            )?;
+            let is_it = |event: &E| {
+                matches!(event, E::WorkflowExecutionSignaledEventAttributes(has)
+                if (&has.request_id, &has.signal_name, &has.identity)
+                    == (&wanted.request_id, &wanted.signal_name, &wanted.identity))
+            };
+            require(!is_new || exchange.events(after).rev().any(is_it), "the run has the signal")
+        }
+        // These mean the last run of the chain that they name.
+        (Call::RequestCancel(it), _) if !it.first_execution_run_id.is_empty() => {
+            is_of_chain(exchange, &it.first_execution_run_id)
+        }
+        (Call::Terminate(it), _) if !it.first_execution_run_id.is_empty() => {
+            is_of_chain(exchange, &it.first_execution_run_id)
         }
         (Call::RequestCancel(_), _) if exchange.succeeds(true)? && runs(before) => {
             require(
-                after.workflow_task.pending.is_some() || after.execution.options.pause.is_some(),
+                after.workflow_task.pending.is_some()
+                    || after.is_paused()
+                    || before.execution.cancel_requested.is_some(),
                 "a worker will hear of it",
             )?;
             is_cancelled(exchange, after)
@@ -48,27 +66,72 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             require(after.local.is_deleted && !runs(after), "it is to be removed")
         }
         (Call::ResetSticky, Ok(_)) => require(after.local.sticky.is_none() || !runs(after), "it has no sticky queue"),
-        // Peers may not have announced that they know pauses.
-        (Call::Pause(wanted), reply) if reply.is_ok() || is_paused(exchange, before) => {
-            exchange
-                .succeeds(runs(before) && before.pause().is_none_or(|pause| pause.request_id == wanted.request_id))?;
+        (Call::Pause(wanted), _) => {
+            exchange.succeeds(
+                runs(before)
+                    && before
+                        .pause()
+                        .is_none_or(|pause| pause.request_id == wanted.request_id && !pause.request_id.is_empty()),
+            )?;
+            if !runs(before) {
+                return Ok(());
+            }
             require(is_paused(exchange, after), "it is paused")
         }
         (Call::Unpause(_), _) if exchange.succeeds(runs(before) && is_paused(exchange, before))? => {
             require(!is_paused(exchange, after), "it goes on")
         }
-        (Call::UpdateOptions(wanted), Ok(Response::Options(has))) => {
-            let wanted = wanted
-                .workflow_execution_options
-                .as_ref()
-                .and_then(|options| options.priority.as_ref())
-                .or(before.priority());
-            same("its priority", (has.priority.as_ref(), after.priority()), (wanted, wanted))
+        (Call::UpdateOptions(wanted), reply) => {
+            let (given, paths) =
+                (wanted.workflow_execution_options.as_ref(), wanted.update_mask.as_ref().map(|mask| &*mask.paths));
+            let is_of_version = |path: &String| path.starts_with("versioning_override");
+            let is_known = |path: &String| filled::PRIORITY.contains(&path.as_str()) || is_of_version(path);
+            let Some((given, paths)) = given.zip(paths).filter(|(_, paths)| runs(before) && paths.iter().all(is_known))
+            else {
+                return exchange.succeeds(false).map(drop);
+            };
+            let Ok(Response::Options(told)) = reply else {
+                return require(paths.iter().any(is_of_version), "proper options are taken");
+            };
+            let priority = filled::masked(before.priority(), given.priority.as_ref(), paths);
+            let has = [told.priority.as_ref(), after.priority()].map(|priority| priority.cloned().unwrap_or_default());
+            same("its priority", has, [priority.clone(), priority])?;
+            require(
+                !paths.iter().any(is_of_version)
+                    || told.versioning_override.is_some() == given.versioning_override.is_some(),
+                "it has the override",
+            )
+        }
+        (Call::Update(wanted), Err(failure))
+            if wanted.request.is_some() && wanted.first_execution_run_id.is_empty() =>
+        {
+            let is_failing = before.workflow_task.pending.as_ref().is_some_and(|task| 3 <= task.attempt);
+            let has_reason = match failure {
+                Failure::NotFound(_) => !runs(after),
+                Failure::FailedPrecondition(_) => is_paused(exchange, before),
+                // A task that fails at once takes the update with it.
+                _ => is_failing || exchange.is_refused_for("unexpected workflow task failure"),
+            };
+            require(has_reason, "a run that workers can decide takes an update")
+        }
+        (Call::View, Ok(Response::View(view))) => {
+            let close = after.execution.close();
+            same(
+                "its end",
+                (view.next_event_id, view.is_open, view.status),
+                (after.next_event_id(), close.is_none(), after.execution.status().into()),
+            )?;
+            same(
+                "its chain",
+                (view.first_run, &view.start_request_id),
+                (after.execution.start.first_run, &after.execution.start.request_id),
+            )?;
+            require(close.is_none_or(|close| view.last_batch == close.batch), "it says where its last batch begins")
         }
         (Call::Describe, Ok(Response::Described(told))) => {
-            described::check(told, after, &Replay::of(after, exchange.store)?)
+            described::check(told, after, &Replay::of(after, exchange.store)?, None)
         }
-        (Call::Query { question, .. }, reply) => {
+        (Call::Query { question, deadline }, reply) if question.query.is_some() => {
             let is_rejected = match (before.execution.close(), question.query_reject_condition()) {
                 (None, _) => is_paused(exchange, before),
                 (Some(close), QueryRejectCondition::NotCompletedCleanly) => close.status != Status::Completed,
@@ -83,11 +146,31 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             require(!is_direct || 0 < before.workflow_task.last_completed.0, "only a run that has begun is asked")?;
             let is_ready = 0 < before.workflow_task.last_completed.0
                 && before.workflow_task.pending.as_ref().is_none_or(|task| task.attempt < 3);
-            require(reply.is_ok() || !is_ready, "a run that workers can decide is asked")
+            let begins = before.execution.backoff_pending
+                && before.execution_time() <= *deadline
+                && exchange.setting.is_surely_active;
+            require(reply.is_ok() || !is_ready && !begins, "a run that workers can decide is asked")
+        }
+        (Call::Errand(errand), Err(Failure::NotFound(_))) if runs(before) => {
+            let is_own = errand
+                .from
+                .as_ref()
+                .and_then(|from| from.execution.as_ref())
+                .is_some_and(|it| it.workflow_id == before.run.workflow.workflow.as_str());
+            let is_for_all = matches!(
+                &errand.what,
+                Some(What::Signal(Signal { child_only: false, .. }) | What::Cancel(Cancel { child_only: false, .. }))
+            );
+            require(is_own || !is_for_all, "a run takes what another workflow wants of it")
         }
         (Call::Errand(errand), Ok(_)) if runs(before) => check_errand(exchange, errand, after),
         _ => Ok(()),
     }
+}
+
+fn is_of_chain(exchange: &Exchange<'_>, first_run: &str) -> Verdict {
+    let is_meant = exchange.current.is_some_and(|current| current.execution.start.first_run.to_string() == first_run);
+    require(is_meant || exchange.reply.is_err(), "only a run of the chain is meant")
 }
 
 fn check_errand<'a>(exchange: &Exchange<'a>, errand: &Errand, after: &'a MutableState) -> Verdict {
@@ -99,7 +182,11 @@ fn check_errand<'a>(exchange: &Exchange<'a>, errand: &Errand, after: &'a Mutable
         Some(What::CloseChild(close)) if is_parent && close.asks => is_cancelled(exchange, after),
         Some(What::CloseChild(_)) if is_parent => same("its status", after.execution.status(), Status::Terminated),
         Some(What::Signal(_)) => {
-            let is_it = |event: &E| matches!(event, E::WorkflowExecutionSignaledEventAttributes(has) if has.external_workflow_execution == from.execution && !has.request_id.is_empty() && !has.signal_name.is_empty());
+            let is_it = |event: &E| {
+                matches!(event, E::WorkflowExecutionSignaledEventAttributes(has)
+                if has.external_workflow_execution == from.execution
+                    && !has.request_id.is_empty() && !has.signal_name.is_empty())
+            };
             require(exchange.events(after).any(is_it), "the run has the signal")
         }
         _ => Ok(()),
@@ -124,7 +211,9 @@ fn is_paused<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> bool {
 pub(super) fn check_waiting<'a>(exchange: &Exchange<'a>, after: &'a MutableState) -> Verdict {
     let Some(before) = exchange.before.filter(|_| after.histories.all().len() == 1) else { return Ok(()) };
     match (exchange.call, exchange.reply) {
-        (_, Ok(Response::Queried(told))) if told.query_rejected.is_none() && runs(after) => {
+        (_, Ok(Response::Queried(told)))
+            if told.query_rejected.is_none() && runs(after) && exchange.setting.has_programs =>
+        {
             let answer = told
                 .query_result
                 .as_ref()
@@ -135,26 +224,6 @@ pub(super) fn check_waiting<'a>(exchange: &Exchange<'a>, after: &'a MutableState
             if told.run == after.run.run =>
         {
             check_update(exchange, wanted, told, after)
-        }
-        (Call::Reset(wanted), Ok(Response::Reset(told))) => {
-            let Some(new) =
-                exchange.current.filter(|new| new.run.run.to_string() == told.run_id && new.local.record.0 == 1)
-            else {
-                return Ok(());
-            };
-            let shared = |state| {
-                history(state, exchange.store)
-                    .into_iter()
-                    .take_while(|event| event.event_id < wanted.workflow_task_finish_event_id)
-            };
-            require(
-                !runs(after) && shared(new).eq(shared(after)),
-                "the new run takes over the beginning of the old one",
-            )?;
-            require(
-                exchange.signals(after).all(|id| exchange.signals(new).any(|again| again == id)),
-                "it has all signals",
-            )
         }
         _ => Ok(()),
     }
@@ -167,16 +236,30 @@ fn check_update<'a>(
     after: &'a MutableState,
 ) -> Verdict {
     let id = &wanted.request.as_ref().and_then(|request| request.meta.as_ref()).ok_or("it has no id")?.update_id;
-    let is_awaited = wanted.wait_policy.is_some_and(|policy| policy.lifecycle_stage() == Stage::Completed);
-    require(
-        told.stage >= if is_awaited { UpdateStage::Completed } else { UpdateStage::Accepted },
-        "it has come far enough",
-    )?;
+    let awaited = match wanted.wait_policy.unwrap_or_default().lifecycle_stage() {
+        Stage::Completed => UpdateStage::Completed,
+        Stage::Accepted => UpdateStage::Accepted,
+        Stage::Admitted | Stage::Unspecified => UpdateStage::Admitted,
+    };
+    require(awaited <= told.stage, "it has come far enough")?;
     same("whether it has an outcome", told.outcome.is_some(), told.stage == UpdateStage::Completed)?;
-    same("whether it is rejected", told.is_rejected, id.ends_with(BAD_UPDATE))?;
-    let accepts = |event: &E| matches!(event, E::WorkflowExecutionUpdateAcceptedEventAttributes(has) if has.protocol_instance_id == *id);
-    same("whether the history has it", exchange.events(after).any(accepts), !told.is_rejected)?;
-    let completes = |event: &E| matches!(event, E::WorkflowExecutionUpdateCompletedEventAttributes(has) if has.meta.as_ref().is_some_and(|meta| meta.update_id == *id));
+    require(
+        told.is_rejected == id.ends_with(BAD_UPDATE) || !exchange.setting.has_programs,
+        "a bad update is rejected",
+    )?;
+    let accepts = |event: &E| {
+        matches!(event, E::WorkflowExecutionUpdateAcceptedEventAttributes(has)
+        if has.protocol_instance_id == *id)
+    };
+    same(
+        "whether the history has it",
+        exchange.events(after).any(accepts),
+        !told.is_rejected && UpdateStage::Admitted < told.stage,
+    )?;
+    let completes = |event: &E| {
+        matches!(event, E::WorkflowExecutionUpdateCompletedEventAttributes(has)
+        if has.meta.as_ref().is_some_and(|meta| meta.update_id == *id))
+    };
     let completed = exchange.events(after).position(completes).map(|at| at as i64 + 1);
     match &told.outcome {
         Some(UpdateOutcome::Written { event, .. }) => same("the event of its outcome", Some(event.0), completed),

@@ -1,28 +1,42 @@
 //! Each command of a completion becomes the event that an SDK expects when it replays.
+#![allow(deprecated, reason = "workers may still send `inherit_build_id`")]
 
 use std::time::Duration;
 
 use proto::temporal::api::{
-    command::v1::{Command, ScheduleActivityTaskCommandAttributes, command::Attributes as C},
+    command::v1::{Command, ContinueAsNewWorkflowExecutionCommandAttributes, command::Attributes as C},
+    common::v1::RetryPolicy,
     enums::v1::CommandType as Type,
     history::v1::{ActivityTaskScheduledEventAttributes, history_event::Attributes as E},
+    workflow::v1::versioning_override::Override,
 };
-use replicator::{time::duration, workflow::MutableState};
+use replicator::{routing::Affinity, workflow::MutableState};
 
-use crate::checkers::verdict::Verdict;
+use crate::checkers::{
+    filled::{self, span, within},
+    verdict::Verdict,
+};
 
-/// `current`: the workflow's run after the completion.
-pub(super) fn check(command: &Command, event: &E, current: Option<&MutableState>) -> Verdict {
-    let start = &current.ok_or("the workflow has no run")?.execution.start.attributes;
+/// `run`: the run after the completion. `current`: the workflow's run then.
+pub(super) fn check(command: &Command, event: &E, run: &MutableState, current: Option<&MutableState>) -> Verdict {
+    let (start, current) = (&run.execution.start, current.ok_or("the workflow has no run")?);
+    let run_timeout = span(start.attributes.workflow_run_timeout);
     let is_alike = match (command.attributes.as_ref().ok_or("a command is empty")?, event) {
         (C::ScheduleActivityTaskCommandAttributes(c), E::ActivityTaskScheduledEventAttributes(e)) => {
-            is_activity(c, e, duration(start.workflow_run_timeout.as_ref()))
+            let times = [
+                c.schedule_to_close_timeout,
+                c.start_to_close_timeout,
+                c.schedule_to_start_timeout,
+                c.heartbeat_timeout,
+            ];
+            has_options(e, times, c.retry_policy.as_ref(), run_timeout)
+                && (&e.activity_id, &e.activity_type, &e.input) == (&c.activity_id, &c.activity_type, &c.input)
         }
         (C::RequestCancelActivityTaskCommandAttributes(c), E::ActivityTaskCancelRequestedEventAttributes(e)) => {
             c.scheduled_event_id == e.scheduled_event_id
         }
         (C::StartTimerCommandAttributes(c), E::TimerStartedEventAttributes(e)) => {
-            (&c.timer_id, &c.start_to_fire_timeout) == (&e.timer_id, &e.start_to_fire_timeout)
+            (&c.timer_id, span(c.start_to_fire_timeout)) == (&e.timer_id, span(e.start_to_fire_timeout))
         }
         (C::CancelTimerCommandAttributes(c), E::TimerCanceledEventAttributes(e)) => c.timer_id == e.timer_id,
         (C::RecordMarkerCommandAttributes(c), E::MarkerRecordedEventAttributes(e)) => c.marker_name == e.marker_name,
@@ -47,24 +61,37 @@ pub(super) fn check(command: &Command, event: &E, current: Option<&MutableState>
             E::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(e),
         ) => (&c.reason, &c.child_workflow_only) == (&e.reason, &e.child_workflow_only),
         (C::ScheduleNexusOperationCommandAttributes(c), E::NexusOperationScheduledEventAttributes(e)) => {
+            let whole = within(span(c.schedule_to_close_timeout), run_timeout);
+            let part = |time| if whole.is_zero() { span(time) } else { span(time).min(whole) };
             (&c.endpoint, &c.service, &c.operation) == (&e.endpoint, &e.service, &e.operation)
+                && [e.schedule_to_close_timeout, e.schedule_to_start_timeout, e.start_to_close_timeout].map(span)
+                    == [whole, part(c.schedule_to_start_timeout), part(c.start_to_close_timeout)]
         }
         (
             C::StartChildWorkflowExecutionCommandAttributes(c),
             E::StartChildWorkflowExecutionInitiatedEventAttributes(e),
         ) => {
-            (&c.workflow_id, &c.workflow_type, &c.input, &c.memo, &c.retry_policy)
-                == (&e.workflow_id, &e.workflow_type, &e.input, &e.memo, &e.retry_policy)
-                && e.parent_close_policy == c.parent_close_policy.max(1)
+            let times =
+                filled::timeouts([c.workflow_execution_timeout, c.workflow_run_timeout, c.workflow_task_timeout]);
+            let queue = c.task_queue.as_ref().map(|queue| queue.name.as_str()).filter(|name| !name.is_empty());
+            (&c.workflow_id, &c.workflow_type, &c.input) == (&e.workflow_id, &e.workflow_type, &e.input)
+                && (c.memo.clone().unwrap_or_default(), c.retry_policy.as_ref().map(filled::policy))
+                    == (e.memo.clone().unwrap_or_default(), e.retry_policy.clone())
+                && [e.workflow_execution_timeout, e.workflow_run_timeout, e.workflow_task_timeout].map(span) == times
+                && e.task_queue.as_ref().is_some_and(|has| has.name == queue.unwrap_or(start.task_queue()))
+                && [e.parent_close_policy, e.workflow_id_reuse_policy]
+                    == [c.parent_close_policy, c.workflow_id_reuse_policy].map(|policy| policy.max(1))
         }
         (
             C::ContinueAsNewWorkflowExecutionCommandAttributes(c),
             E::WorkflowExecutionContinuedAsNewEventAttributes(e),
         ) => {
-            (&c.input, &c.memo, &c.workflow_type) == (&e.input, &e.memo, &e.workflow_type)
-                && (&e.input, &e.memo, &e.task_queue) == (&start.input, &start.memo, &start.task_queue)
+            let next = &current.execution.start.attributes;
+            is_next(c, run, current)
+                && (&e.input, &e.memo, &e.task_queue, &e.workflow_type)
+                    == (&next.input, &next.memo, &next.task_queue, &next.workflow_type)
                 && (e.workflow_run_timeout, e.workflow_task_timeout)
-                    == (start.workflow_run_timeout, start.workflow_task_timeout)
+                    == (next.workflow_run_timeout, next.workflow_task_timeout)
         }
         (
             C::UpsertWorkflowSearchAttributesCommandAttributes(_),
@@ -81,34 +108,61 @@ pub(super) fn check(command: &Command, event: &E, current: Option<&MutableState>
     if is_alike { Ok(()) } else { Err(format!("{command:?} became {event:?}")) }
 }
 
-/// No timeout of an activity is longer than the one around it, and a retry policy has defaults.
-fn is_activity(
-    wanted: &ScheduleActivityTaskCommandAttributes,
+/// No timeout of an activity is longer than the one around it, and a retry policy has defaults. `wanted`: the times for all
+/// attempts, for one, for its wait, and between heartbeats.
+pub(super) fn has_options(
     has: &ActivityTaskScheduledEventAttributes,
+    wanted: [Option<prost_types::Duration>; 4],
+    policy: Option<&RetryPolicy>,
     run: Duration,
 ) -> bool {
-    let within = |own: Option<_>, outer: Duration| {
-        [duration(own.as_ref()), outer].into_iter().filter(|time| !time.is_zero()).min().unwrap_or_default()
-    };
-    let whole = within(wanted.schedule_to_close_timeout, run);
-    let attempt = within(wanted.start_to_close_timeout, whole);
+    let [whole, attempt, wait, beat] = wanted.map(span);
+    let whole = within(whole, run);
+    let attempt = within(attempt, whole);
     let times = [
         has.schedule_to_close_timeout,
-        has.schedule_to_start_timeout,
         has.start_to_close_timeout,
+        has.schedule_to_start_timeout,
         has.heartbeat_timeout,
     ];
-    let mut policy = wanted.retry_policy.clone().unwrap_or_default();
-    if policy.initial_interval.is_none() {
-        policy.initial_interval.get_or_insert_default().seconds = 1;
-        policy.maximum_interval.get_or_insert_default().seconds = 100;
-        policy.backoff_coefficient = 2.0;
-    }
-    times.map(|time| duration(time.as_ref()))
-        == [whole, within(wanted.schedule_to_start_timeout, whole), attempt, within(wanted.heartbeat_timeout, attempt)]
-        && (&has.activity_id, &has.activity_type, &has.input)
-            == (&wanted.activity_id, &wanted.activity_type, &wanted.input)
-        && has.retry_policy == Some(policy)
+    times.map(span) == [whole, attempt, within(wait, whole), beat.min(attempt)]
+        && has.retry_policy == Some(filled::policy(&policy.cloned().unwrap_or_default()))
+}
+
+/// The next run has what the command says. Its names and timeouts are otherwise those of the run before.
+fn is_next(wanted: &ContinueAsNewWorkflowExecutionCommandAttributes, run: &MutableState, next: &MutableState) -> bool {
+    let (old, new) = (&run.execution.start.attributes, &next.execution.start.attributes);
+    let or = |asked, before| if span(asked).is_zero() { before } else { asked };
+    let run_timeout = or(wanted.workflow_run_timeout, old.workflow_run_timeout);
+    let times =
+        [old.workflow_execution_timeout, run_timeout, or(wanted.workflow_task_timeout, old.workflow_task_timeout)];
+    let kind = wanted.workflow_type.as_ref().filter(|kind| !kind.name.is_empty()).or(old.workflow_type.as_ref());
+    let queue = wanted.task_queue.as_ref().filter(|queue| !queue.name.is_empty()).or(old.task_queue.as_ref());
+    // A loop of runs that do nothing goes round once a second.
+    let rest = Duration::from_secs(1).saturating_sub(next.execution.start.time.since(run.execution_time()));
+    let stays = queue.map(|queue| &queue.name) == old.task_queue.as_ref().map(|queue| &queue.name)
+        && wanted.initial_versioning_behavior == 0;
+    let is_bound = |affinity: &Affinity| {
+        matches!(affinity, Affinity::Pinned(_)) || wanted.inherit_build_id && matches!(affinity, Affinity::Build(_))
+    };
+    [new.workflow_execution_timeout, new.workflow_run_timeout, new.workflow_task_timeout].map(span)
+        == filled::timeouts(times)
+        && (new.workflow_type.as_ref(), next.execution.start.task_queue())
+            == (kind, queue.map_or("", |queue| &queue.name))
+        && (&new.input, &new.memo, &new.header, &new.cron_schedule)
+            == (&wanted.input, &wanted.memo, &wanted.header, &wanted.cron_schedule)
+        && (&new.continued_failure, &new.last_completion_result) == (&wanted.failure, &wanted.last_completion_result)
+        && (new.attempt, &new.retry_policy) == (1, &wanted.retry_policy.as_ref().map(filled::policy))
+        && span(new.first_workflow_task_backoff) == span(wanted.backoff_start_interval).max(rest)
+        && new.workflow_execution_expiration_time == run.execution_expiration().map(Into::into)
+        && (!stays || next.affinity() == Some(run.affinity()).filter(is_bound).unwrap_or_default() || has_one_time(run))
+}
+
+/// Whether an operator chose a version for one task of the run.
+fn has_one_time(run: &MutableState) -> bool {
+    let given =
+        run.execution.versioning.as_ref().and_then(|versioning| versioning.overridden.as_ref()?.r#override.as_ref());
+    matches!(given, Some(Override::OneTime(_) | Override::AutoUpgrade(_)))
 }
 
 pub(super) fn closes(command: &Command) -> bool {
@@ -118,17 +172,5 @@ pub(super) fn closes(command: &Command) -> bool {
             | Type::FailWorkflowExecution
             | Type::CancelWorkflowExecution
             | Type::ContinueAsNewWorkflowExecution
-    )
-}
-
-/// Whether it depends on other clusters or namespaces that a command is allowed.
-pub(super) fn needs_others(command: &Command) -> bool {
-    matches!(
-        command.command_type(),
-        Type::StartChildWorkflowExecution
-            | Type::SignalExternalWorkflowExecution
-            | Type::RequestCancelExternalWorkflowExecution
-            | Type::ScheduleNexusOperation
-            | Type::ProtocolMessage
     )
 }

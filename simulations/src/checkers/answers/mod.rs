@@ -4,38 +4,59 @@
 mod activities;
 mod clients;
 mod commands;
+mod forms;
+mod objections;
+mod orders;
+mod resets;
 mod starts;
 mod workflow_tasks;
 
 use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes};
 use replicator::{
-    io::{Call, Reply},
+    io::{Call, Failure, Reply},
     time::Timestamp,
-    workflow::{MutableState, execution::Phase},
+    workflow::{MutableState, execution::Phase, limits::RunLimits},
 };
 
 use super::{
     Checker, Finding, Seen, is_ordinary,
     replay::history,
-    verdict::{Verdict, same},
+    verdict::{Verdict, require, same},
 };
 use crate::store::Store;
 
 /// A request and its reply.
 pub struct Exchange<'a> {
-    pub(crate) call: &'a Call,
-    pub(crate) reply: &'a Reply,
+    /// What was asked.
+    pub call: &'a Call,
+    /// What was answered.
+    pub reply: &'a Reply,
     /// When the request came, by the cluster's clock.
-    pub(crate) now: Timestamp,
+    pub now: Timestamp,
     /// Whether nothing else changed the run in between.
-    pub(crate) is_alone: bool,
+    pub is_alone: bool,
     /// The run that the request meant, as it was stored then.
-    pub(crate) before: Option<&'a MutableState>,
+    pub before: Option<&'a MutableState>,
     /// The same run when the reply left.
-    pub(crate) after: Option<&'a MutableState>,
+    pub after: Option<&'a MutableState>,
     /// The workflow's current run when the reply left.
-    pub(crate) current: Option<&'a MutableState>,
-    pub(crate) store: &'a Store,
+    pub current: Option<&'a MutableState>,
+    /// The store then.
+    pub store: &'a Store,
+    /// What else is known of the cluster.
+    pub setting: Setting<'a>,
+}
+
+/// What rules have to know of the cluster that answers.
+pub struct Setting<'a> {
+    /// Its limits.
+    pub limits: &'a RunLimits,
+    /// Whether the namespace is known to be active there.
+    pub is_surely_active: bool,
+    /// Whether rules, rates or versions of workers may hold tasks back.
+    pub may_route: bool,
+    /// Whether the simulator's own programs are the workers.
+    pub has_programs: bool,
 }
 
 /// This needs no memory.
@@ -48,29 +69,86 @@ impl Checker for Answers {
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         let Seen::Answered { exchange } = seen else { return Ok(()) };
-        let Some(after) = exchange.after else { return Ok(()) };
-        exchange.check(after).map_err(|text| {
+        exchange.check().map_err(|text| {
             let call = format!("{:?}", exchange.call);
             let name = call.split(['(', ' ']).next().unwrap_or_default();
-            Finding::of(&after.run, format!("{name}, answered {:?}: {text}", exchange.reply.as_ref().map(drop)))
+            let text = format!("{name}, answered {:?}: {text}", exchange.reply.as_ref().map(drop));
+            exchange.after.map_or_else(|| Finding::of_all(text.clone()), |after| Finding::of(&after.run, text.clone()))
         })
     }
 }
 
 impl<'a> Exchange<'a> {
-    fn check(&self, after: &'a MutableState) -> Verdict {
-        let alone = self.before.filter(|_| self.is_alone);
-        if !is_ordinary(after) {
-            return alone.map_or(Ok(()), |before| activities::check(self, before, after));
+    fn check(&self) -> Verdict {
+        // A cluster refuses what its peers have not announced.
+        if self.is_refused_for("upgrade it") && !self.setting.is_surely_active {
+            return Ok(());
         }
-        starts::check_new(self)?;
-        clients::check_waiting(self, after)?;
-        workflow_tasks::check_given(self)?;
+        if self.is_refused_for("Workflow history ") {
+            return self.check_outgrown();
+        }
+        starts::check(self)?;
+        let Some(after) = self.after else { return Ok(()) };
+        let alone = self.before.filter(|before| self.is_alone && !before.local.is_deleted);
+        if is_ordinary(after) {
+            clients::check_waiting(self, after)?;
+            resets::check(self, after)?;
+            workflow_tasks::check_given(self)?;
+        }
         let Some(before) = alone else { return Ok(()) };
-        starts::check(self, before, after)?;
-        clients::check(self, before, after)?;
-        workflow_tasks::check(self, before, after)?;
-        activities::check(self, before, after)
+        if is_ordinary(after) {
+            clients::check(self, before, after)?;
+            workflow_tasks::check(self, before, after)?;
+        }
+        activities::check(self, before, after)?;
+        orders::check(self, before, after)?;
+        self.check_growth(before, after)
+    }
+
+    /// A refusal writes no event, and no call lets a history grow far beyond its limits.
+    fn check_growth(&self, before: &MutableState, after: &MutableState) -> Verdict {
+        let length = |state: &MutableState| state.next_event_id().0 + state.local.buffered.len() as i64;
+        let is_answer = matches!(self.call, Call::CompleteWorkflowTask(..));
+        if self.reply.is_err() && !is_answer && before.last_write_version() == after.last_write_version() {
+            same("its events", length(after), length(before))?;
+        }
+        let (limits, grew) = (self.setting.limits, before.next_event_id() < after.next_event_id());
+        let is_over = limits.history_size.most < before.local.history_size;
+        let is_long =
+            limits.history_count.most < after.workflow_task.pending.as_ref().map_or(0, |task| task.scheduled.0);
+        let is_new = after
+            .workflow_task
+            .pending
+            .as_ref()
+            .is_some_and(|task| task.is_recorded && before.next_event_id() <= task.scheduled);
+        require(
+            !(runs(after) && grew && is_over || is_long && is_new && before.local.buffered.is_empty()),
+            "its history is within the limits",
+        )
+    }
+
+    fn check_outgrown(&self) -> Verdict {
+        let (Some(after), limits) = (self.after, self.setting.limits) else { return Ok(()) };
+        // What the call would have written is not known.
+        let most = if let Call::CompleteWorkflowTask(_, all) = self.call { 2 * all.commands.len() as i64 } else { 0 };
+        let is_long = limits.history_count.most < after.next_event_id().0 + most + 3;
+        require(
+            !runs(after) && (is_long || limits.history_size.most < after.local.history_size),
+            "the run was too large",
+        )
+    }
+
+    /// Whether the call is refused with these words.
+    fn is_refused_for(&self, words: &str) -> bool {
+        self.reply.as_ref().is_err_and(|failure| format!("{failure:?}").contains(words))
+    }
+
+    /// Whether the call is refused as wrong in itself.
+    fn is_invalid(&self) -> bool {
+        match self.reply {
+            Err(Failure::OfStart(failure)) => matches!(**failure, Failure::InvalidArgument(_)),
+            reply => matches!(reply, Err(Failure::InvalidArgument(_))),
+        }
     }
 
     /// The call has to succeed, or to fail. Answers which.

@@ -1,82 +1,228 @@
 //! Starts: whether a run begins, and with what.
+#![allow(deprecated, reason = "callers still use TERMINATE_IF_RUNNING")]
 
-use proto::meridian::errand::v1::errand::What;
-use proto::temporal::api::{
-    enums::v1::{
-        WorkflowExecutionStatus as Status, WorkflowIdConflictPolicy as Conflict, WorkflowIdReusePolicy as Reuse,
+use std::{borrow::Cow, time::Duration};
+
+use proto::{
+    meridian::errand::v1::errand::What,
+    temporal::api::{
+        enums::v1::{
+            WorkflowExecutionStatus as Status, WorkflowIdConflictPolicy as Conflict, WorkflowIdReusePolicy as Reuse,
+        },
+        history::v1::history_event::Attributes as E,
+        workflow::v1::OnConflictOptions,
+        workflowservice::v1::StartWorkflowExecutionRequest as Start,
     },
-    history::v1::history_event::Attributes as E,
 };
 use replicator::{
-    io::{Call, Failure},
-    time::{Timestamp, duration},
+    io::{Call, Failure, Response},
+    time::Timestamp,
     workflow::MutableState,
 };
 
-use super::{Exchange, runs};
-use crate::checkers::verdict::{Verdict, require, same};
-use crate::program::{NOTE, Program, WORKFLOW_TASK_TIME};
+use super::{
+    Exchange,
+    forms::{are_plain, are_times, is_activity, is_cron, is_operation, is_policy},
+    runs,
+};
+use crate::{
+    checkers::{
+        cron::Cron,
+        filled::{self, span},
+        is_ordinary,
+        verdict::{Verdict, require, same},
+    },
+    program::NOTE,
+};
+
+/// What all kinds of starts have in common, and whether the rest of the request is proper.
+fn wanted(call: &Call) -> Option<(Cow<'_, Start>, bool)> {
+    /// A start with these fields of another request.
+    macro_rules! with {
+        ($from:ident: $($field:ident)*) => { Start { $($field: $from.$field.clone(),)* ..Start::default() } };
+    }
+    macro_rules! standalone {
+        ($from:ident) => {
+            Cow::Owned(Start {
+                workflow_id_reuse_policy: $from.id_reuse_policy,
+                workflow_id_conflict_policy: $from.id_conflict_policy,
+                on_conflict_options: $from.on_conflict_options.map(|it| OnConflictOptions {
+                    attach_request_id: it.attach_request_id,
+                    attach_completion_callbacks: it.attach_completion_callbacks,
+                    attach_links: it.attach_links,
+                }),
+                ..with!($from: request_id search_attributes completion_callbacks links)
+            })
+        };
+    }
+    Some(match call {
+        Call::Start(start) | Call::UpdateWithStart(start, _) => (Cow::Borrowed(&**start), true),
+        Call::Errand(errand) => match &errand.what {
+            Some(What::StartChild(child)) if errand.from.is_some() => (Cow::Borrowed(child.request.as_ref()?), true),
+            _ => return None,
+        },
+        Call::SignalWithStart(both) => {
+            let start = with!(both: request_id workflow_id input memo search_attributes retry_policy cron_schedule
+                workflow_execution_timeout workflow_run_timeout workflow_task_timeout workflow_start_delay
+                workflow_id_reuse_policy workflow_id_conflict_policy versioning_override time_skipping_config);
+            (Cow::Owned(start), both.workflow_id_conflict_policy() != Conflict::Fail)
+        }
+        Call::StartActivityExecution(it) => {
+            let times = [
+                it.schedule_to_close_timeout,
+                it.start_to_close_timeout,
+                it.schedule_to_start_timeout,
+                it.heartbeat_timeout,
+            ];
+            let is_proper = is_activity(&it.activity_id, it.activity_type.as_ref(), it.task_queue.as_ref(), times);
+            (standalone!(it), is_proper && is_policy(it.retry_policy.as_ref()))
+        }
+        Call::StartOperation(it) => {
+            let times = [it.schedule_to_close_timeout, it.schedule_to_start_timeout, it.start_to_close_timeout];
+            (standalone!(it), is_operation([&it.service, &it.operation], times, &it.nexus_header))
+        }
+        _ => return None,
+    })
+}
+
+fn is_proper(start: &Start) -> bool {
+    let policies_fit = match (start.workflow_id_reuse_policy(), start.workflow_id_conflict_policy()) {
+        (Reuse::TerminateIfRunning, conflict) => conflict == Conflict::Unspecified,
+        policies => policies != (Reuse::RejectDuplicate, Conflict::TerminateExisting),
+    };
+    let times = [start.workflow_execution_timeout, start.workflow_run_timeout, start.workflow_task_timeout];
+    policies_fit
+        && are_times(&times)
+        && are_times(&[start.workflow_start_delay])
+        && is_policy(start.retry_policy.as_ref())
+        && is_cron(&start.cron_schedule)
+        && start.time_skipping_config.is_none()
+        && !start.workflow_id.starts_with("temporal-sys-")
+}
+
+pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
+    let Some((start, is_rest_proper)) = wanted(exchange.call) else { return Ok(()) };
+    let begun = exchange.current.filter(|run| exchange.before.is_none_or(|before| before.run != run.run));
+    let begun = begun.filter(|run| {
+        run.execution.start.request_id == start.request_id && run.execution.start.first_run == run.run.run
+    });
+    if let Some(run) = begun.filter(|run| is_ordinary(run) && run.lineage.resets().is_empty()) {
+        check_new(exchange, &start, run)?;
+    }
+    // An update may be known already, and it may wait.
+    if matches!(exchange.call, Call::UpdateWithStart(..)) {
+        return require(begun.is_none() || is_proper(&start), "only a proper start begins a run");
+    }
+    if !is_rest_proper || !is_proper(&start) || exchange.setting.limits.callbacks < start.completion_callbacks.len() {
+        return exchange.succeeds(false).map(drop);
+    }
+    let is_plain = start.versioning_override.is_none() && are_plain(start.search_attributes.as_ref());
+    let is_taken = matches!(exchange.reply, Err(Failure::AlreadyStarted { .. }));
+    if !exchange.is_alone || exchange.is_refused_for("endpoint") || !is_plain && exchange.reply.is_err() && !is_taken {
+        return Ok(());
+    }
+    match exchange.before.filter(|before| !before.local.is_deleted).zip(exchange.after) {
+        Some((before, after)) => check_taken(exchange, &start, before, after)?,
+        None => require(exchange.succeeds(true)? && exchange.current.is_some(), "a run begins")?,
+    }
+    check_answer(exchange, &start)
+}
 
 /// The policies decide what becomes of a start whose id is taken.
-pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after: &'a MutableState) -> Verdict {
-    let (id, reuse, conflict) = match exchange.call {
-        Call::Start(start) => {
-            (&start.request_id, start.workflow_id_reuse_policy(), start.workflow_id_conflict_policy())
-        }
-        Call::SignalWithStart(start) => (
-            &start.request_id,
-            start.workflow_id_reuse_policy(),
-            start.workflow_id_conflict_policy().max(Conflict::UseExisting),
-        ),
-        _ => return Ok(()),
+fn check_taken<'a>(
+    exchange: &Exchange<'a>,
+    start: &Start,
+    before: &'a MutableState,
+    after: &'a MutableState,
+) -> Verdict {
+    let (id, signals) = (&start.request_id, matches!(exchange.call, Call::SignalWithStart(_)));
+    let conflict = match (start.workflow_id_reuse_policy(), start.workflow_id_conflict_policy()) {
+        (Reuse::TerminateIfRunning, _) => Conflict::TerminateExisting,
+        (_, Conflict::Unspecified) if signals => Conflict::UseExisting,
+        (_, conflict) => conflict,
     };
-    let joins = |event: &E| matches!(event, E::WorkflowExecutionOptionsUpdatedEventAttributes(joined) if joined.attached_request_id == *id);
-    let is_repeated = before.execution.start.request_id == *id || exchange.events(before).any(joins);
+    let joins = |event: &E| {
+        matches!(event, E::WorkflowExecutionOptionsUpdatedEventAttributes(joined)
+        if joined.attached_request_id == *id)
+    };
+    let is_repeated =
+        !id.is_empty() && (before.execution.start.request_id == *id || !signals && exchange.events(before).any(joins));
+    // A schedule knows its workflows also without the request.
+    if before.execution.start.request_id.is_empty() && before.scheduled_by().is_some() {
+        return Ok(());
+    }
     let begins = !is_repeated
-        && match before.execution.close().map(|close| close.status) {
-            None => conflict == Conflict::TerminateExisting,
-            Some(Status::Completed | Status::ContinuedAsNew) => reuse == Reuse::AllowDuplicate,
-            Some(_) => reuse != Reuse::RejectDuplicate,
+        && match (before.execution.close().map(|close| close.status), start.workflow_id_reuse_policy()) {
+            (None, _) => conflict == Conflict::TerminateExisting,
+            (Some(Status::Completed | Status::ContinuedAsNew), Reuse::AllowDuplicateFailedOnly) => false,
+            (Some(_), reuse) => reuse != Reuse::RejectDuplicate,
         };
-    exchange.succeeds(is_repeated || begins || runs(before) && conflict == Conflict::UseExisting)?;
+    let uses = !is_repeated && runs(before) && conflict == Conflict::UseExisting;
+    let attach = start.on_conflict_options.filter(|_| uses).unwrap_or_default();
+    let callbacks = if attach.attach_completion_callbacks { start.completion_callbacks.len() } else { 0 };
+    let has_room = callbacks == 0 || before.callbacks.table.len() + callbacks <= exchange.setting.limits.callbacks;
+    let may_join = uses && has_room && (attach.attach_request_id || !attach.attach_completion_callbacks);
+    // Callbacks that wait behind a workflow task count, too.
+    if callbacks == 0 || before.local.buffered.is_empty() {
+        exchange.succeeds(is_repeated || begins || may_join)?;
+    }
     same("whether a run begins", exchange.current.is_some_and(|current| current.run != before.run), begins)?;
     same("whether the old run goes on", runs(after), runs(before) && !begins)?;
-    match exchange.reply {
-        Err(failure) => require(
-            matches!(failure, Failure::AlreadyStarted { run, .. } if *run == before.run.run),
-            "the refusal names the run",
-        ),
-        Ok(_) => Ok(()),
-    }
+    let Err(failure) = exchange.reply else {
+        let changes = |state| {
+            exchange
+                .events(state)
+                .filter(|event| matches!(event, E::WorkflowExecutionOptionsUpdatedEventAttributes(_)))
+                .count()
+        };
+        let attaches = attach.attach_request_id || attach.attach_links && !start.links.is_empty();
+        same("the requests that joined it", changes(after) - changes(before), usize::from(attaches))?;
+        let has_signal =
+            !signals || begins || id.is_empty() || is_repeated || exchange.signals(after).any(|has| has == id);
+        return require(
+            has_signal && (!attach.attach_request_id || exchange.events(after).any(joins)),
+            "the run has the request",
+        );
+    };
+    let names = matches!(failure, Failure::AlreadyStarted { run, first_run, .. }
+        if (*run, *first_run) == (before.run.run, before.execution.start.first_run));
+    require(uses || names, "the refusal names the run")
+}
+
+fn check_answer(exchange: &Exchange<'_>, start: &Start) -> Verdict {
+    let (Some(run), Ok(answer)) = (exchange.current, exchange.reply) else { return Ok(()) };
+    let is_new = exchange.before.is_none_or(|before| before.run != run.run);
+    let (id, first, has_started, should) = match answer {
+        Response::Started(told) if !is_ordinary(run) => (&told.run_id, None, told.started, is_new),
+        Response::Started(told) | Response::StartedEagerly(told, _) => {
+            same("its status", (told.status(), told.link.is_some()), (run.execution.status(), true))?;
+            let is_repeated = !start.request_id.is_empty() && run.execution.start.request_id == start.request_id;
+            (
+                &told.run_id,
+                Some(&told.first_execution_run_id),
+                told.started,
+                is_new || is_repeated || told.started && run.scheduled_by().is_some(),
+            )
+        }
+        Response::SignaledWithStart(told) => (&told.run_id, Some(&told.first_execution_run_id), told.started, is_new),
+        _ => return Err("the answer is that of another call".into()),
+    };
+    require(first.is_none_or(|first| *first == run.execution.start.first_run.to_string()), "it names the first run")?;
+    same("its run, and whether that is new", (id, has_started), (&run.run.run.to_string(), should))
 }
 
 /// A new run has the options of its start.
-pub(super) fn check_new(exchange: &Exchange<'_>) -> Verdict {
-    let Some(state) = exchange.current.filter(|state| state.execution.start.first_run == state.run.run) else {
-        return Ok(());
-    };
+fn check_new(exchange: &Exchange<'_>, wanted: &Start, state: &MutableState) -> Verdict {
     let (start, has) = (&state.execution.start, &state.execution.start.attributes);
-    let (id, input, is_child) = match exchange.call {
-        Call::Start(start) | Call::UpdateWithStart(start, _) => (&start.request_id, &start.input, false),
-        Call::SignalWithStart(start) => (&start.request_id, &start.input, false),
-        Call::Errand(errand) if has.parent_workflow_execution.is_some() => match &errand.what {
-            Some(What::StartChild(child)) => {
-                child.request.as_ref().map(|start| (&start.request_id, &start.input, true)).ok_or("it is empty")?
-            }
-            _ => return Ok(()),
-        },
-        _ => return Ok(()),
-    };
-    if start.request_id != *id {
-        return Ok(());
-    }
-    if let Call::Start(wanted) = exchange.call
-        && state.local.record.0 == 1
-        && runs(state)
-    {
+    let delay = span(has.first_workflow_task_backoff);
+    if matches!(exchange.call, Call::Start(_)) && state.local.record.0 == 1 && runs(state) {
+        let is_eager = wanted.request_eager_execution && delay.is_zero();
+        let is_plain = !exchange.setting.may_route
+            && wanted.eager_worker_deployment_options.is_none()
+            && has.versioning_override.is_none();
         require(
-            !has.eager_execution_accepted || wanted.request_eager_execution,
-            "only a client that asks starts eagerly",
+            has.eager_execution_accepted == is_eager || is_eager && !is_plain,
+            "a client that asks starts eagerly",
         )?;
         let is_taken = state.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some());
         require(
@@ -84,43 +230,52 @@ pub(super) fn check_new(exchange: &Exchange<'_>) -> Verdict {
             "the client has the first task",
         )?;
     }
-    let wanted = Program::of_input(input.as_ref()).start();
-    let [chain, run] = [wanted.workflow_execution_timeout, wanted.workflow_run_timeout]
-        .map(|time| time.map(|time| duration(Some(&time))));
-    let run = run.into_iter().chain(chain).min();
-    same("its input and attempt", (&has.input, has.attempt, &has.retry_policy), (input, 1, &wanted.retry_policy))?;
-    same("its timeout", duration(has.workflow_run_timeout.as_ref()), run.unwrap_or_default())?;
+    let times = filled::timeouts([
+        wanted.workflow_execution_timeout,
+        wanted.workflow_run_timeout,
+        wanted.workflow_task_timeout,
+    ]);
     same(
-        "its tasks' timeout",
-        duration(has.workflow_task_timeout.as_ref()),
-        run.map_or(WORKFLOW_TASK_TIME, |run| run.min(WORKFLOW_TASK_TIME)),
+        "its timeouts",
+        [has.workflow_execution_timeout, has.workflow_run_timeout, has.workflow_task_timeout].map(span),
+        times,
+    )?;
+    same(
+        "its input, memo and attempt",
+        (&has.input, &has.memo, has.attempt, &has.retry_policy),
+        (&wanted.input, &wanted.memo, 1, &wanted.retry_policy.as_ref().map(filled::policy)),
     )?;
     same(
         "the end of its chain",
         has.workflow_execution_expiration_time.map(Timestamp::from),
-        chain.map(|chain| start.time + chain),
+        (times[0] != Duration::ZERO).then(|| start.time + times[0]),
     )?;
     require(
         has.workflow_type.is_some() && has.original_execution_run_id == state.run.run.to_string(),
         "it has its names",
     )?;
-    let note = has.search_attributes.as_ref().and_then(|all| all.indexed_fields.get(NOTE));
+    same(
+        "whether an operator chose its version",
+        has.versioning_override.is_some() || has.parent_workflow_execution.is_some(),
+        wanted.versioning_override.is_some() || has.parent_workflow_execution.is_some(),
+    )?;
+    let note = |all: &Option<_>| {
+        all.as_ref()
+            .and_then(|all: &proto::temporal::api::common::v1::SearchAttributes| all.indexed_fields.get(NOTE).cloned())
+    };
     same(
         "whether it has a search attribute with a type",
-        note.is_some_and(|note| note.metadata.contains_key("type")),
-        has.memo.is_some(),
+        note(&has.search_attributes).is_some_and(|note| note.metadata.contains_key("type")),
+        note(&wanted.search_attributes).is_some(),
     )?;
-    if is_child {
-        return require(
+    if matches!(exchange.call, Call::Errand(_)) && state.scheduled_by().is_none() {
+        require(
             has.root_workflow_execution.is_some() && !has.parent_workflow_namespace.is_empty(),
             "it knows its family",
-        );
+        )?;
     }
-    same("its memo and client", (&has.memo, has.identity == "client"), (&wanted.memo, id.starts_with("request-")))?;
-    let is_plain = has.cron_schedule.is_empty() && !matches!(exchange.call, Call::UpdateWithStart(..));
-    require(
-        !is_plain
-            || duration(has.first_workflow_task_backoff.as_ref()) == duration(wanted.workflow_start_delay.as_ref()),
-        "it has its delay",
-    )
+    match Cron::read(&wanted.cron_schedule) {
+        Some(cron) => cron.check(start.time, start.time, delay),
+        None => same("its delay", delay, span(wanted.workflow_start_delay)),
+    }
 }

@@ -1,17 +1,23 @@
 //! What a worker is given joins what it has, and only the worker that has a task can end it.
 
+use std::time::Duration;
+
 use proto::temporal::api::{
-    history::v1::history_event::Attributes as E, workflowservice::v1::RespondWorkflowTaskCompletedRequest,
+    command::v1::{Command, command::Attributes as C},
+    enums::v1::{CommandType, TaskQueueKind, WorkflowTaskFailedCause},
+    history::v1::history_event::Attributes as E,
+    workflowservice::v1::RespondWorkflowTaskCompletedRequest,
 };
 use replicator::{
-    io::{Call, Failure, Response, TaskClaim},
+    io::{Call, Failure, Response, StartedActivity, TaskClaim},
     workflow::MutableState,
 };
 
-use super::{Exchange, commands, runs};
+use super::{Exchange, commands, objections::Objections, runs};
 use crate::{
     checkers::{
         Replay,
+        filled::span,
         replay::history,
         verdict::{Verdict, require, same},
     },
@@ -44,10 +50,45 @@ pub(super) fn check_given(exchange: &Exchange<'_>) -> Verdict {
         return Ok(());
     };
     same("its attempt", task.claim.attempt, scheduled.attempt)?;
-    match (exchange.call, replay.event(task.claim.started.0)) {
-        (Call::StartWorkflowTask { request_id, poll, .. }, Some((E::WorkflowTaskStartedEventAttributes(start), _))) => {
+    let Some((E::WorkflowTaskStartedEventAttributes(start), _)) = replay.event(task.claim.started.0) else {
+        return Err("its task has not started".into());
+    };
+    let (limits, began) = (exchange.setting.limits, replay.start()?);
+    same(
+        "its names",
+        (Some(&task.workflow_type), Some(&task.task_queue)),
+        (began.workflow_type.as_ref().map(|kind| &kind.name), began.task_queue.as_ref().map(|queue| &queue.name)),
+    )?;
+    let queue = scheduled.task_queue.clone().unwrap_or_default();
+    require(queue.kind() != TaskQueueKind::Unspecified, "its queue has a kind")?;
+    same(
+        "its usual queue",
+        if queue.kind() == TaskQueueKind::Sticky { &queue.normal_name } else { &queue.name },
+        &task.task_queue,
+    )?;
+    // From the fourth attempt on, a task gets more time.
+    let more = u32::try_from(scheduled.attempt - 4).map_or(0, |doublings| (5 << doublings.min(7)).min(600));
+    same(
+        "its timeout",
+        span(scheduled.start_to_close_timeout),
+        span(began.workflow_task_timeout) + Duration::from_secs(more),
+    )?;
+    let next = if task.transient.is_empty() { task.claim.started } else { task.claim.scheduled };
+    let reasons =
+        [limits.history_size.suggestion <= start.history_size_bytes, limits.history_count.suggestion <= next.0];
+    if exchange.is_alone && exchange.before.is_some_and(|before| before.local.record != state.local.record) {
+        same(
+            "its reasons to continue as new",
+            start.suggest_continue_as_new_reasons.len(),
+            reasons.into_iter().filter(|is| *is).count(),
+        )?;
+        same("whether it should", start.suggest_continue_as_new, reasons.contains(&true))?;
+    }
+    require(0 < start.history_size_bytes || task.previous_started.0 == 0, "it says how large the history is")?;
+    match exchange.call {
+        Call::StartWorkflowTask { request_id, poll, .. } => {
             require(
-                !task.sticky || poll.task_queue.as_ref().is_some_and(|queue| queue.name.starts_with("sticky")),
+                !task.sticky || poll.task_queue.as_ref().is_some_and(|queue| queue.name != task.task_queue),
                 "other workers get all of the history",
             )?;
             same("its worker", (&start.request_id, &start.identity), (request_id, &poll.identity))
@@ -72,15 +113,21 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
     require(exchange.reply.is_err() || !has(after, claim), "the task ends")?;
     match exchange.call {
         Call::CompleteWorkflowTask(_, completion) => check_completion(exchange, claim, completion, before, after),
-        _ => require(exchange.reply.is_ok() && after.local.sticky.is_none(), "any worker may try again"),
+        Call::FailWorkflowTask(_, failed) if failed.cause() == WorkflowTaskFailedCause::GrpcMessageTooLarge => {
+            require(!runs(after), "a task that is too large ends the run")
+        }
+        _ => {
+            let is_next = after.workflow_task.pending.is_some() || after.is_paused();
+            require(exchange.reply.is_ok() && after.local.sticky.is_none() && is_next, "any worker may try again")
+        }
     }
 }
 
 fn has(state: &MutableState, claim: &TaskClaim) -> bool {
     runs(state)
         && state.workflow_task.pending.as_ref().is_some_and(|task| {
-            (task.scheduled, task.attempt, task.version, task.started.as_ref().map(|start| start.time))
-                == (claim.scheduled, claim.attempt, claim.version, Some(claim.started_time))
+            (task.scheduled, task.attempt, task.version, task.started.as_ref().map(|start| (start.event, start.time)))
+                == (claim.scheduled, claim.attempt, claim.version, Some((claim.started, claim.started_time)))
         })
 }
 
@@ -93,18 +140,23 @@ fn check_completion<'a>(
 ) -> Verdict {
     #[allow(deprecated, reason = "older workers still send it")]
     let is_careless = completion.binary_checksum == CARELESS;
-    let closes = completion.commands.last().is_some_and(commands::closes);
-    let Ok(Response::WorkflowTaskCompleted { reset_to, next, .. }) = exchange.reply else {
-        // A cluster refuses what its peers have not announced, and what is meant for a namespace that it does not know.
-        let depends = completion.commands.iter().any(commands::needs_others)
-            || !matches!(exchange.reply, Err(Failure::InvalidArgument(_)));
-        require(is_careless || depends || closes && !before.local.buffered.is_empty(), "a proper completion is taken")?;
-        return same("the last completion", after.workflow_task.last_completed, before.workflow_task.last_completed);
+    let (closes, against) = (
+        completion.commands.last().is_some_and(commands::closes),
+        Objections::to(completion, before, exchange.setting.limits),
+    );
+    let Ok(Response::WorkflowTaskCompleted { reset_to, next, activities }) = exchange.reply else {
+        return check_refusal(exchange, &against, claim, before, after);
     };
-    require(!is_careless, "a mistake is refused")?;
+    require(!is_careless && against.sure.is_empty(), &format!("a mistake is refused: {:?}", against.sure))?;
+    check_eager(exchange, completion, activities, after)?;
     let goes_on = runs(after) && after.execution.options.pause.is_none();
     if goes_on && after.execution.versioning.is_none() {
-        same("whether it has a sticky queue", after.local.sticky.is_some(), completion.sticky_attributes.is_some())?;
+        let asked = completion.sticky_attributes.as_ref().and_then(|it| it.worker_task_queue.as_ref());
+        same(
+            "whether it has a sticky queue",
+            after.local.sticky.is_some(),
+            asked.is_some_and(|queue| !queue.name.is_empty()),
+        )?;
     }
     if let Some(next) = exchange.current.filter(|current| current.run != after.run) {
         let start = &next.execution.start.attributes;
@@ -128,12 +180,85 @@ fn check_completion<'a>(
         !goes_on || !completion.force_create_new_workflow_task || after.workflow_task.pending.is_some(),
         "it gets the task that it asks for",
     )?;
+    let cancels =
+        completion.commands.iter().any(|command| command.command_type() == CommandType::RequestCancelActivityTask);
+    let has_reason = completion.force_create_new_workflow_task || !before.local.buffered.is_empty() || cancels;
+    let pending = after.workflow_task.pending.as_ref().filter(|task| task.is_recorded);
+    require(pending.is_none() || has_reason, "no task follows without a reason")?;
+    let is_free =
+        after.execution.versioning.is_none() && !exchange.setting.may_route && completion.deployment_options.is_none();
+    require(
+        pending.is_none() || !is_free || next.is_some() == completion.return_new_workflow_task,
+        "a worker that asks gets the next task",
+    )?;
     let mut events = exchange.events(after).skip(claim.started.0 as usize);
     require(
         matches!(events.next(), Some(E::WorkflowTaskCompletedEventAttributes(end)) if end.identity == completion.identity),
         "the history names the worker",
     )?;
-    completion.commands.iter().try_for_each(|command| {
-        commands::check(command, events.next().ok_or("a command has no event")?, exchange.current)
+    // A rejection has no event.
+    let rejections = completion
+        .messages
+        .iter()
+        .filter(|it| it.body.as_ref().is_some_and(|body| body.type_url.ends_with("Rejection")));
+    let rejects = |command: &&Command| {
+        matches!(&command.attributes, Some(C::ProtocolMessageCommandAttributes(named))
+        if rejections.clone().any(|it| it.id == named.message_id))
+    };
+    completion.commands.iter().filter(|command| !rejects(command)).try_for_each(|command| {
+        commands::check(command, events.next().ok_or("a command has no event")?, after, exchange.current)
     })
+}
+
+/// A refusal has a reason. It fails the task, so that another one can follow; only too many bytes end the run.
+fn check_refusal(
+    exchange: &Exchange<'_>,
+    against: &Objections,
+    claim: &TaskClaim,
+    before: &MutableState,
+    after: &MutableState,
+) -> Verdict {
+    same("the last completion", after.workflow_task.last_completed, before.workflow_task.last_completed)?;
+    let Err(Failure::InvalidArgument(why)) = exchange.reply else { return Ok(()) };
+    require(
+        against.sure.iter().chain(&against.possible).any(|cause| why.starts_with(cause)),
+        "a proper completion is taken",
+    )?;
+    if !why.starts_with(char::is_uppercase) {
+        return Ok(());
+    }
+    if against.possible.is_empty() && (!against.is_large || against.sure.len() == 1) {
+        same("whether the run goes on", runs(after), !against.is_large)?;
+    }
+    // Later attempts are left to time out, so that a worker does not fail at full speed.
+    let fails = claim.attempt == 1 || why.starts_with("UnhandledCommand") || !runs(after);
+    same("whether the task ends", !has(after, claim), fails)
+}
+
+/// A worker takes those activities for itself that it asks for.
+fn check_eager(
+    exchange: &Exchange<'_>,
+    completion: &RespondWorkflowTaskCompletedRequest,
+    tasks: &[StartedActivity],
+    after: &MutableState,
+) -> Verdict {
+    let asked = completion.commands.iter().filter_map(|command| match &command.attributes {
+        Some(C::ScheduleActivityTaskCommandAttributes(it)) if it.request_eager_execution => Some(&it.activity_id),
+        _ => None,
+    });
+    let may = exchange.setting.limits.eager_activities && runs(after) && !after.is_paused();
+    let asked: Vec<_> = asked.filter(|id| may && after.activities.by_id(id).is_some()).collect();
+    for task in tasks {
+        let activity =
+            after.activities.table.get(&task.scheduled).filter(|it| asked.contains(&&it.attributes.activity_id));
+        super::activities::check_task(
+            task,
+            after,
+            activity.ok_or("it gets an activity that it did not ask for")?,
+            exchange,
+        )?;
+    }
+    let is_free =
+        !exchange.setting.may_route && after.execution.versioning.is_none() && completion.deployment_options.is_none();
+    require(!is_free || tasks.len() == asked.len(), "it gets the activities that it asks for")
 }

@@ -1,0 +1,52 @@
+//! Gives the steps of a conversation more fields than their authors did, and now and then a value at the edge.
+
+use simulations::random::Random;
+
+/// `plenty`: how likely each harmless field is, in a million. `daring`: how likely a step has another field.
+pub(super) fn garnish(step: &str, plenty: u32, daring: u32, random: &mut Random) -> String {
+    // Steps about other steps come first.
+    let mut words: Vec<_> = step.split(' ').collect();
+    let before = words.chunks(2).take_while(|pair| ["at", "on", "other"].contains(&pair[0])).count();
+    let rest = words.split_off((2 * before).min(words.len())).join(" ");
+    let mut add = |part: &str, table: &'static str| {
+        let (mut fields, part) = (Vec::new(), part.trim());
+        let mut place = None;
+        for (verbs, given) in table.lines().filter_map(|line| line.split_once(": ")) {
+            let (is_daring, verbs) = verbs.strip_prefix("? ").map_or((false, verbs), |verbs| (true, verbs));
+            let Some(words) = verbs.split(", ").find_map(|verb| begins(part, verb)) else { continue };
+            let given: Vec<_> = given.split(" | ").collect();
+            place = Some(words);
+            match is_daring {
+                true => fields.extend(random.chance(daring).then(|| *random.pick(&given))),
+                false => fields.extend(given.into_iter().filter(|_| random.chance(plenty))),
+            }
+        }
+        // The step's own fields come last, so they count.
+        let mut words: Vec<_> = part.split(' ').collect();
+        place.into_iter().for_each(|place| drop(words.splice(place..place, fields.clone())));
+        let is_command = place.is_some() && !part.starts_with("with") && table.starts_with("with");
+        words.extend((is_command && random.chance(plenty)).then_some(BESIDE));
+        words.join(" ")
+    };
+    let (calls, commands) = include_str!("garnish.txt").split_once("\n\n").expect("it has two parts");
+    let rest = match rest.split_once(' ').unwrap_or((&rest, "")) {
+        (verb @ ("decide" | "complete"), all) => {
+            let parts = ["with"].into_iter().chain(all.split(';')).map(|part| add(part, commands));
+            format!("{verb} {}", Vec::from_iter(parts.filter(|part| !part.is_empty() && part != "with")).join("; "))
+        }
+        _ => add(&rest, calls),
+    };
+    words.push(rest.trim());
+    words.join(" ")
+}
+
+/// What a command has beside its attributes.
+const BESIDE: &str = "; and user_metadata.summary=3 event_group_markers.label=g";
+
+/// How many words a verb has, if a step begins with it. `_` is any word.
+fn begins(step: &str, verb: &str) -> Option<usize> {
+    let mut words = step.split(' ');
+    verb.split(' ')
+        .all(|part| words.next().is_some_and(|word| part == "_" || part == word))
+        .then(|| verb.split(' ').count())
+}

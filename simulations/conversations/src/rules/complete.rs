@@ -1,0 +1,74 @@
+//! Messages have the fields that SDKs, operators and peers count on. `complete.txt` lists them.
+
+use std::{collections::BTreeMap, sync::LazyLock};
+
+use prost_reflect::{DynamicMessage, ReflectMessage, Value};
+use replicator::io::{Call, Frame, Outbound, Output, Request, Response};
+use simulations::{checkers::verdict::Verdict, world::is_decided_here};
+
+use super::{Moment, Rule, Scene};
+use crate::notation::reflect;
+
+pub(super) struct Complete;
+
+/// The names of the fields, by the name of their message.
+static REQUIRED: LazyLock<BTreeMap<&str, Vec<&str>>> = LazyLock::new(|| {
+    let entries = include_str!("complete.txt").split(';').filter_map(|entry| entry.split_once(':'));
+    entries.map(|(message, fields)| (message.trim(), fields.split_whitespace().collect())).collect()
+});
+
+impl Rule for Complete {
+    fn promise(&self) -> &'static str {
+        "a message has the fields that its reader counts on"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let here = scene.here();
+        match *moment {
+            Moment::Committed(transaction, _) => {
+                let is_of_workflow =
+                    |run: &replicator::ids::RunKey| !run.workflow.workflow.as_str().starts_with("temporal-sys-");
+                if !transaction
+                    .runs
+                    .iter()
+                    .any(|it| is_of_workflow(&it.run) && is_decided_here(scene.at, transaction, &it.run))
+                {
+                    return Ok(());
+                }
+                let mut batches = transaction.history.iter().map(|batch| here.store.written(batch));
+                batches.try_for_each(|events| events.iter().try_for_each(|event| check(&reflect(event))))
+            }
+            Moment::Said(Output::Frame(_, frame)) => match &**frame {
+                Frame::Tasks(tasks) => check(&reflect(tasks)),
+                Frame::Ack(ack) => check(&reflect(ack)),
+            },
+            Moment::Said(Output::Call(_, request)) => match &**request {
+                Request { call: Call::Errand(errand), .. } => check(&reflect(&**errand)),
+                _ => Ok(()),
+            },
+            Moment::Said(Output::Outbound(_, request)) => match &**request {
+                Outbound::Start { link, .. } => check(&reflect(&**link)),
+                Outbound::Callback { completion, .. } => check(&reflect(&**completion)),
+                Outbound::Cancel { .. } => Ok(()),
+            },
+            Moment::Answered(exchange) => match exchange.reply {
+                Ok(Response::ActivityTask(task)) => check(&reflect(&task.poll)),
+                Ok(Response::Described(told)) => check(&reflect(&**told)),
+                Ok(Response::SignaledWithStart(told)) => check(&reflect(told)),
+                Ok(Response::WorkflowTask(task)) => task.transient.iter().try_for_each(|event| check(&reflect(event))),
+                _ => Ok(()),
+            },
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A message and all that are in it.
+pub(super) fn check(message: &DynamicMessage) -> Verdict {
+    let kind = message.descriptor();
+    if let Some(name) = REQUIRED.get(kind.name()).into_iter().flatten().find(|name| !message.has_field_by_name(name)) {
+        return Err(format!("{} has no {name}", kind.name()));
+    }
+    let values = message.fields().flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)));
+    values.filter_map(Value::as_message).try_for_each(check)
+}

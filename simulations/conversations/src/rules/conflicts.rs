@@ -1,0 +1,86 @@
+//! What came from outside to a side that lost is not lost with it.
+
+use std::collections::BTreeSet;
+
+use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes as E};
+use replicator::{history::event::closes_run, ids::EventId, namespace::ClosedRuns, workflow::MutableState};
+use simulations::checkers::verdict::{Verdict, require};
+
+use super::{Moment, Rule, Scene, Trouble, peers::is_level};
+
+pub(super) struct Conflicts;
+
+impl Rule for Conflicts {
+    fn promise(&self) -> &'static str {
+        "the winner of a conflict gets what the other side was given"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        if !scene.past.had(&[Trouble::Cut, Trouble::Valve]) || scene.past.had(&[Trouble::Restore]) {
+            return Ok(());
+        }
+        match *moment {
+            Moment::Settled if is_level(scene, 100) => {
+                let has_lost = |run: &&MutableState| 1 < run.histories.all().len() || run.local.gave_way.is_some();
+                let is_kept = |run: &&MutableState| {
+                    !scene.past.deleted.contains(&run.run.workflow) && run.local.outstanding.reapply.is_none()
+                };
+                scene.decided().filter(has_lost).filter(is_kept).try_for_each(|run| check(scene, run))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// `loser`: a run that has lost, or has a branch that did.
+fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
+    let (here, workflow) = (scene.here(), &loser.run.workflow);
+    let runs = || here.states().filter(|run| run.run.workflow == *workflow);
+    let Some(current) = here.run(workflow, None).filter(|_| !workflow.workflow.as_str().starts_with("temporal-sys-"))
+    else {
+        return Ok(());
+    };
+    // Inputs find no run if the workflow was over when they came, unless its namespace begins it again for them.
+    let resets = here.records.get(&workflow.namespace).is_some_and(|record| record.closed_runs() == ClosedRuns::Reset);
+    let was_over = runs().any(|run| run.execution.close().is_some_and(|close| close.next_run.is_none() && !close.lost));
+    let has_point = runs().all(|run| EventId::NONE < run.workflow_task.last_completed || run.is_open());
+    if was_over && !(resets && has_point) || scene.past.had(&[Trouble::Setting]) {
+        return Ok(());
+    }
+    let winning = runs().filter(|run| run.execution.close().is_none_or(|close| !close.lost));
+    let known: BTreeSet<_> = winning
+        .flat_map(|run| scene.events(run, EventId::FIRST).chain(&run.local.buffered))
+        .filter_map(input)
+        .collect();
+    for history in loser.histories.all() {
+        let batches = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());
+        let events: Vec<_> = batches.flat_map(|batch| batch.iter()).collect();
+        // A branch on which the run came to its end has used its inputs.
+        let was_used = events
+            .last()
+            .and_then(|last| last.attributes.as_ref())
+            .is_some_and(|it| closes_run(it) && !matches!(it, E::WorkflowExecutionTerminatedEventAttributes(_)));
+        let is_there = |event: &&HistoryEvent| input(event).is_none_or(|it| known.contains(&it));
+        require(was_used || events.iter().all(is_there), "it has every signal and update")?;
+        for event in events.iter().filter(|_| current.run == loser.run) {
+            let Some(E::NexusOperationCompletedEventAttributes(it)) = &event.attributes else { continue };
+            require(
+                current.operations.of_request(EventId(it.scheduled_event_id), &it.request_id).is_none(),
+                "it has heard of every operation's end",
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// What tells an input from others.
+fn input(event: &HistoryEvent) -> Option<String> {
+    match event.attributes.as_ref()? {
+        E::WorkflowExecutionSignaledEventAttributes(it) => {
+            Some(format!("signal {}", if it.request_id.is_empty() { &it.signal_name } else { &it.request_id }))
+        }
+        E::WorkflowExecutionUpdateAcceptedEventAttributes(it) => Some(it.protocol_instance_id.clone()),
+        E::WorkflowExecutionUpdateAdmittedEventAttributes(it) => Some(it.request.clone()?.meta?.update_id),
+        _ => None,
+    }
+}

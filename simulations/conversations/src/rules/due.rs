@@ -1,0 +1,111 @@
+//! Nothing that is due waits for a later chance: no timer, no removal, no call of another workflow, no input of a losing side.
+
+use replicator::{
+    task::{HistoryTask, TaskKind, TimerTask, TransferTask},
+    workflow::MutableState,
+};
+use simulations::checkers::verdict::{Verdict, require, same};
+
+use super::{Moment, Rule, Scene, Trouble, peers::is_level};
+
+pub(super) struct Due;
+
+impl Rule for Due {
+    fn promise(&self) -> &'static str {
+        "what is due is done at once"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Settled if scene.is_well() => {
+                let left = scene.here().store.tasks().map(|(_, task)| task).find(|task| is_overdue(scene, task));
+                same("a task that is left", left.map(|task| &task.kind), None)?;
+                scene.decided().try_for_each(|run| check_run(scene, run))
+            }
+            Moment::Committed(transaction, before) => {
+                let is_usual = !scene.past.had(&[Trouble::Cut, Trouble::Valve, Trouble::Change, Trouble::Restore])
+                    && scene.past.deleted.is_empty();
+                let leaves_row = transaction.tasks.iter().any(|task| matches!(task.kind, TaskKind::Tombstone(_)));
+                require(!is_usual || !leaves_row, "retention leaves no row while all peers are there")?;
+                let closed = transaction.runs.iter().filter_map(|write| scene.here().state(&write.run));
+                let mut closed =
+                    closed.filter(|run| !run.is_open() && before.iter().all(|old| old.run != run.run || old.is_open()));
+                closed.try_for_each(|run| check_closed(scene, run))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_overdue(scene: Scene<'_>, task: &HistoryTask) -> bool {
+    let (here, namespace) = (scene.here(), task.run.workflow.namespace);
+    let is_decided = || scene.decided().any(|run| run.run == task.run);
+    let is_free = || here.records.get(&namespace).is_some_and(|record| record.replication_state.pause().is_none());
+    task.key.fire_time <= scene.stage.now
+        && match task.kind {
+            TaskKind::Timer(TimerTask::Archive) => is_free() && scene.is_calm(&[Trouble::Valve], 1_500),
+            TaskKind::Timer(TimerTask::Retention) | TaskKind::Transfer(TransferTask::Delete) => is_free(),
+            TaskKind::Timer(_) => is_decided(),
+            // A cluster looks every ten minutes whether its peers have heard of a removal.
+            TaskKind::Tombstone(ref it) => {
+                let is_back = |cluster| {
+                    here.federation
+                        .topology
+                        .name_of(cluster)
+                        .is_some_and(|name| here.records.get(&namespace).is_some_and(|it| it.is_on(name)))
+                };
+                it.awaits.iter().copied().all(is_back)
+                    && is_level(scene, if it.awaits.is_empty() { 1 } else { 601_000 })
+                    && scene.is_calm(&[Trouble::Valve], 601_000)
+            }
+            // They wait for tasks in quarantine, for a while.
+            TaskKind::Transfer(TransferTask::Reapply) => {
+                is_decided() && here.shard.quarantined().next().is_none() && scene.is_calm(&[Trouble::Valve], 6_000)
+            }
+            _ => false,
+        }
+}
+
+fn check_run(scene: Scene<'_>, run: &MutableState) -> Verdict {
+    // A call that got no answer is repeated after up to ten seconds.
+    let is_free = scene.is_calm(&[Trouble::Valve, Trouble::Cut, Trouble::Change], 10_500)
+        || !scene.past.had(&[Trouble::Valve, Trouble::Cut, Trouble::Change]);
+    let is_one = scene.stage.clusters.iter().all(|other| {
+        other.records.values().all(|it| {
+            scene
+                .deciding(it.id)
+                .is_some_and(|ours| ours.failover_version == it.failover_version && ours.partner.is_none())
+        })
+    });
+    let unanswered = run.ties.table.iter().find(|(_, tie)| tie.wants_call()).map(|(event, _)| event);
+    same("a call that is not made", unanswered.filter(|_| is_free && is_one), None)?;
+    let (tasks, end) =
+        (&run.local.outstanding, run.run_expiration().into_iter().chain(run.execution_expiration()).min());
+    let is_in_life = [tasks.user_timer, tasks.activity_timeout]
+        .iter()
+        .flatten()
+        .all(|task| end.is_none_or(|end| task.fire_time <= end));
+    require(is_in_life, "it has no timer behind its own end")?;
+    let first = run.timers.table.iter().filter(|(_, timer)| !timer.is_firing).map(|(_, timer)| timer.expiry).min();
+    require(first.is_none_or(|due| scene.stage.now < due), "its timers have fired")
+}
+
+/// A run that has just closed is kept for the retention of its namespace, and archived if that wants it.
+fn check_closed(scene: Scene<'_>, run: &MutableState) -> Verdict {
+    let (here, now) = (scene.here(), scene.stage.now);
+    let Some((close, record)) = run.execution.close().zip(here.records.get(&run.run.workflow.namespace)) else {
+        return Ok(());
+    };
+    if scene.past.had(&[Trouble::Valve]) {
+        return Ok(());
+    }
+    let since = run.local.resolved.map_or(close.time, |time| time.max(close.time));
+    same("when it is removed", close.delete_after, since + record.retention)?;
+    let archives = [&record.carried.history_archival, &record.carried.visibility_archival]
+        .map(|it| it.state.as_str_name().ends_with("ENABLED"));
+    let is_wanted = archives.contains(&true) && !run.run.workflow.workflow.as_str().starts_with("temporal-sys-");
+    // A standby gives the active cluster a minute.
+    let is_active = record.is_active_in(here.federation.topology.current());
+    let due = if is_active { now } else { now + (record.retention / 2).min(std::time::Duration::from_secs(60)) };
+    same("when it is archived", run.local.outstanding.archive.map(|task| task.fire_time), is_wanted.then_some(due))
+}

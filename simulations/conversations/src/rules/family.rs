@@ -1,0 +1,78 @@
+//! A parent hears of the end of its child, and a child of its parent's end, as the parent's history wants.
+
+use std::collections::BTreeMap;
+
+use proto::temporal::api::{
+    enums::v1::ParentClosePolicy as Policy,
+    history::v1::{StartChildWorkflowExecutionInitiatedEventAttributes as Wanted, history_event::Attributes as E},
+};
+use replicator::{
+    ids::{EventId, NamespaceId, WorkflowKey},
+    workflow::MutableState,
+};
+use simulations::checkers::verdict::{Verdict, require};
+
+use super::{Moment, Rule, Scene, fields::Fields, peers::is_level};
+
+pub(super) struct Family;
+
+impl Rule for Family {
+    fn promise(&self) -> &'static str {
+        "parents and children hear of each other's end"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        // A call that got no answer is repeated after some seconds. So this is looked at only in the end.
+        if !matches!(moment, Moment::Step("rest", "ends")) || !is_level(scene, 100) || !scene.past.deleted.is_empty() {
+            return Ok(());
+        }
+        let is_done = |run: &MutableState| run.ties.wanting().next().is_none() && run.local.buffered.is_empty();
+        let mut parents =
+            scene.decided().filter(|run| !run.run.workflow.workflow.as_str().starts_with("temporal-sys-"));
+        if scene.here().states().all(is_done) { parents.try_for_each(|run| check(scene, run)) } else { Ok(()) }
+    }
+}
+
+fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
+    // The children that have started and not ended, each with its first run.
+    let mut children: BTreeMap<i64, (&Wanted, &str)> = BTreeMap::new();
+    for event in scene.events(parent, EventId::FIRST) {
+        match &event.attributes {
+            Some(E::ChildWorkflowExecutionStartedEventAttributes(it)) => {
+                let wanted = scene.event(parent, it.initiated_event_id).and_then(|event| event.attributes.as_ref());
+                if let (Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(wanted)), Some(run)) =
+                    (wanted, &it.workflow_execution)
+                {
+                    children.insert(it.initiated_event_id, (wanted, &run.run_id));
+                }
+            }
+            _ if children.is_empty() => {}
+            _ => drop(children.remove(&Fields::of_event(event).id("initiated_event_id").unwrap_or_default())),
+        }
+    }
+    for (wanted, first_run) in children.into_values() {
+        let namespace = NamespaceId::parse(&wanted.namespace_id).ok().filter(|id| scene.deciding(*id).is_some());
+        let child = namespace.and_then(|namespace| {
+            scene.here().run(&WorkflowKey { namespace, workflow: wanted.workflow_id.as_str().into() }, None)
+        });
+        let Some(child) = child.filter(|child| child.execution.start.first_run.to_string() == first_run) else {
+            continue;
+        };
+        // The run that a reset makes takes the children over.
+        let was_reset = scene.events(parent, EventId::FIRST).any(|event| {
+            matches!(&event.attributes, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
+            if it.identity == "history-resetter")
+        });
+        match (parent.is_open(), wanted.parent_close_policy()) {
+            (true, _) => require(child.is_open(), "a parent knows that its child is over")?,
+            (false, Policy::Terminate) => require(!child.is_open() || was_reset, "a child ends with its parent")?,
+            (false, Policy::RequestCancel) => {
+                let is_asked =
+                    child.execution.cancel_requested.is_some() || child.run.run != child.execution.start.first_run;
+                require(!child.is_open() || is_asked || was_reset, "a child is asked to stop when its parent ends")?
+            }
+            (false, _) => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,232 @@
+//! What a caller or a worker gives is kept. It is in the event that its call causes, and in the events that follow from that.
+//!
+//! Fields are compared by their names. So a field that the API gains is checked without a change here.
+
+use std::time::Duration;
+
+use proto::{
+    meridian::errand::v1::{Errand, errand::What},
+    temporal::api::{
+        enums::v1::EventType as Kind,
+        history::v1::{HistoryEvent, history_event::Attributes as E},
+        update::v1::{Acceptance, Response as Outcome},
+        workflow::v1::post_reset_operation::Variant,
+        workflowservice::v1::RespondWorkflowTaskCompletedRequest as Completion,
+    },
+};
+use replicator::{
+    divergence::Origin,
+    ids::{EventId, NamespaceId, RunId, WorkflowKey},
+    io::{Call, Output, Request},
+    workflow::{MutableState, schedules},
+};
+use simulations::{
+    checkers::{
+        Exchange, priority,
+        verdict::{Verdict, same},
+    },
+    world::is_decided_here,
+};
+
+use super::{Moment, Rule, Scene, fields::Fields};
+
+pub(super) struct Kept;
+
+impl Rule for Kept {
+    fn promise(&self) -> &'static str {
+        "what a caller gives is kept"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Answered(exchange) if exchange.is_alone && exchange.reply.is_ok() => check_call(scene, exchange),
+            Moment::Said(Output::Call(id, request)) => match (scene.here().state(&id.run), &**request) {
+                (Some(run), Request { call: Call::Errand(errand), .. }) => check_errand(scene, run, id.event, errand),
+                _ => Ok(()),
+            },
+            Moment::Committed(transaction, before) => {
+                let written =
+                    transaction.runs.iter().filter(|write| is_decided_here(scene.at, transaction, &write.run));
+                for run in written.filter_map(|write| scene.here().state(&write.run)) {
+                    let first =
+                        before.iter().find(|old| old.run == run.run).map_or(EventId::FIRST, |old| old.next_event_id());
+                    scene.events(run, first).try_for_each(|event| check_event(scene, run, event))?;
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A call, and the events that it has caused.
+fn check_call<'a>(scene: Scene<'a>, exchange: &Exchange<'a>) -> Verdict {
+    let mut news: Vec<&HistoryEvent> = Vec::new();
+    for run in exchange
+        .after
+        .into_iter()
+        .chain(exchange.current.filter(|it| exchange.after.is_none_or(|after| after.run != it.run)))
+    {
+        let old = exchange.before.filter(|before| before.run == run.run);
+        let waited = |event: &&HistoryEvent| {
+            old.is_some_and(|old| old.local.buffered.iter().any(|it| it.attributes == event.attributes))
+        };
+        let events = scene.events(run, old.map_or(EventId::FIRST, MutableState::next_event_id));
+        news.extend(
+            events.chain(&run.local.buffered).filter(|event| !waited(event) && Origin::named_by(event).is_none()),
+        );
+    }
+    let limit = exchange.after.map_or(Duration::ZERO, |run| run.execution.start.run_timeout());
+    let is_in = |given: Fields, kind: Kind, but: &str| {
+        let events = news.iter().filter(|event| event.event_type() == kind);
+        events.map(|event| given.are_in(&Fields::of_event(event), but, limit)).reduce(Result::or).unwrap_or(Ok(()))
+    };
+    let starts = |given: Fields| is_in(given, Kind::WorkflowExecutionStarted, "versioning_override");
+    let joins = |given: Fields, has_links: bool| {
+        let but = if has_links {
+            "identity priority versioning_override user_metadata"
+        } else {
+            "identity priority versioning_override user_metadata links"
+        };
+        is_in(given, Kind::WorkflowExecutionOptionsUpdated, but)
+    };
+    match exchange.call {
+        Call::Start(it) => starts(Fields::of(&**it))
+            .and(joins(Fields::of(&**it), it.on_conflict_options.is_some_and(|it| it.attach_links))),
+        Call::UpdateWithStart(it, _) => starts(Fields::of(&**it)),
+        Call::SignalWithStart(it) => starts(Fields::of(&**it)).and(is_in(
+            Fields::of(&**it),
+            Kind::WorkflowExecutionSignaled,
+            "signal_input>input input user_metadata",
+        )),
+        Call::StartActivityExecution(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionStarted, "retry_policy"),
+        Call::StartOperation(it) => starts(Fields::of(&**it)),
+        Call::CreateSchedule(it) => starts(Fields::of(&**it)),
+        Call::Signal(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionSignaled, ""),
+        Call::RequestCancel(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionCancelRequested, "reason>cause"),
+        Call::Terminate(it) if exchange.after.is_some_and(|run| !run.is_activity() && !run.is_operation()) => {
+            is_in(Fields::of(&**it), Kind::WorkflowExecutionTerminated, "")
+        }
+        Call::Pause(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionPaused, ""),
+        Call::Unpause(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionUnpaused, ""),
+        Call::UpdateOptions(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionOptionsUpdated, ""),
+        Call::FailWorkflowTask(_, it)
+            if !news.iter().any(|event| event.event_type() == Kind::WorkflowExecutionTerminated) =>
+        {
+            is_in(Fields::of(&**it), Kind::WorkflowTaskFailed, "binary_checksum worker_version")
+        }
+        Call::CompleteWorkflowTask(_, it) => {
+            is_in(Fields::of(&**it), Kind::WorkflowTaskCompleted, "worker_version_stamp>worker_version")?;
+            check_commands(it, &news, limit)
+        }
+        Call::Reset(it) => match it.post_reset_operations.last().and_then(|last| last.variant.as_ref()) {
+            Some(Variant::SignalWorkflow(signal)) => is_in(Fields::of(signal), Kind::WorkflowExecutionSignaled, ""),
+            _ => Ok(()),
+        },
+        Call::Errand(errand) => match &errand.what {
+            Some(What::StartChild(it)) => it.request.iter().try_for_each(|it| starts(Fields::of(it))),
+            Some(What::Signal(it)) => {
+                it.request.iter().try_for_each(|it| is_in(Fields::of(it), Kind::WorkflowExecutionSignaled, ""))
+            }
+            Some(What::Cancel(it)) => it
+                .request
+                .iter()
+                .try_for_each(|it| is_in(Fields::of(it), Kind::WorkflowExecutionCancelRequested, "reason>cause")),
+            _ => Ok(()),
+        },
+        _ => Ok(()),
+    }
+}
+
+fn check_commands(completion: &Completion, news: &[&HistoryEvent], limit: Duration) -> Verdict {
+    let events = news
+        .iter()
+        .map(|event| Fields::of_event(event))
+        .filter(|it| it.id("workflow_task_completed_event_id").is_some());
+    let commands = completion.commands.iter().map(Fields::of_command).filter(|it| it.get("message_id").is_none());
+    commands.zip(events).try_for_each(|(command, event)| {
+        command.are_in(&event, "execution>workflow_execution failure versioning_override", limit)
+    })?;
+    for message in &completion.messages {
+        let (body, id) = (message.body.clone().unwrap_or_default(), &message.protocol_instance_id);
+        for event in news {
+            let given = match &event.attributes {
+                Some(E::WorkflowExecutionUpdateAcceptedEventAttributes(it)) if it.protocol_instance_id == *id => {
+                    body.to_msg::<Acceptance>().map(|it| Fields::of(&it)).ok()
+                }
+                Some(E::WorkflowExecutionUpdateCompletedEventAttributes(it))
+                    if it.meta.as_ref().is_some_and(|it| it.update_id == *id) =>
+                {
+                    body.to_msg::<Outcome>().map(|it| Fields::of(&it)).ok()
+                }
+                _ => None,
+            };
+            given.map_or(Ok(()), |given| given.are_in(&Fields::of_event(event), "accepted_request", limit))?;
+        }
+    }
+    Ok(())
+}
+
+/// What a run wants of another workflow is what its event says.
+fn check_errand(scene: Scene<'_>, run: &MutableState, event: EventId, errand: &Errand) -> Verdict {
+    let Some(begun) = scene.event(run, event.0) else { return Ok(()) };
+    let request = match &errand.what {
+        Some(What::StartChild(it)) => it.request.as_ref().map(Fields::of),
+        Some(What::Signal(it)) if run.is_open() => it.request.as_ref().map(Fields::of),
+        Some(What::Cancel(it)) => it.request.as_ref().map(Fields::of),
+        _ => None,
+    };
+    if let (Some(What::StartChild(child)), Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(wanted))) =
+        (&errand.what, &begun.attributes)
+    {
+        let has = child.request.as_ref().and_then(|request| request.priority.clone());
+        same(
+            "the priority of a child",
+            has.unwrap_or_default(),
+            priority(wanted.priority.as_ref(), run.execution.priority()),
+        )?;
+    }
+    request.map_or(Ok(()), |request| Fields::of_event(begun).are_in(&request, "control", Duration::ZERO))
+}
+
+/// An event, and the earlier ones that it follows from.
+fn check_event(scene: Scene<'_>, run: &MutableState, event: &HistoryEvent) -> Verdict {
+    let fields = Fields::of_event(event);
+    let earlier = |name: &str| Some(Fields::of_event(scene.event(run, fields.id(name)?)?));
+    if let Some(begun) = earlier("initiated_event_id") {
+        begun.some_are_in(&fields, "namespace namespace_id workflow_id control header")?;
+    }
+    let last_of = |workflow: &WorkflowKey, id: &str| {
+        let other = scene.here().run(workflow, Some(RunId::parse(id).ok()?))?;
+        Some(Fields::of_event(scene.event(other, other.execution.close()?.event.0)?))
+    };
+    match &event.attributes {
+        Some(E::TimerFiredEventAttributes(_)) => {
+            earlier("started_event_id").map_or(Ok(()), |it| it.some_are_in(&fields, "timer_id"))
+        }
+        Some(E::WorkflowExecutionStartedEventAttributes(start)) if start.initiator() as i32 == 1 => {
+            let before = last_of(&run.run.workflow, &start.continued_execution_run_id);
+            before.map_or(Ok(()), |it| it.are_in(&fields, "user_metadata event_group_markers identity", Duration::ZERO))
+        }
+        Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(_)) => {
+            let action = schedules::read(&run.execution.memo).and_then(|(schedule, _)| schedule.action?.action);
+            action.map_or(Ok(()), |proto::temporal::api::schedule::v1::schedule_action::Action::StartWorkflow(it)| {
+                Fields::of(&it).are_in(&fields, "workflow_id", Duration::ZERO)
+            })
+        }
+        Some(attributes) => {
+            let child = match attributes {
+                E::ChildWorkflowExecutionCompletedEventAttributes(it) => (&it.namespace_id, &it.workflow_execution),
+                E::ChildWorkflowExecutionFailedEventAttributes(it) => (&it.namespace_id, &it.workflow_execution),
+                E::ChildWorkflowExecutionCanceledEventAttributes(it) => (&it.namespace_id, &it.workflow_execution),
+                E::ChildWorkflowExecutionTimedOutEventAttributes(it) => (&it.namespace_id, &it.workflow_execution),
+                _ => return Ok(()),
+            };
+            let end = NamespaceId::parse(child.0).ok().zip(child.1.as_ref()).and_then(|(namespace, it)| {
+                last_of(&WorkflowKey { namespace, workflow: it.workflow_id.as_str().into() }, &it.run_id)
+            });
+            end.map_or(Ok(()), |end| end.some_are_in(&fields, "result failure details retry_state"))
+        }
+        None => Ok(()),
+    }
+}

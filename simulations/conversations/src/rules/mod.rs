@@ -1,0 +1,176 @@
+//! What has to hold in any conversation. Each rule has a file, and sees everything that happens on the stage.
+//!
+//! The stage takes no time for writes and messages. So these rules can be stricter about time than those of worlds.
+
+mod past;
+
+mod checked;
+mod complete;
+mod conflicts;
+mod due;
+mod family;
+mod fields;
+mod handed_over;
+mod kept;
+mod namespaces;
+mod offers;
+mod operations;
+mod peers;
+mod recoveries;
+mod reports;
+mod rest;
+mod standalone;
+mod status;
+mod waiting;
+
+use std::sync::Arc;
+
+use proto::temporal::api::history::v1::HistoryEvent;
+use replicator::{
+    ids::{EventId, NamespaceId},
+    io::{Delivery, OutboundId, Output, Request, RequestId, Transaction},
+    namespace::Namespace,
+    workflow::MutableState,
+};
+use simulations::checkers::{Exchange, verdict::Verdict};
+
+pub(crate) use self::{
+    namespaces::{Wanted, Wish},
+    past::{Past, Trouble},
+};
+use crate::stage::{Cluster, Stage};
+
+/// Something that happens in one cluster.
+pub(crate) enum Moment<'a> {
+    /// A step begins, with this word and this rest.
+    Step(&'a str, &'a str),
+    Asked(RequestId, &'a Request),
+    /// The shard says something. A valve may still hold it up.
+    Said(&'a Output),
+    Answered(&'a Exchange<'a>),
+    /// A transaction is durable. These were its runs before.
+    Committed(&'a Transaction, &'a [Arc<MutableState>]),
+    /// A handler has answered.
+    Delivered(&'a OutboundId, &'a Delivery),
+    /// An operator or a peer wants a namespace to change.
+    Wished(&'a Wish<'a>),
+    /// The record of a namespace has changed.
+    Changed,
+    /// The store is that of a backup.
+    Restored,
+    /// The process is a new one.
+    Restarted,
+    /// Everything has happened that takes no time.
+    Settled,
+}
+
+/// Where something happens.
+#[derive(Clone, Copy)]
+struct Scene<'a> {
+    stage: &'a Stage,
+    past: &'a Past,
+    at: usize,
+}
+
+trait Rule {
+    fn promise(&self) -> &'static str;
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict;
+
+    /// Whether it holds even after a step has forged or damaged something.
+    fn bears_forgery(&self) -> bool {
+        false
+    }
+}
+
+/// All of them.
+pub(crate) struct Rules {
+    pub(crate) past: Past,
+    all: Vec<Box<dyn Rule>>,
+}
+
+impl Rules {
+    pub(crate) fn new() -> Self {
+        let all: Vec<Box<dyn Rule>> = vec![
+            Box::new(checked::Checked::new()),
+            Box::new(complete::Complete),
+            Box::new(conflicts::Conflicts),
+            Box::new(due::Due),
+            Box::new(family::Family),
+            Box::new(handed_over::HandedOver::default()),
+            Box::new(kept::Kept),
+            Box::new(namespaces::Namespaces),
+            Box::new(offers::Offers::default()),
+            Box::new(operations::Operations::default()),
+            Box::new(peers::Peers::default()),
+            Box::new(recoveries::Recoveries),
+            Box::new(reports::Reports::default()),
+            Box::new(rest::Rest::default()),
+            Box::new(standalone::Standalone::default()),
+            Box::new(status::Status::default()),
+            Box::new(waiting::Waiting::default()),
+        ];
+        Self { past: Past::default(), all }
+    }
+
+    /// Fails with the promise that is broken, and how.
+    pub(crate) fn see(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> Verdict {
+        if !self.past.note(stage, at, moment) {
+            return Ok(());
+        }
+        self.show(stage, at, moment)?;
+        let Moment::Said(Output::Reply(id, reply)) = moment else { return Ok(()) };
+        let Some(asked) = self.past.asked.remove(id) else { return Ok(()) };
+        let exchange = asked.exchange(reply, stage);
+        exchange.map_or(Ok(()), |exchange| self.show(stage, at, &Moment::Answered(&exchange)))
+    }
+
+    fn show(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> Verdict {
+        let (scene, is_forged) = (Scene { stage, past: &self.past, at }, self.past.had(&[Trouble::Forgery]));
+        let mut rules = self.all.iter_mut().filter(|rule| !is_forged || rule.bears_forgery());
+        rules.try_for_each(|rule| rule.see(scene, moment).map_err(|text| format!("{}: {text}", rule.promise())))
+    }
+}
+
+impl<'a> Scene<'a> {
+    fn here(self) -> &'a Cluster {
+        &self.stage.clusters[self.at]
+    }
+
+    /// Whether nothing of these kinds has happened in the last milliseconds.
+    fn is_calm(self, kinds: &[Trouble], millis: u64) -> bool {
+        self.past.is_calm(self.stage.now, kinds, millis)
+    }
+
+    /// Whether the shard has had time to make up for what valves did to it.
+    fn is_well(self) -> bool {
+        self.here().shard.is_ready() && !self.here().shard.is_recovering() && self.is_calm(&[Trouble::Valve], 500)
+    }
+
+    /// The record of a namespace, if the cluster decides for it at this moment.
+    fn deciding(self, namespace: NamespaceId) -> Option<&'a Namespace> {
+        let (here, now) = (self.here(), self.stage.now);
+        let is_held = |record: &Namespace| record.replication_state.pause().is_some_and(|pause| now < pause.until);
+        let record = here.records.get(&namespace).filter(|record| !record.is_removed() && !is_held(record));
+        record.filter(|record| record.is_active_in(here.federation.topology.current()) && self.is_well())
+    }
+
+    /// The runs that the cluster decides for at this moment.
+    fn decided(self) -> impl Iterator<Item = &'a MutableState> {
+        self.here().states().filter(move |run| {
+            let record = self.deciding(run.run.workflow.namespace);
+            record.is_some_and(|record| run.newest_version() <= record.failover_version) && !run.execution.is_zombie()
+        })
+    }
+
+    /// An event of a run's current branch.
+    fn event(self, run: &MutableState, id: i64) -> Option<&'a HistoryEvent> {
+        self.events(run, EventId::FIRST).find(|event| event.event_id == id)
+    }
+
+    /// The events of a run from one on, without those that wait behind a workflow task.
+    fn events(self, run: &MutableState, first: EventId) -> impl Iterator<Item = &'a HistoryEvent> + use<'a> {
+        let all = simulations::checkers::history(run, &self.here().store);
+        all.into_iter().filter(move |event| first.0 <= event.event_id)
+    }
+}

@@ -1,0 +1,433 @@
+//! The record of a namespace changes as an operator or a peer wants, and only so.
+
+use std::collections::BTreeSet;
+
+use proto::temporal::{
+    api::{
+        enums::v1::ArchivalState,
+        workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest},
+    },
+    server::api::replication::v1::NamespaceTaskAttributes,
+};
+use replicator::{
+    namespace::{Archival, Change, Namespace, NamespaceState, Refusal, archival::Offer, replication::describe},
+    time::duration,
+};
+use simulations::checkers::verdict::{Verdict, require, same};
+
+use super::{Moment, Rule, Scene, Trouble, fields::Fields, peers::is_level};
+
+/// What somebody wants of a namespace, and what came of it.
+pub(crate) struct Wish<'a> {
+    pub(crate) old: Option<&'a Namespace>,
+    pub(crate) what: Wanted<'a>,
+    pub(crate) decided: &'a Result<Option<Change>, Refusal>,
+}
+
+pub(crate) enum Wanted<'a> {
+    Register(&'a RegisterNamespaceRequest),
+    Update(&'a UpdateNamespaceRequest),
+    Merge(&'a NamespaceTaskAttributes),
+    /// The step with this word, and its rest.
+    Other(&'a str, &'a str),
+}
+
+pub(super) struct Namespaces;
+
+impl Rule for Namespaces {
+    fn promise(&self) -> &'static str {
+        "a namespace changes as it should"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let Moment::Wished(Wish { old, what, decided }) = moment else {
+            return if matches!(moment, Moment::Settled) && is_level(scene, 1) { check_agreed(scene) } else { Ok(()) };
+        };
+        let change = decided.as_ref().ok().and_then(Option::as_ref);
+        if let Some((old, new)) = old.zip(change.map(|change| &change.namespace)) {
+            require(
+                old.id == new.id
+                    && old.failover_version <= new.failover_version
+                    && old.config_version <= new.config_version,
+                "its versions only rise",
+            )?;
+            require(
+                old.active == new.active || old.failover_version < new.failover_version,
+                "it moves under a new version",
+            )?;
+            require(new.failover_history.len() <= 10, "it remembers ten failovers")?;
+            require(old.state != NamespaceState::Deleted || new.state == old.state, "it stays deleted")?;
+        }
+        match (what, old) {
+            (Wanted::Register(wanted), _) => check_register(scene, wanted, change),
+            (Wanted::Update(wanted), Some(old)) => check_update(scene, old, wanted, change),
+            (Wanted::Merge(theirs), Some(old)) if decided.is_ok() => check_merge(old, theirs, change),
+            (Wanted::Other(verb, rest), Some(old)) => check_other(scene, old, verb, rest, change),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Unless a step made a record up, all members have the same one.
+fn check_agreed(scene: Scene<'_>) -> Verdict {
+    let is_public = |it: &&Namespace| {
+        it.is_replicated()
+            && it.state != NamespaceState::Deleted
+            && !scene.past.had(&[Trouble::Hearsay, Trouble::Restore])
+    };
+    for ours in scene
+        .here()
+        .records
+        .values()
+        .filter(is_public)
+        .filter(|it| it.is_on(scene.here().federation.topology.current()))
+    {
+        let others = scene.stage.clusters.iter().filter(|other| ours.is_on(other.federation.topology.current()));
+        for theirs in others.filter_map(|other| other.records.get(&ours.id)).filter(is_public) {
+            let told = |it: &Namespace| {
+                (
+                    it.failover_version,
+                    it.active.clone(),
+                    it.description.clone(),
+                    it.data.clone(),
+                    it.retention,
+                    it.carried.clone(),
+                    it.clusters.clone(),
+                )
+            };
+            same("its record elsewhere", told(theirs), told(ours))?;
+        }
+    }
+    Ok(())
+}
+
+/// What an archive is after a request. `None`: the request is wrong.
+fn archive(offer: &Offer, old: &Archival, state: ArchivalState, uri: &str) -> Option<Archival> {
+    let state = if state == ArchivalState::Unspecified { old.state } else { state };
+    let is_on = state == ArchivalState::Enabled;
+    if offer.schemes.is_empty() {
+        return (!is_on || old.state == state).then(|| Archival { state, uri: old.uri.clone() });
+    }
+    let place = [old.uri.as_str(), uri, if is_on { &offer.default.uri } else { "" }]
+        .into_iter()
+        .find(|it| !it.is_empty())
+        .unwrap_or_default();
+    let is_name = |name: &str| {
+        name.chars().any(|sign| sign != '.')
+            && name.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_.=".contains(sign))
+    };
+    let mut paths = offer.schemes.iter().filter_map(|scheme| place.strip_prefix(scheme.as_str()));
+    let is_allowed = !is_on && place == old.uri
+        || paths.any(|path| path.len() <= 400 && path.strip_suffix('/').unwrap_or(path).split('/').all(is_name));
+    (is_allowed && (uri.is_empty() || uri == place)).then(|| Archival { state, uri: place.into() })
+}
+
+/// Whether the clusters and the retention of a record are proper.
+fn is_proper(scene: Scene<'_>, new: &Namespace, has_retention: bool) -> bool {
+    let federation = &scene.here().federation;
+    let least = if new.is_global { federation.retention.global } else { federation.retention.local };
+    let is_placed = match new.is_global {
+        true => {
+            federation.global_namespaces
+                && new.clusters.contains(&new.active)
+                && new.clusters.iter().all(|it| federation.topology.is_connected(it))
+        }
+        false => new.active == *federation.topology.current() && new.clusters == [new.active.clone()],
+    };
+    let closed_runs = new.data.get("meridian.closed-runs").is_none_or(|it| it == "stay" || it == "reset");
+    is_placed && closed_runs && (!has_retention || least <= new.retention)
+}
+
+fn check_register(scene: Scene<'_>, wanted: &RegisterNamespaceRequest, change: Option<&Change>) -> Verdict {
+    let (here, federation) = (scene.here(), &scene.here().federation);
+    let active = if wanted.active_cluster_name.is_empty() {
+        federation.topology.current().clone()
+    } else {
+        wanted.active_cluster_name.as_str().into()
+    };
+    let mut should = Namespace::local(
+        crate::stage::FIRST,
+        &*wanted.namespace,
+        active,
+        duration(wanted.workflow_execution_retention_period.as_ref()),
+    );
+    (should.is_global, should.data) = (wanted.is_global_namespace, wanted.data.clone());
+    (should.description, should.owner_email) = (wanted.description.clone(), wanted.owner_email.clone());
+    let mut seen = BTreeSet::new();
+    let named: Vec<_> = wanted
+        .clusters
+        .iter()
+        .filter(|it| seen.insert(&it.cluster_name))
+        .map(|it| it.cluster_name.as_str().into())
+        .collect();
+    should.clusters = Some(named).filter(|it| !it.is_empty()).unwrap_or(should.clusters);
+    let begin = |offer: &Offer, state, uri| {
+        let is_usual = state == ArchivalState::Unspecified && !offer.schemes.is_empty();
+        archive(offer, &Archival::default(), if is_usual { offer.default.state } else { state }, uri)
+    };
+    let archives = begin(&federation.history_archival, wanted.history_archival_state(), &wanted.history_archival_uri)
+        .zip(begin(
+            &federation.visibility_archival,
+            wanted.visibility_archival_state(),
+            &wanted.visibility_archival_uri,
+        ));
+    let is_free = (1..=1_000).contains(&should.name.len())
+        && should.name != "temporal-system"
+        && here.records.values().all(|it| it.name != should.name);
+    let archives =
+        archives.filter(|_| is_free && is_proper(scene, &should, true) && (federation.is_master || !should.is_global));
+    same("whether it is registered", change.is_some(), archives.is_some())?;
+    let Some((change, archives)) = change.zip(archives) else { return Ok(()) };
+    (should.carried.history_archival, should.carried.visibility_archival) = archives;
+    let new = &change.namespace;
+    same(
+        "its owner",
+        federation.topology.owner(new.failover_version).filter(|_| 0 < new.failover_version.0),
+        federation.topology.id_of(&new.active).filter(|_| new.is_global),
+    )?;
+    same("whether peers are told", change.publish.is_some(), new.is_global && 1 < new.clusters.len())?;
+    same("its record", new, &Namespace { id: new.id, failover_version: new.failover_version, ..should })
+}
+
+fn check_update(
+    scene: Scene<'_>,
+    old: &Namespace,
+    wanted: &UpdateNamespaceRequest,
+    change: Option<&Change>,
+) -> Verdict {
+    let federation = &scene.here().federation;
+    let (info, config, places) = (
+        wanted.update_info.clone().unwrap_or_default(),
+        wanted.config.clone().unwrap_or_default(),
+        wanted.replication_config.clone().unwrap_or_default(),
+    );
+    let mut should = Namespace { is_global: old.is_global || wanted.promote_namespace, ..old.clone() };
+    should.data.extend(info.data.clone());
+    should.retention = config.workflow_execution_retention_ttl.map_or(old.retention, |time| duration(Some(&time)));
+    let (moves, mut seen) = (!places.active_cluster_name.is_empty(), BTreeSet::new());
+    let named: Vec<_> = places
+        .clusters
+        .iter()
+        .filter(|it| seen.insert(&it.cluster_name))
+        .map(|it| it.cluster_name.as_str().into())
+        .collect();
+    should.clusters = Some(named).filter(|it| !it.is_empty()).unwrap_or(should.clusters);
+    should.active = if moves { places.active_cluster_name.as_str().into() } else { should.active };
+    let archives = archive(
+        &federation.history_archival,
+        &old.carried.history_archival,
+        config.history_archival_state(),
+        &config.history_archival_uri,
+    )
+    .zip(archive(
+        &federation.visibility_archival,
+        &old.carried.visibility_archival,
+        config.visibility_archival_state(),
+        &config.visibility_archival_uri,
+    ));
+    let is_right = archives.is_some()
+        && !old.is_removed()
+        && is_proper(scene, &should, config.workflow_execution_retention_ttl.is_some());
+    let Some(Change { namespace: new, publish }) = change else {
+        // These have rules of their own.
+        let is_plain = info.state == 0
+            && places.state == 0
+            && wanted.delete_bad_binary.is_empty()
+            && config.bad_binaries.is_none()
+            && config.custom_search_attribute_aliases.is_empty();
+        let is_mixed =
+            moves && (wanted.update_info.is_some() || wanted.config.is_some() || !places.clusters.is_empty());
+        return require(
+            !is_right
+                || !is_plain
+                || is_mixed
+                || places.clusters.iter().any(|it| it.replication_ramp_duration.is_some()),
+            "a proper change is made",
+        );
+    };
+    require(is_right, "a wrong change is refused")?;
+    let told = describe(new);
+    Fields::of(&info).are_in(&Fields::of(&told.info.unwrap_or_default()), "", Default::default())?;
+    let settings = |it: &Namespace| {
+        (
+            it.description.clone(),
+            it.owner_email.clone(),
+            it.state,
+            it.data.clone(),
+            it.retention,
+            it.carried.clone(),
+            it.clusters.clone(),
+        )
+    };
+    same(
+        "what it has",
+        (&new.data, new.retention, &new.clusters, &new.active, new.is_global),
+        (&should.data, should.retention, &should.clusters, &should.active, should.is_global),
+    )?;
+    same(
+        "its archives",
+        Some((new.carried.history_archival.clone(), new.carried.visibility_archival.clone())),
+        archives,
+    )?;
+    require(
+        config
+            .bad_binaries
+            .iter()
+            .flat_map(|it| it.binaries.keys())
+            .all(|it| new.carried.bad_binaries.contains_key(it) || *it == wanted.delete_bad_binary),
+        "it has the bad binaries",
+    )?;
+    require(
+        !new.carried.bad_binaries.contains_key(&wanted.delete_bad_binary) && old.state <= new.state,
+        "it goes on, and not back",
+    )?;
+    require(
+        settings(old) == settings(new) || old.config_version < new.config_version,
+        "new settings have a new version",
+    )?;
+    let is_failover = new.is_global && (old.active != new.active || !old.is_global);
+    same("whether it has a new version", old.failover_version < new.failover_version, is_failover)?;
+    require(
+        !is_failover || federation.topology.owner(new.failover_version) == federation.topology.id_of(&new.active),
+        "the version is its cluster's",
+    )?;
+    require(
+        !moves
+            || !new.is_global
+            || settings(old) == settings(new)
+                && new.failover_history.last() == Some(&(scene.stage.now, new.failover_version)),
+        "a failover is on record, and changes nothing else",
+    )?;
+    let is_known = new.is_global
+        && (1 < new.clusters.len() || !places.clusters.is_empty())
+        && new.state != NamespaceState::Deleted;
+    same("whether peers are told", publish.is_some(), is_known)
+}
+
+/// Of settings and of the active cluster, the higher version stays.
+fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option<&Change>) -> Verdict {
+    let new = change.map_or(old, |change| &change.namespace);
+    same(
+        "its versions",
+        (new.failover_version.0, new.config_version),
+        (old.failover_version.0.max(theirs.failover_version), old.config_version.max(theirs.config_version)),
+    )?;
+    let (was, is) = (describe(old), describe(new));
+    let active = |config: &Option<proto::temporal::api::replication::v1::NamespaceReplicationConfig>| {
+        config.clone().map(|it| it.active_cluster_name)
+    };
+    if old.failover_version.0 != theirs.failover_version {
+        let winner = if old.failover_version.0 < theirs.failover_version {
+            (active(&theirs.replication_config), &theirs.failover_history)
+        } else {
+            (active(&was.replication_config), &was.failover_history)
+        };
+        same("where it is active", (active(&is.replication_config), &is.failover_history), winner)?;
+    }
+    if old.failover_version.0 == theirs.failover_version {
+        let times = |all: &[proto::temporal::api::replication::v1::FailoverStatus]| {
+            Vec::from_iter(
+                all.iter().map(|it| (it.failover_time.map(|time| (time.seconds, time.nanos)), it.failover_version)),
+            )
+        };
+        same(
+            "its failovers",
+            times(&is.failover_history),
+            times(&was.failover_history).max(times(&theirs.failover_history)),
+        )?;
+    }
+    if old.config_version != theirs.config_version {
+        let (info, config) = if old.config_version < theirs.config_version {
+            (&theirs.info, &theirs.config)
+        } else {
+            (&was.info, &was.config)
+        };
+        let words = |info: &Option<proto::temporal::api::namespace::v1::NamespaceInfo>| {
+            info.clone().map(|it| (it.description, it.owner_email, it.data))
+        };
+        same("its settings", (words(&is.info), &is.config), (words(info), config))?;
+    }
+    // A third cluster may not hear of new settings otherwise.
+    let is_passed_on = change.is_some_and(|change| change.publish.is_some());
+    require(
+        is_passed_on
+            == (was.info != is.info
+                || was.config != is.config
+                || old.clusters != new.clusters
+                || old.config_version < new.config_version)
+            || new.state == NamespaceState::Deleted,
+        "new settings are passed on",
+    )
+}
+
+/// The changes of a handover, of the quorum and of a removal.
+fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change: Option<&Change>) -> Verdict {
+    let (topology, words) = (&scene.here().federation.topology, Vec::from_iter(rest.split_whitespace()));
+    let (is_active, pause) = (old.is_active_in(topology.current()), old.replication_state.pause());
+    let is_now = |version: &str| version == old.failover_version.0.to_string();
+    let may_move = |to: &str, version| {
+        let to = to.into();
+        old.is_global
+            && old.state != NamespaceState::Deleted
+            && is_active
+            && old.active != to
+            && old.is_on(&to)
+            && topology.is_connected(&to)
+            && is_now(version)
+    };
+    let (is_made, to, is_told) = match (verb, &words[..]) {
+        ("stop", &[to, version, _]) => (may_move(to, version), old.active.as_str(), false),
+        ("switch", &[to, version, time]) => {
+            let is_held = pause.is_some_and(|pause| pause.to == Some(to.into())) && !time.starts_with('0');
+            (may_move(to, version) && is_held, to, true)
+        }
+        ("take-back", &[version]) => (is_now(version), topology.current().as_str(), true),
+        ("release", _) => (true, old.active.as_str(), false),
+        ("decided", &[to, version]) => {
+            (version.parse().is_ok_and(|it: i64| old.failover_version.0 < it), to, to == topology.current().as_str())
+        }
+        ("remove", _) => (is_active && pause.is_none() && !old.is_removed(), old.active.as_str(), old.is_global),
+        ("resume", _) => {
+            let is_new = old.is_global
+                && scene.past.restored.contains(&scene.at)
+                && old.resumed_in != Some(scene.here().store.life());
+            require(
+                change.is_none_or(|it| (old.failover_version < it.namespace.failover_version) == is_active),
+                "it goes on under a new version",
+            )?;
+            (is_new, old.active.as_str(), old.is_replicated())
+        }
+        ("add-attributes", _) => {
+            let names = words.iter().filter_map(|word| Some(word.split_once('=')?.0.trim_matches('\'')));
+            let has = |name: &str| {
+                !name.is_empty()
+                    && change
+                        .map_or(old, |it| &it.namespace)
+                        .carried
+                        .search_attribute_aliases
+                        .values()
+                        .any(|it| it == name)
+            };
+            return require(change.is_none() || names.into_iter().all(has), "it has the search attributes");
+        }
+        _ => return Ok(()),
+    };
+    same(
+        "what is changed",
+        change.map(|it| (it.namespace.active.as_str(), it.publish.is_some())),
+        is_made.then_some((to, is_told)),
+    )?;
+    let Some(new) = change.map(|change| &change.namespace) else { return Ok(()) };
+    same(
+        "whether writes wait, and whether it is removed",
+        (new.replication_state.pause().is_some(), new.is_removed()),
+        (verb == "stop", verb == "remove" || old.is_removed()),
+    )?;
+    let moves = matches!(verb, "switch" | "take-back" | "decided");
+    require(
+        !moves
+            || new.failover_history.last() == Some(&(scene.stage.now, new.failover_version))
+                && old.failover_version < new.failover_version,
+        "a failover is on record",
+    )
+}

@@ -1,0 +1,293 @@
+//! Requests to Nexus handlers and callbacks go out when they are due, and a run makes of each answer what the API says.
+
+use std::time::Duration;
+
+use proto::{
+    meridian::nexus::v1::{Attempts, Outcome},
+    temporal::api::{
+        common::v1::Link,
+        enums::v1::{CallbackState, EventType as Kind, NexusOperationCancellationState as Cancelling},
+        failure::v1::{Failure, failure::FailureInfo},
+        history::v1::{HistoryEvent, history_event::Attributes as E},
+    },
+};
+use replicator::{
+    ids::EventId,
+    io::{Call, Delivery, Outbound, OutboundId, Output, Purpose},
+    time::Timestamp,
+    workflow::{MutableState, describe::describe},
+};
+use simulations::checkers::verdict::{Verdict, require, same};
+
+use super::{Moment, Rule, Scene, Trouble, fields::Fields};
+
+#[derive(Default)]
+pub(super) struct Operations {
+    /// The last answer of a handler, and how many attempts came before it.
+    answer: Option<(OutboundId, Delivery, i32)>,
+}
+
+impl Rule for Operations {
+    fn promise(&self) -> &'static str {
+        "handlers are asked on time, and their answers count"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Said(Output::Outbound(id, request)) => {
+                scene.here().state(&id.run).map_or(Ok(()), |run| check_request(scene, run, id, request))
+            }
+            Moment::Delivered(id, delivery) => {
+                let run = scene.decided().find(|run| run.run == id.run).filter(|_| !scene.past.had(&[Trouble::Cut]));
+                let before = run.and_then(|run| wanted(run).find(|(purpose, _)| *purpose == id.purpose));
+                self.answer = before.map(|(_, attempts)| (id.clone(), delivery.clone(), attempts.count));
+                Ok(())
+            }
+            Moment::Answered(exchange) if exchange.is_alone => {
+                let (Call::CompleteOperation(named, told), Some(before), Some(after)) =
+                    (exchange.call, exchange.before, exchange.after)
+                else {
+                    return Ok(());
+                };
+                if exchange.current.is_none_or(|current| current.run != before.run) {
+                    return Ok(());
+                }
+                let pending = before.operations.get(EventId(named.event_id));
+                same(
+                    "whether a callback is taken",
+                    exchange.reply.is_ok(),
+                    pending.is_some_and(|it| it.scheduled.request_id == named.request_id),
+                )?;
+                exchange.reply.iter().try_for_each(|_| {
+                    check_end(scene, after, named.event_id, &told.outcome.clone().unwrap_or_default(), &[])
+                })
+            }
+            Moment::Settled => {
+                if let Some((id, delivery, count)) =
+                    self.answer.take_if(|(id, ..)| scene.decided().any(|run| run.run == id.run))
+                {
+                    scene
+                        .here()
+                        .state(&id.run)
+                        .map_or(Ok(()), |run| check_answer(scene, run, id.purpose, &delivery, count))?;
+                }
+                scene.decided().try_for_each(|run| check_sent(scene, run))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What a run has to send, each with its attempts so far.
+fn wanted(run: &MutableState) -> impl Iterator<Item = (Purpose, Attempts)> {
+    let is_answered = |scheduled: EventId| {
+        let mut buffered = run.local.buffered.iter().filter(|it| {
+            matches!(
+                it.event_type(),
+                Kind::NexusOperationCancelRequestCompleted | Kind::NexusOperationCancelRequestFailed
+            )
+        });
+        buffered.any(|event| Fields::of_event(event).id("scheduled_event_id") == Some(scheduled.0))
+    };
+    let operations = run.operations.open().filter_map(move |(scheduled, operation)| match operation.token() {
+        None => Some((Purpose::Start(scheduled), *operation.attempts.clone())),
+        Some(_) => {
+            let asked = operation
+                .cancellation
+                .as_ref()
+                .filter(|it| it.state() == Cancelling::Scheduled && !is_answered(scheduled))?;
+            Some((Purpose::Cancel(scheduled), asked.attempts.clone().unwrap_or_default()))
+        }
+    });
+    operations.chain(run.callbacks.table.iter().filter_map(|(number, callback)| {
+        let progress = callback.progress.as_ref().filter(|it| it.state() == CallbackState::Scheduled)?;
+        Some((Purpose::Callback(*number), progress.attempts.clone().unwrap_or_default()))
+    }))
+}
+
+fn check_sent(scene: Scene<'_>, run: &MutableState) -> Verdict {
+    let (here, now) = (scene.here(), scene.stage.now);
+    for (purpose, attempts) in wanted(run) {
+        let is_due = attempts.next.is_none_or(|next| Timestamp::from(next) <= now);
+        let is_out = here.outbound.keys().any(|id| (&id.run, id.purpose) == (&run.run, purpose));
+        require(is_out || !is_due || CROWD <= here.outbound.len(), "a request that is due is under way")?;
+        check_described(scene, run, purpose, &attempts)?;
+    }
+    // The last run of a chain tells its callbacks. Another run goes on with those of a run that was reset or lost.
+    let Some(close) = run.execution.close() else { return Ok(()) };
+    let is_last = close.next_run.is_none() && close.status.as_str_name() != "WORKFLOW_EXECUTION_STATUS_TERMINATED";
+    require(
+        !is_last || run.callbacks.table.iter().all(|(_, it)| it.progress.is_some()),
+        "the end of a run makes its callbacks due",
+    )
+}
+
+/// Operators see the attempts of a request.
+fn check_described(scene: Scene<'_>, run: &MutableState, purpose: Purpose, attempts: &Attempts) -> Verdict {
+    let (now, Some(record)) = (scene.stage.now, scene.here().records.get(&run.run.workflow.namespace)) else {
+        return Ok(());
+    };
+    let told = describe(run, record, now);
+    let operation = |id: EventId| told.pending_nexus_operations.iter().find(|it| it.scheduled_event_id == id.0);
+    let shown = match purpose {
+        Purpose::Start(id) => {
+            operation(id).map(|it| (it.state().as_str_name(), Fields::of(it), it.next_attempt_schedule_time))
+        }
+        Purpose::Cancel(id) => operation(id)
+            .and_then(|it| it.cancellation_info.as_ref())
+            .map(|it| (it.state().as_str_name(), Fields::of(it), it.next_attempt_schedule_time)),
+        Purpose::Callback(number) => told
+            .callbacks
+            .get(number as usize)
+            .map(|it| (it.state().as_str_name(), Fields::of(it), it.next_attempt_schedule_time)),
+    };
+    let (state, fields, next) = shown.ok_or("a request is not described")?;
+    let rests = attempts.next.filter(|next| now < Timestamp::from(*next));
+    let should = rests.map_or("SCHEDULED", |_| if attempts.blocked.is_empty() { "BACKING_OFF" } else { "BLOCKED" });
+    require(state.ends_with(should) && next == rests, "the description says when a request goes out")?;
+    let names = "count>attempt last_end>last_attempt_complete_time last_failure>last_attempt_failure";
+    Fields::of(attempts).are_in(
+        &fields,
+        &format!("{names} {}", rests.map_or("", |_| "blocked>blocked_reason")),
+        Duration::ZERO,
+    )
+}
+
+fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request: &Outbound) -> Verdict {
+    let Some((_, attempts)) = wanted(run).find(|(purpose, _)| *purpose == id.purpose) else {
+        return Err("nobody wants a request".into());
+    };
+    require(attempts.next.is_none_or(|next| Timestamp::from(next) <= scene.stage.now), "a request waits for its time")?;
+    match (id.purpose, request) {
+        (Purpose::Start(scheduled), Outbound::Start { operation, reference, timeout, .. }) => {
+            let event = scene.event(run, scheduled.0).ok_or("it has no event")?;
+            Fields::of_event(event).are_in(&Fields::of(&**operation), "", Duration::ZERO)?;
+            same("its reference", (reference.event_id, &reference.request_id), (scheduled.0, &operation.request_id))?;
+            let span = |time: Option<prost_types::Duration>| {
+                Some(replicator::time::duration(time.as_ref())).filter(|it| !it.is_zero())
+            };
+            let left = span(operation.schedule_to_close_timeout).map(|whole| {
+                (event.event_time.map_or(Timestamp::ZERO, Timestamp::from) + whole).since(scene.stage.now)
+            });
+            let should = left.into_iter().chain(span(operation.start_to_close_timeout)).min();
+            // The request was made before a write that was held up.
+            let is_older = scene.past.had(&[Trouble::Valve]) && should < *timeout;
+            if is_older { Ok(()) } else { same("the time of the handler", *timeout, should) }
+        }
+        (Purpose::Cancel(scheduled), Outbound::Cancel { token, .. }) => {
+            same("its token", Some(token.as_str()), run.operations.get(scheduled).and_then(|it| it.token()))
+        }
+        (Purpose::Callback(_), Outbound::Callback { completion, .. }) if !run.is_activity() && !run.is_operation() => {
+            let end =
+                run.execution.close().and_then(|close| scene.event(run, close.event.0)).ok_or("the run is open")?;
+            let Outcome { result, failure, is_canceled } = completion.outcome.clone().unwrap_or_default();
+            let is_told = match (end.attributes.clone(), failure.clone().and_then(|it| it.failure_info)) {
+                (Some(E::WorkflowExecutionCompletedEventAttributes(it)), _) => {
+                    failure.is_none() && result == it.result.and_then(|all| all.payloads.into_iter().next())
+                }
+                (Some(E::WorkflowExecutionFailedEventAttributes(it)), _) => failure == it.failure,
+                (
+                    Some(E::WorkflowExecutionCanceledEventAttributes(it)),
+                    Some(FailureInfo::CanceledFailureInfo(info)),
+                ) => info.details == it.details,
+                (Some(E::WorkflowExecutionTimedOutEventAttributes(_)), Some(FailureInfo::TimeoutFailureInfo(_)))
+                | (
+                    Some(E::WorkflowExecutionTerminatedEventAttributes(_)),
+                    Some(FailureInfo::TerminatedFailureInfo(_)),
+                ) => true,
+                _ => false,
+            };
+            require(
+                is_told && is_canceled == (end.event_type() == Kind::WorkflowExecutionCanceled),
+                "a callback says how the run ended",
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
+/// `count`: the attempts before this one.
+fn check_answer(scene: Scene<'_>, run: &MutableState, purpose: Purpose, delivery: &Delivery, count: i32) -> Verdict {
+    let left = wanted(run).find(|(other, _)| *other == purpose).map(|(_, attempts)| attempts);
+    let rest = match (delivery, purpose) {
+        (Delivery::Failed(_), _) => Duration::from_millis(800 << count.min(12)).min(Duration::from_mins(48)),
+        (Delivery::Blocked(_, rest), _) => *rest,
+        (_, Purpose::Callback(number)) => {
+            let state = run.callbacks.table.get(&number).and_then(|it| it.progress.as_ref()).map(|it| it.state());
+            let is_refused = matches!(delivery, Delivery::Refused(_));
+            return same(
+                "the state of a callback",
+                state,
+                Some(if is_refused { CallbackState::Failed } else { CallbackState::Succeeded }),
+            );
+        }
+        (Delivery::Refused(_), Purpose::Cancel(id)) => {
+            return news(scene, run, id.0, Kind::NexusOperationCancelRequestFailed).map(drop);
+        }
+        (_, Purpose::Cancel(id)) => {
+            return news(scene, run, id.0, Kind::NexusOperationCancelRequestCompleted).map(drop);
+        }
+        (Delivery::Started(token, links), Purpose::Start(id)) => {
+            let event = news(scene, run, id.0, Kind::NexusOperationStarted)?;
+            return same(
+                "its token and links",
+                (run.operations.get(id).and_then(|it| it.token()), &event.links),
+                (Some(token.as_str()), links),
+            );
+        }
+        (Delivery::Ended(outcome, links), Purpose::Start(id)) => return check_end(scene, run, id.0, outcome, links),
+        (Delivery::Accepted, Purpose::Start(id)) => return check_end(scene, run, id.0, &Outcome::default(), &[]),
+        (Delivery::Refused(failure), Purpose::Start(id)) => {
+            return check_end(scene, run, id.0, &Outcome { failure: Some(failure.clone()), ..Outcome::default() }, &[]);
+        }
+    };
+    let (left, now) = (left.ok_or("a request that failed is not repeated")?, scene.stage.now);
+    let is_timely = left.next.is_some_and(|next| (now + rest..=now + rest + rest / 4).contains(&next.into()));
+    require(is_timely, "a request rests for as long as it should, and up to a quarter more")?;
+    match delivery {
+        Delivery::Blocked(why, _) => same("its attempts", (left.count, &left.blocked), (count, why)),
+        _ => same(
+            "its attempts",
+            (left.count, left.last_end, left.last_failure.is_some()),
+            (count + 1, Some(now.into()), true),
+        ),
+    }
+}
+
+/// The event of this kind about an operation.
+fn news(scene: Scene<'_>, run: &MutableState, scheduled: i64, kind: Kind) -> Result<HistoryEvent, String> {
+    let mut events = scene.events(run, EventId(scheduled)).cloned().chain(run.local.buffered.iter().cloned());
+    let event =
+        events.find(|it| it.event_type() == kind && Fields::of_event(it).id("scheduled_event_id") == Some(scheduled));
+    event.ok_or(format!("there is no event {kind:?}"))
+}
+
+fn check_end(scene: Scene<'_>, run: &MutableState, scheduled: i64, outcome: &Outcome, links: &[Link]) -> Verdict {
+    // A cluster shortens what is too long for an event.
+    if scene.stage.settings.limits.usual.blob.min(1_000) < prost::Message::encoded_len(outcome)
+        || !run.is_open() && !run.is_operation()
+    {
+        return Ok(());
+    }
+    let kind = match &outcome.failure {
+        None => Kind::NexusOperationCompleted,
+        Some(_) if outcome.is_canceled => Kind::NexusOperationCanceled,
+        Some(_) => Kind::NexusOperationFailed,
+    };
+    let event = news(scene, run, scheduled, kind)?;
+    same("its links", &*event.links, links)?;
+    let cause = |failure: Option<Failure>| failure.and_then(|it| it.cause).map(|it| (it.message, it.failure_info));
+    let given = outcome.failure.clone().map(|it| (it.message, it.failure_info));
+    match event.attributes {
+        Some(E::NexusOperationCompletedEventAttributes(it)) => same("its result", &it.result, &outcome.result),
+        Some(E::NexusOperationFailedEventAttributes(it)) => same("its failure", cause(it.failure), given),
+        Some(E::NexusOperationCanceledEventAttributes(it)) => require(
+            matches!(cause(it.failure), Some((_, Some(FailureInfo::CanceledFailureInfo(_))))),
+            "SDKs know it for a cancellation",
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Only so many requests are sure to go out at a time.
+const CROWD: usize = 24;

@@ -1,0 +1,202 @@
+//! What all rules remember: when something last went wrong, and which requests have no answer yet.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use replicator::{
+    ids::{RunId, WorkflowKey},
+    io::{Call, Failure, Reply, Request, RequestId},
+    time::Timestamp,
+    workflow::MutableState,
+};
+use simulations::{
+    checkers::{Exchange, Setting},
+    world::is_decided_here,
+};
+
+use super::Moment;
+use crate::stage::Stage;
+
+/// What may excuse a cluster for a while.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Trouble {
+    /// A valve holds something up or breaks it.
+    Valve,
+    /// Two clusters do not hear each other.
+    Cut,
+    /// A shard is taken anew.
+    Restart,
+    Restore,
+    /// The record of a namespace changes.
+    Change,
+    /// A step makes up the record of a namespace, or the quorum changes it in one cluster.
+    Hearsay,
+    /// A limit is another than usual.
+    Setting,
+    /// A run is written.
+    Write,
+    /// A step makes up a message, damages the store, or leaves clusters apart for good.
+    Forgery,
+    /// A stream stays open though it has lost a message, or a shard no longer serves it.
+    Loss,
+}
+
+#[derive(Default)]
+pub(crate) struct Past {
+    last: BTreeMap<Trouble, Timestamp>,
+    pub(super) asked: BTreeMap<RequestId, Asked>,
+    /// The workflows of which a caller has deleted a run.
+    pub(super) deleted: BTreeSet<WorkflowKey>,
+    /// The clusters whose store was restored.
+    pub(super) restored: BTreeSet<usize>,
+    /// When each cluster was looked at, unless something has happened since.
+    looked: BTreeMap<usize, Timestamp>,
+}
+
+/// A request without an answer.
+pub(super) struct Asked {
+    pub(super) at: usize,
+    pub(super) request: Request,
+    pub(super) time: Timestamp,
+    before: Option<Arc<MutableState>>,
+    /// How often its workflow was written since. More than once: something else happened, too.
+    writes: usize,
+}
+
+impl Past {
+    pub(crate) fn had(&self, kinds: &[Trouble]) -> bool {
+        kinds.iter().any(|kind| self.last.contains_key(kind))
+    }
+
+    pub(super) fn is_calm(&self, now: Timestamp, kinds: &[Trouble], millis: u64) -> bool {
+        kinds.iter().filter_map(|kind| self.last.get(kind)).all(|last| *last + Duration::from_millis(millis) <= now)
+    }
+
+    /// Answers whether the moment has any news.
+    pub(super) fn note(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> bool {
+        let (here, now) = (&stage.clusters[at], stage.now);
+        if matches!(moment, Moment::Settled) && self.looked.insert(at, now) == Some(now) {
+            return false;
+        }
+        if !matches!(moment, Moment::Settled) {
+            self.looked.clear();
+        }
+        let is_stuck =
+            stage.clusters.iter().flat_map(|it| it.valves.values()).any(|it| it.held.is_some() || it.fault.is_some());
+        let is_cut = (0..stage.clusters.len()).any(|one| stage.peers(one).len() + 1 < stage.clusters.len());
+        let trouble = match moment {
+            Moment::Step(verb, rest) => {
+                self.last.extend(of_step(verb, rest).iter().map(|kind| (*kind, now)));
+                None
+            }
+            Moment::Asked(id, request) => {
+                self.deleted.extend((request.call == Call::Delete).then(|| request.workflow.clone()));
+                let mut others =
+                    self.asked.values_mut().filter(|it| it.at == at && it.request.workflow == request.workflow);
+                let is_crowded = others.by_ref().fold(false, |is, other| {
+                    other.writes += 2;
+                    is || !other.request.call.may_wait()
+                });
+                let writes = if is_crowded || here.shard.is_writing() { 2 } else { 0 };
+                let before = here.run(&request.workflow, named(request)).cloned();
+                self.asked.insert(*id, Asked { at, request: (*request).clone(), time: now, before, writes });
+                None
+            }
+            Moment::Committed(transaction, _) => transaction.runs.first().map(|write| {
+                let asked =
+                    self.asked.values_mut().filter(|it| it.at == at && it.request.workflow == write.run.workflow);
+                // Events of a peer are not what the request has caused.
+                let is_replicated =
+                    here.records.get(&write.run.workflow.namespace).is_some_and(|it| it.is_replicated());
+                let is_heard =
+                    is_replicated && !transaction.history.is_empty() && !is_decided_here(at, transaction, &write.run);
+                asked.for_each(|asked| asked.writes += if is_heard { 2 } else { 1 });
+                Trouble::Write
+            }),
+            Moment::Changed => Some(Trouble::Change),
+            Moment::Restored => {
+                self.restored.insert(at);
+                Some(Trouble::Restore)
+            }
+            Moment::Restarted => Some(Trouble::Restart),
+            Moment::Settled => {
+                // Who has no answer by now gets it because of something else. Some have hung up.
+                self.asked.retain(|id, _| stage.callers.contains_key(id));
+                self.asked.values_mut().for_each(|asked| asked.writes += 2);
+                None
+            }
+            _ => None,
+        };
+        let all = [trouble, is_stuck.then_some(Trouble::Valve), is_cut.then_some(Trouble::Cut)];
+        self.last.extend(all.into_iter().flatten().map(|kind| (kind, now)));
+        true
+    }
+}
+
+/// The run that a request means, unless that is the current one.
+pub(super) fn named(request: &Request) -> Option<RunId> {
+    let is_start = matches!(
+        request.call,
+        Call::Start(_)
+            | Call::SignalWithStart(_)
+            | Call::UpdateWithStart(..)
+            | Call::StartActivityExecution(_)
+            | Call::StartOperation(_)
+    );
+    request.run.filter(|_| !is_start)
+}
+
+fn of_step(verb: &str, rest: &str) -> &'static [Trouble] {
+    match (verb, rest.split_once(' ').unwrap_or((rest, ""))) {
+        ("spoil" | "break", ("frames", "") | ("acks", _)) | ("release" | "disconnect" | "remove-cluster", _) => {
+            &[Trouble::Forgery, Trouble::Loss]
+        }
+        ("spoil" | "break", ("frames", _) | (_, "damaged")) | ("ends-apart" | "skip" | "errand", _) => {
+            &[Trouble::Forgery]
+        }
+        ("doubt", _) => &[Trouble::Restart],
+        ("namespace", ("hear" | "decided" | "resume", _)) => &[Trouble::Hearsay],
+        ("set", _) => &[Trouble::Setting],
+        _ => &[],
+    }
+}
+
+impl Asked {
+    /// `None`: the answer only puts the caller off, or may be about an earlier state.
+    pub(super) fn exchange<'a>(&'a self, reply: &'a Reply, stage: &'a Stage) -> Option<Exchange<'a>> {
+        let (here, Request { workflow, call, .. }) = (&stage.clusters[self.at], &self.request);
+        let is_put_off = matches!(
+            reply,
+            Err(Failure::NotActive { .. } | Failure::Unavailable(_) | Failure::ResourceExhausted { .. })
+        );
+        let record = here
+            .records
+            .get(&workflow.namespace)
+            .filter(|it| !is_put_off && !it.is_removed() && it.partner.is_none())?;
+        let after = match &self.before {
+            Some(before) => Some(here.run(workflow, Some(before.run.run))?),
+            None => here.run(workflow, named(&self.request)),
+        };
+        let is_active = record.is_active_in(here.federation.topology.current());
+        let setting = Setting {
+            limits: &stage.settings.limits.usual,
+            is_surely_active: is_active && stage.peers(self.at).len() + 1 == stage.clusters.len(),
+            may_route: stage.settings.routing != Default::default(),
+            has_programs: false,
+        };
+        Some(Exchange {
+            call,
+            reply,
+            now: self.time,
+            is_alone: self.writes <= 1 && self.time == stage.now,
+            before: self.before.as_deref(),
+            after: after.map(AsRef::as_ref),
+            current: here.run(workflow, None).map(AsRef::as_ref),
+            store: &here.store,
+            setting,
+        })
+    }
+}

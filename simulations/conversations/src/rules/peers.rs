@@ -1,0 +1,209 @@
+//! Peers have a write within a tenth of a second, and it takes no detour: nothing is sent twice, fetched or read again without
+//! a reason. A detour makes many mistakes good, so nothing else would show them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::temporal::server::api::replication::v1::replication_task::Attributes;
+use replicator::{
+    ids::{ClusterId, WorkflowKey},
+    io::{Frame, Load, Output},
+    task::Category,
+    workflow::MutableState,
+};
+use simulations::{
+    checkers::verdict::{Verdict, require, same},
+    trace::name,
+};
+
+use super::{
+    Moment, Rule, Scene,
+    Trouble::{Change, Cut, Hearsay, Restart, Restore, Setting, Valve, Write},
+};
+
+#[derive(Default)]
+pub(super) struct Peers {
+    /// The tasks that each cluster has sent to each other one since their stream opened.
+    sent: BTreeMap<(usize, ClusterId), BTreeSet<i64>>,
+    /// When each cluster last sent tasks to each other one.
+    beats: BTreeMap<(usize, ClusterId), i64>,
+    /// Whether a peer has acknowledged something since everything last settled. Then a cluster sends what it has.
+    is_after_ack: bool,
+    /// The clusters that have written something since their last peer went away.
+    alone: BTreeSet<usize>,
+    /// How many tasks each cluster had when it was last restarted. It does not count those against its limit at once.
+    older: BTreeMap<usize, u64>,
+    /// The workflows that each cluster has in memory.
+    read: BTreeSet<(usize, WorkflowKey)>,
+}
+
+impl Rule for Peers {
+    fn promise(&self) -> &'static str {
+        "a write reaches peers soon, and without a detour"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let (at, had) = (scene.at, |kinds: &[_]| scene.past.had(kinds));
+        match *moment {
+            Moment::Step("evict" | "doubt", _) | Moment::Restarted => {
+                self.read.retain(|(of, _)| *of != at);
+                self.alone.remove(&at);
+                self.older.insert(at, rows(scene));
+                self.sent.clear();
+                Ok(())
+            }
+            Moment::Step("cut" | "join", _) => {
+                self.alone.clear();
+                self.sent.clear();
+                Ok(())
+            }
+            Moment::Said(Output::Load(_, load)) if !had(&[Valve, Setting, Restore]) => match load {
+                Load::Current(workflow) => require(
+                    self.read.insert((at, workflow.clone())) || CROWD < self.read.len(),
+                    "a workflow stays in memory",
+                ),
+                Load::PeerHistory { .. } => require(had(&[Cut, Change]), "a peer has sent all events"),
+                Load::Backlog { .. } => require(had(&[Restart, Change]), "new tasks are in memory"),
+                Load::Runs { .. } => require(had(&[Change]), "no peer needs a full resend"),
+                _ => Ok(()),
+            },
+            Moment::Said(Output::Frame(_, frame)) if matches!(**frame, Frame::Ack(_)) => {
+                self.is_after_ack = true;
+                Ok(())
+            }
+            Moment::Committed(transaction, before) => {
+                let is_for_peers = transaction.tasks.iter().any(|task| task.kind.category() == Category::Replication);
+                self.alone.extend((is_for_peers && scene.stage.peers(at).is_empty()).then_some(at));
+                let mut both = before.iter().filter_map(|old| {
+                    Some((old, scene.here().state(&old.run).filter(|_| transaction.history.is_empty())?))
+                });
+                both.try_for_each(|(old, new)| {
+                    require(old.local.state_transitions <= new.local.state_transitions, "its changes are counted")?;
+                    require(
+                        attempts(old) == attempts(new) || old.digest() != new.digest(),
+                        "peers can tell its attempts apart",
+                    )
+                })
+            }
+            Moment::Said(Output::Frame(key, frame)) if !had(&[Valve, Restore]) => {
+                let (Frame::Tasks(frame), sent) = (&**frame, self.sent.entry((at, key.cluster)).or_default()) else {
+                    return Ok(());
+                };
+                let is_urgent =
+                    scene.here().records.values().any(|it| it.partner.is_some()) || had(&[Change, Cut, Restart]);
+                let beat = scene.stage.now.0 / BEAT;
+                if !frame.replication_tasks.is_empty() && self.beats.insert((at, key.cluster), beat) == Some(beat) {
+                    require(
+                        is_urgent
+                            || had(&[Setting])
+                            || self.is_after_ack
+                            || LONGEST < frame.replication_tasks.len() + sent.len(),
+                        "the writes of one beat share a frame",
+                    )?;
+                }
+                let next = scene.here().shard.standings().map(|it| it.next.0).next().unwrap_or_default();
+                require(frame.exclusive_high_watermark <= next, "it promises no task that is not written")?;
+                for task in &frame.replication_tasks {
+                    require(sent.insert(task.source_task_id), "a task is sent once")?;
+                    let is_deletion = task.attributes.is_none();
+                    same("whether it names a removal", is_deletion, task.raw_task_info.is_some())?;
+                    require(
+                        !is_deletion || task.meridian.as_ref().is_some_and(|it| it.removed.is_some()),
+                        "a removal says how far its run came",
+                    )?;
+                    if let Some(Attributes::HistoryTaskAttributes(it)) = &task.attributes {
+                        let last = it.version_history_items.last().map_or(0, |item| item.event_id);
+                        require(
+                            0 < last && (it.events.is_some() || it.events_batches.len() != 1),
+                            "every release can read its events",
+                        )?;
+                        same("whether it has a next run", it.new_run_events.is_some(), !it.new_run_id.is_empty())?;
+                    }
+                }
+                Ok(())
+            }
+            Moment::Settled => {
+                self.is_after_ack = false;
+                if self.alone.contains(&at) {
+                    check_backlog(scene, self.older.get(&at).copied().unwrap_or(0))?;
+                }
+                if is_level(scene, 100) { check_level(scene) } else { Ok(()) }
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether all clusters have had time to tell each other everything, and so long has passed since the last write.
+pub(super) fn is_level(scene: Scene<'_>, millis: u64) -> bool {
+    let all = (0..scene.stage.clusters.len()).map(|at| Scene { at, ..scene });
+    let is_whole = |other: Scene<'_>| other.is_well() && other.here().shard.quarantined().next().is_none();
+    scene.is_calm(&[Write, Cut, Restart, Change], millis)
+        && scene.is_calm(&[Valve], millis + 1_000)
+        && all.into_iter().all(is_whole)
+}
+
+fn rows(scene: Scene<'_>) -> u64 {
+    scene.here().store.tasks().filter(|(_, task)| task.kind.category() == Category::Replication).count() as u64
+}
+
+/// Tasks for peers that are away stay within their limit.
+fn check_backlog(scene: Scene<'_>, older: u64) -> Verdict {
+    let (here, rows) = (scene.here(), rows(scene));
+    let has_had_time = scene.is_well() && scene.is_calm(&[Write, Restart, Valve], 2_100);
+    // Under a larger limit, rows are counted in segments.
+    require(!has_had_time || 32 < here.backlog.rows || rows <= here.backlog.rows + older, "it keeps only so many tasks")
+}
+
+fn check_level(scene: Scene<'_>) -> Verdict {
+    let here = scene.here();
+    for (number, other) in scene.stage.clusters.iter().enumerate().filter(|(number, _)| *number != scene.at) {
+        let is_shared = |run: &&MutableState| {
+            let records = [here, other].map(|cluster| cluster.records.get(&run.run.workflow.namespace));
+            records.iter().all(|it| {
+                it.is_some_and(|it| {
+                    !it.is_removed()
+                        && it.is_global
+                        && [scene.at, number].iter().all(|one| it.is_on(&name(*one).into()))
+                })
+            })
+        };
+        // A deletion that loses a conflict leaves clusters with other branches, and a cluster that was away forgets closed runs.
+        for ours in here.states().filter(is_shared).filter(|run| !scene.past.deleted.contains(&run.run.workflow)) {
+            let Some(theirs) = other.state(&ours.run) else {
+                require(!ours.is_open(), "every cluster has an open run")?;
+                continue;
+            };
+            if ours.local.buffered.is_empty() && theirs.local.buffered.is_empty() {
+                same("its events", &theirs.histories.current().versions, &ours.histories.current().versions)?;
+                // An attempt whose end lost a conflict is begun again. Until then the standby still has its start.
+                let may_differ = scene.past.had(&[Cut]) && scene.past.had(&[Hearsay]);
+                if !may_differ {
+                    same("its attempts", attempts(theirs), attempts(ours))?;
+                }
+                let over = |run: &MutableState| run.callbacks.table.len() - run.callbacks.due().count();
+                same("its callbacks that are over", over(theirs), over(ours))?;
+            }
+        }
+    }
+    let rows = rows(scene);
+    // Tasks that a peer does not need wait for the next write.
+    require(
+        rows == 0 || !is_level(scene, 2_200) || scene.past.had(&[Change]) && scene.past.had(&[Cut]),
+        "tasks are deleted when every peer has them",
+    )
+}
+
+fn attempts(run: &MutableState) -> Vec<impl std::fmt::Debug + PartialEq> {
+    let all = run.activities.table.iter().map(|(_, it)| {
+        let start = it.started.as_ref().map(|start| (start.time, start.identity.clone()));
+        (it.attempt, it.scheduled_time, start, it.heartbeat.clone(), it.control.clone(), it.attributes.clone())
+    });
+    all.collect()
+}
+
+/// A shard forgets closed runs when it has seen about so many.
+const CROWD: usize = 60;
+/// A cluster sends what was written once in so many nanoseconds.
+const BEAT: i64 = 40_000_000;
+/// Fewer tasks fit into one frame.
+const LONGEST: usize = 100;

@@ -1,0 +1,142 @@
+//! Operators hear of every conflict, gap, quarantined task and large history, and of none that did not happen.
+
+use std::sync::Arc;
+
+use replicator::{
+    divergence::Origin,
+    ids::EventId,
+    io::{Frame, Measure, Output, Report},
+    task::{Category, TaskKind},
+    workflow::MutableState,
+};
+use simulations::{
+    checkers::{
+        is_ordinary,
+        verdict::{Verdict, same},
+    },
+    world::is_decided_here,
+};
+
+use super::{Moment, Rule, Scene, Trouble};
+
+#[derive(Default)]
+pub(super) struct Reports {
+    /// What has happened since everything last settled, and what was reported.
+    happened: Vec<String>,
+    reported: Vec<String>,
+}
+
+impl Rule for Reports {
+    fn promise(&self) -> &'static str {
+        "a shard reports what happens"
+    }
+
+    fn bears_forgery(&self) -> bool {
+        true
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let at = scene.at;
+        match *moment {
+            Moment::Said(Output::Report(report)) => self.reported.extend(match &**report {
+                Report::Conflict { run, .. } => Some(format!("{at} switches the branch of {}", run.run)),
+                Report::GapTold { .. } => Some(format!("{at} tells of a gap")),
+                Report::Refused { task, .. } => Some(format!("{at} quarantines {task:?}")),
+                Report::Released { .. } => Some(format!("{at} releases a task")),
+                Report::Grown { run, .. }
+                    if scene.here().state(run).is_some_and(|run| !run.lineage.resets().is_empty()) =>
+                {
+                    None
+                }
+                Report::Grown { run, measure, now } => Some(format!("{at} warns of {}: {measure:?} {now}", run.run)),
+                // Only the history of a workflow shows which inputs it was given.
+                Report::Reapplied { into: Some(into), .. }
+                    if scene.here().states().any(|run| run.run.run == *into && !is_ordinary(run)) =>
+                {
+                    None
+                }
+                Report::Reapplied { given: 1.., into, .. } => Some(format!("{at} gives inputs to {into:?}")),
+                Report::OwnershipLost { .. } if !scene.past.had(&[Trouble::Valve, Trouble::Forgery]) => {
+                    Some(format!("{at} takes its shard again"))
+                }
+                _ => None,
+            }),
+            Moment::Step("doubt", _) if !scene.past.had(&[Trouble::Valve, Trouble::Forgery]) => {
+                self.happened.push(format!("{at} takes its shard again"));
+            }
+            Moment::Said(Output::Frame(_, frame))
+                if matches!(&**frame, Frame::Tasks(it)
+                if it.meridian.as_ref().is_some_and(|it| it.gap)) =>
+            {
+                self.happened.push(format!("{at} tells of a gap"));
+            }
+            Moment::Committed(transaction, before) => {
+                for task in &transaction.tasks {
+                    if let TaskKind::Quarantined(it) = &task.kind {
+                        self.happened.push(format!("{at} quarantines {:?}", it.source));
+                    }
+                }
+                let released = transaction.completed.iter().filter(|(kind, _)| *kind == Category::Quarantine);
+                self.happened.extend(released.map(|_| format!("{at} releases a task")));
+                for run in transaction.runs.iter().filter_map(|write| scene.here().state(&write.run)) {
+                    let old = before.iter().find(|old| old.run == run.run).map(AsRef::as_ref);
+                    if old.is_some_and(|old| old.histories.current().branch != run.histories.current().branch) {
+                        self.happened.push(format!("{at} switches the branch of {}", run.run.run));
+                    }
+                    let has_paid = |old: &Arc<MutableState>| {
+                        old.local.outstanding.reapply.is_some()
+                            && scene.here().state(&old.run).is_some_and(|it| it.local.owed != old.local.owed)
+                    };
+                    let inputs = |run: &MutableState| {
+                        scene
+                            .events(run, EventId::FIRST)
+                            .chain(&run.local.buffered)
+                            .filter(|event| Origin::named_by(event).is_some())
+                            .count()
+                    };
+                    let is_own = is_decided_here(at, transaction, &run.run) || !run.local.buffered.is_empty();
+                    if is_own && is_ordinary(run) && before.iter().any(has_paid) && old.map_or(0, inputs) < inputs(run)
+                    {
+                        self.happened.push(format!("{at} gives inputs to {:?}", Some(run.run.run)));
+                    }
+                    if is_decided_here(at, transaction, &run.run) && run.lineage.resets().is_empty() {
+                        self.note_growth(scene, old, run);
+                    }
+                }
+            }
+            Moment::Settled => {
+                let [mut happened, mut reported] = [&mut self.happened, &mut self.reported].map(std::mem::take);
+                for all in [&mut happened, &mut reported] {
+                    all.sort();
+                    all.dedup();
+                }
+                // The write that a report waits for may get no answer, or remove the run.
+                let is_doubtful = scene.stage.clusters.iter().any(|it| it.valves.contains_key("writes"))
+                    && !scene.is_calm(&[Trouble::Valve], 1);
+                if !is_doubtful && scene.past.deleted.is_empty() {
+                    return same("the reports", reported, happened);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Reads how large a history is.
+type Gauge = fn(&MutableState) -> i64;
+
+impl Reports {
+    fn note_growth(&mut self, scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) {
+        let limits = &scene.stage.settings.limits.usual;
+        let measures: [(_, _, Gauge); 2] = [
+            (Measure::Size, limits.history_size.warning, |run| run.local.history_size),
+            (Measure::Count, limits.history_count.warning, |run| run.next_event_id().0 - 1),
+        ];
+        for (measure, warning, of) in measures {
+            if old.map_or(0, of) <= warning && warning < of(run) {
+                self.happened.push(format!("{} warns of {}: {measure:?} {}", scene.at, run.run.run, of(run)));
+            }
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! An activity or a Nexus operation without a workflow is described as it was started, and as it ended.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use proto::temporal::api::{
+    activity::v1::{ActivityExecutionInfo, activity_execution_outcome::Value},
+    enums::v1::WorkflowExecutionStatus as Status,
+    failure::v1::{CanceledFailureInfo, Failure, TerminatedFailureInfo, failure::FailureInfo},
+    workflowservice::v1::describe_nexus_operation_execution_response::Outcome,
+};
+use replicator::{
+    ids::RunId,
+    io::Call,
+    workflow::{MutableState, describe::describe},
+};
+use simulations::checkers::{
+    Exchange,
+    verdict::{Verdict, require, same},
+};
+
+use super::{Moment, Rule, Scene, complete, fields::Fields};
+use crate::notation::reflect;
+
+#[derive(Default)]
+pub(super) struct Standalone {
+    /// The request that began each run.
+    starts: BTreeMap<RunId, Fields>,
+    /// The request that asked it to stop: its id, its identity and its reason.
+    cancels: BTreeMap<RunId, [String; 3]>,
+}
+
+impl Rule for Standalone {
+    fn promise(&self) -> &'static str {
+        "what has no workflow is described as it went"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Answered(exchange) if exchange.is_alone => {
+                let start = match exchange.call {
+                    Call::StartActivityExecution(it) => Some(Fields::of(&**it)),
+                    Call::StartOperation(it) => Some(Fields::of(&**it)),
+                    _ => None,
+                };
+                let begun = exchange.current.filter(|run| exchange.before.is_none_or(|before| before.run != run.run));
+                if let Some((start, run)) = start.zip(begun) {
+                    require(run.is_activity() || run.is_operation(), "it has no workflow")?;
+                    self.starts.insert(run.run.run, start);
+                    return self.check_run(scene, run);
+                }
+                let both =
+                    exchange.before.zip(exchange.after).filter(|(run, _)| run.is_activity() || run.is_operation());
+                both.map_or(Ok(()), |(before, after)| self.check_call(scene, exchange, before, after))
+            }
+            Moment::Committed(transaction, _) => {
+                let mut runs = transaction.runs.iter().filter_map(|write| scene.here().state(&write.run));
+                runs.try_for_each(|run| self.check_run(scene, run))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Standalone {
+    fn check_run(&self, scene: Scene<'_>, run: &MutableState) -> Verdict {
+        let (Some(start), now) = (self.starts.get(&run.run.run), scene.stage.now) else { return Ok(()) };
+        let close = run.execution.close();
+        let is_alike = |status: &str| {
+            run.execution.status().as_str_name().split("STATUS_").nth(1)
+                == status.replace("PAUSED", "RUNNING").split("STATUS_").nth(1)
+        };
+        let pending = scene
+            .here()
+            .records
+            .get(&run.run.workflow.namespace)
+            .map(|record| describe(run, record, now))
+            .unwrap_or_default();
+        if run.is_operation() {
+            let told = run.describe_operation(now);
+            let info = told.info.clone().unwrap_or_default();
+            complete::check(&reflect(&told))?;
+            start.are_in(&Fields::of(&info), "request_id links", Duration::ZERO)?;
+            start.some_are_in(&Fields::of(&told), "input")?;
+            pending
+                .pending_nexus_operations
+                .iter()
+                .try_for_each(|it| Fields::of(it).are_in(&Fields::of(&info), "attempt operation_id", Duration::ZERO))?;
+            same(
+                "its end",
+                (info.close_time, told.outcome.is_some()),
+                (close.map(|it| it.time.into()), close.is_some()),
+            )?;
+            same(
+                "whether it has a result",
+                matches!(told.outcome, Some(Outcome::Result(_))),
+                run.execution.status() == Status::Completed,
+            )?;
+            same("its callbacks", told.completion_callbacks.len(), run.callbacks.table.len())?;
+            return require(
+                is_alike(info.status().as_str_name()) && (info.state == 0) == close.is_some(),
+                "it has its status",
+            );
+        }
+        let told = run.describe_activity(now);
+        let info = told.info.clone().unwrap_or_default();
+        complete::check(&reflect(&told))?;
+        if run.activities.table.iter().any(|(_, activity)| activity.control.changes == 0) {
+            start.are_in(&Fields::of(&info), "links", Duration::ZERO)?;
+        }
+        start.some_are_in(&Fields::of(&told), "input")?;
+        pending
+            .pending_activities
+            .iter()
+            .try_for_each(|it| Fields::of(it).are_in(&Fields::of(&info), "state>run_state", Duration::ZERO))?;
+        same(
+            "its end",
+            (info.close_time, info.execution_duration.is_some()),
+            (close.map(|it| it.time.into()), close.is_some()),
+        )?;
+        same("its callbacks", told.callbacks.len(), run.callbacks.table.len())?;
+        let is_over =
+            info.run_state == 0 && info.next_attempt_schedule_time.is_none() && info.current_retry_interval.is_none();
+        require(is_alike(info.status().as_str_name()) && is_over == close.is_some(), "it has its status")
+    }
+
+    fn check_call(
+        &mut self,
+        scene: Scene<'_>,
+        exchange: &Exchange<'_>,
+        before: &MutableState,
+        after: &MutableState,
+    ) -> Verdict {
+        let (now, run) = (scene.stage.now, before.run.run);
+        let (id, identity, reason, ends) = match exchange.call {
+            Call::CancelActivityExecution(it) => (&it.request_id, &it.identity, &it.reason, false),
+            Call::CancelOperation(it) => (&it.request_id, &it.identity, &it.reason, false),
+            Call::TerminateActivityExecution(it) => (&it.request_id, &it.identity, &it.reason, true),
+            Call::TerminateOperation(it) => (&it.request_id, &it.identity, &it.reason, true),
+            _ if before.is_activity() && before.is_open() && !after.is_open() => {
+                return self.check_end(exchange, before, after);
+            }
+            _ => return Ok(()),
+        };
+        if !before.is_open() {
+            return Ok(());
+        }
+        let failure = match after.is_activity() {
+            true => after.describe_activity(now).outcome.and_then(|it| match it.value? {
+                Value::Failure(it) => Some(it),
+                Value::Result(_) => None,
+            }),
+            false => after.describe_operation(now).outcome.and_then(|it| match it {
+                Outcome::Failure(it) => Some(it),
+                Outcome::Result(_) => None,
+            }),
+        };
+        if ends {
+            let info = FailureInfo::TerminatedFailureInfo(TerminatedFailureInfo { identity: identity.clone() });
+            return same(
+                "its failure",
+                failure.map(|it| (it.message, it.failure_info)),
+                Some((reason.clone(), Some(info))),
+            );
+        }
+        let was_asked = before.activities.table.iter().any(|(_, it)| it.cancel_requested.is_some())
+            || before.operations.open().any(|(_, it)| it.cancellation.is_some());
+        if was_asked {
+            let is_same = self
+                .cancels
+                .get(&run)
+                .map(|[first, ..]| first == id)
+                .filter(|_| !scene.past.had(&[super::Trouble::Cut]));
+            return is_same.map_or(Ok(()), |is_same| same("whether it may ask again", exchange.reply.is_ok(), is_same));
+        }
+        self.cancels.insert(run, [id, identity, reason].map(String::clone));
+        let told = match after.is_activity() {
+            true => after.describe_activity(now).info.map(|it| it.canceled_reason),
+            false => after.describe_operation(now).info.and_then(|it| it.cancellation_info).map(|it| it.reason),
+        };
+        same("why it is to stop", told.as_ref(), Some(reason))?;
+        // An activity that no worker has is over at once.
+        let waited = before.activities.table.iter().any(|(_, it)| it.started.is_none());
+        same("its status", after.execution.status(), if waited { Status::Canceled } else { Status::Running })
+    }
+
+    /// A worker has ended an activity.
+    fn check_end(&self, exchange: &Exchange<'_>, before: &MutableState, after: &MutableState) -> Verdict {
+        let told = after.describe_activity(exchange.now);
+        let (info, outcome) = (told.info.unwrap_or_default(), told.outcome.and_then(|it| it.value));
+        let was_done_by = |identity: &String, info: &ActivityExecutionInfo| {
+            same(
+                "its last attempt",
+                (&info.last_worker_identity, info.last_attempt_complete_time, info.last_started_time.is_some()),
+                (identity, Some(exchange.now.into()), true),
+            )
+        };
+        let earlier = before.describe_activity(exchange.now).info.unwrap_or_default();
+        Fields::of(&earlier).some_are_in(
+            &Fields::of(&info),
+            "activity_id activity_type task_queue attempt retry_policy priority start_to_close_timeout",
+        )?;
+        match exchange.call {
+            Call::CompleteActivity { result, identity, .. } => {
+                same("its outcome", outcome, Some(Value::Result(result.clone().unwrap_or_default())))
+                    .and(was_done_by(identity, &info))
+            }
+            Call::FailActivity { failure, identity, .. } => {
+                let failure = failure.clone().map(|it| *it);
+                same("its failure", (outcome, &info.last_failure), (failure.clone().map(Value::Failure), &failure))
+                    .and(was_done_by(identity, &info))
+            }
+            Call::CancelActivity { details, .. } => {
+                let Some([_, identity, _]) = self.cancels.get(&after.run.run) else { return Ok(()) };
+                let should = FailureInfo::CanceledFailureInfo(CanceledFailureInfo {
+                    details: details.clone(),
+                    identity: identity.clone(),
+                });
+                require(
+                    matches!(outcome, Some(Value::Failure(Failure { failure_info: Some(info), .. })) if info == should),
+                    "it says who cancelled it",
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+}

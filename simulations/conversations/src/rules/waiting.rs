@@ -1,0 +1,177 @@
+//! No caller waits without a reason. Updates and queries wait for a worker, and the next workflow task takes them along.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use proto::temporal::api::update::v1::Request as Update;
+use replicator::{
+    ids::WorkflowKey,
+    io::{Call, DispatchQueue, Output, Request, Response, TaskClaim},
+    workflow::update::Progress,
+};
+use simulations::checkers::verdict::{Verdict, require};
+
+use super::{
+    Moment, Rule, Scene, Trouble,
+    past::{Asked, named},
+};
+
+#[derive(Default)]
+pub(super) struct Waiting {
+    /// The task that a worker has of each workflow.
+    taken: BTreeMap<(usize, WorkflowKey), TaskClaim>,
+    /// The workflows whose worker has asked for more time. It still has their updates.
+    busy: BTreeSet<(usize, WorkflowKey)>,
+}
+
+impl Rule for Waiting {
+    fn promise(&self) -> &'static str {
+        "no caller waits without a reason"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Said(Output::Reply(id, reply)) => match (scene.past.asked.get(id), &**reply) {
+                (Some(asked), Ok(answer)) => self.on_answer(scene, &asked.request, answer),
+                _ => Ok(()),
+            },
+            Moment::Settled if scene.is_well() => scene
+                .past
+                .asked
+                .values()
+                .filter(|asked| asked.at == scene.at)
+                .try_for_each(|asked| self.check(scene, asked)),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Waiting {
+    fn on_answer(&mut self, scene: Scene<'_>, request: &Request, answer: &Response) -> Verdict {
+        let key = (scene.at, request.workflow.clone());
+        if matches!(request.call, Call::CompleteWorkflowTask(..) | Call::FailWorkflowTask(..)) {
+            self.taken.remove(&key);
+            let asks_for_time =
+                matches!(&request.call, Call::CompleteWorkflowTask(_, it) if it.force_create_new_workflow_task);
+            _ = if asks_for_time { self.busy.insert(key.clone()) } else { self.busy.remove(&key) };
+        }
+        let (Response::WorkflowTask(task)
+        | Response::StartedEagerly(_, task)
+        | Response::WorkflowTaskCompleted { next: Some(task), .. }) = answer
+        else {
+            return Ok(());
+        };
+        let is_busy = self.busy.contains(&key);
+        let earlier = self.taken.insert(key, task.claim.clone());
+        let Some(run) = scene.here().state(&task.view.run).filter(|_| matches!(answer, Response::WorkflowTask(_)))
+        else {
+            return Ok(());
+        };
+        // An answer that waited for a partner is older than the updates that have come since.
+        let is_late = scene.here().records.values().any(|record| record.partner.is_some());
+        if is_busy || is_late || earlier.as_ref() == Some(&task.claim) || scene.past.had(&[Trouble::Valve]) {
+            return Ok(());
+        }
+        for asked in scene.past.asked.values().filter(|it| it.at == scene.at && it.request.workflow == request.workflow)
+        {
+            if let Some(update) =
+                update_of(&asked.request.call).filter(|update| run.updates.get(id_of(update)).is_none())
+            {
+                let is_it = |message: &&proto::temporal::api::protocol::v1::Message| {
+                    message.protocol_instance_id == id_of(update)
+                };
+                let message = task.messages.iter().find(is_it).ok_or("a task leaves an update behind")?;
+                let before_start =
+                    proto::temporal::api::protocol::v1::message::SequencingId::EventId(task.claim.started.0 - 1);
+                require(
+                    message.body.is_some() && message.sequencing_id == Some(before_start),
+                    "an update has its place in the task",
+                )?;
+            }
+            if let Call::Query { question, .. } = &asked.request.call {
+                require(
+                    task.queries.values().any(|it| Some(it) == question.query.as_ref()),
+                    "a task takes a query along",
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check(&self, scene: Scene<'_>, asked: &Asked) -> Verdict {
+        let (here, Request { workflow, call, .. }) = (scene.here(), &asked.request);
+        let (record, waited) = (here.records.get(&workflow.namespace), scene.stage.now.since(asked.time));
+        if scene.past.had(&[Trouble::Valve]) && waited < Duration::from_secs(6) {
+            return Ok(());
+        }
+        // An answer waits for five seconds until a partner confirms it.
+        if record.is_some_and(|record| record.partner.is_some()) {
+            return require(
+                waited < Duration::from_secs(9) || call.may_wait(),
+                "a caller is told that the partner is silent",
+            );
+        }
+        if scene.deciding(workflow.namespace).is_none() {
+            let is_held =
+                record.is_some_and(|record| record.replication_state.pause().is_some() || record.is_removed());
+            return require(
+                is_held && (waited <= Duration::from_secs(3) || call.may_wait()),
+                "a cluster that does not decide sends callers on",
+            );
+        }
+        require(call.may_wait(), "only updates and queries wait")?;
+        let Some(run) = here.run(workflow, named(&asked.request)).filter(|run| run.is_open()) else {
+            return Err("its run is over".into());
+        };
+        let known = match call {
+            Call::PollUpdate(poll) => {
+                poll.update_ref.as_ref().and_then(|it| run.updates.get(&it.update_id)).map(|it| (it, poll.wait_policy))
+            }
+            Call::Update(it) | Call::UpdateWithStart(_, it) => it
+                .request
+                .as_ref()
+                .and_then(|update| run.updates.get(id_of(update)))
+                .map(|update| (update, it.wait_policy)),
+            _ => None,
+        };
+        match known
+            .map(|(update, policy)| (&update.progress, policy.unwrap_or_default().lifecycle_stage().as_str_name()))
+        {
+            Some((Progress::Completed { .. }, _)) => Err("its update has an outcome".into()),
+            Some((Progress::Accepted, stage)) => require(stage.ends_with("COMPLETED"), "it waits for the outcome"),
+            _ => {
+                let is_offered =
+                    here.offers.values().any(|it| it.run == run.run && !matches!(it.queue, DispatchQueue::Activity(_)));
+                let is_taken = self
+                    .taken
+                    .get(&(scene.at, workflow.clone()))
+                    .is_some_and(|task| scene.stage.now < task.started_time + run.execution.start.task_timeout());
+                let is_stored =
+                    run.workflow_task.pending.is_some() || run.execution.backoff_pending || run.pause().is_some();
+                // A poll that a handover turns away uses up the offer on the stage. Matching would keep it.
+                let is_turned_away = record.is_some_and(|record| record.replication_state.pause().is_some());
+                require(
+                    is_offered
+                        || is_taken
+                        || is_stored
+                        || is_turned_away
+                        || scene.stage.settings.routing != Default::default(),
+                    "a worker will hear of it",
+                )
+            }
+        }
+    }
+}
+
+fn update_of(call: &Call) -> Option<&Update> {
+    match call {
+        Call::Update(it) | Call::UpdateWithStart(_, it) => it.request.as_ref(),
+        _ => None,
+    }
+}
+
+fn id_of(update: &Update) -> &str {
+    update.meta.as_ref().map_or("", |meta| &meta.update_id)
+}

@@ -1,0 +1,81 @@
+//! Which values are proper, whatever request or command has them.
+
+use std::collections::BTreeMap;
+
+use proto::temporal::api::{
+    common::v1::{ActivityType, RetryPolicy, SearchAttributes},
+    taskqueue::v1::TaskQueue,
+};
+
+use crate::{
+    checkers::{cron::Cron, filled::span},
+    program::NOTE,
+};
+
+pub(super) fn is_name(name: &str) -> bool {
+    !name.is_empty() && is_short(name)
+}
+
+pub(super) fn is_short(name: &str) -> bool {
+    name.len() <= 1_000
+}
+
+/// A queue without a name is that of the workflow.
+pub(super) fn is_queue(queue: Option<&TaskQueue>) -> bool {
+    queue.is_none_or(|queue| is_short(&queue.name) && !queue.name.starts_with("/_sys/"))
+}
+
+pub(super) fn are_times(times: &[Option<prost_types::Duration>]) -> bool {
+    times.iter().flatten().all(|time| 0 <= time.seconds && (0..1_000_000_000).contains(&time.nanos))
+}
+
+pub(super) fn is_cron(text: &str) -> bool {
+    text.is_empty() || Cron::read(text).is_some()
+}
+
+/// Of a policy that allows one attempt, nothing else matters.
+pub(super) fn is_policy(policy: Option<&RetryPolicy>) -> bool {
+    let Some(policy) = policy.filter(|policy| policy.maximum_attempts != 1) else { return true };
+    let (first, longest) = (span(policy.initial_interval), span(policy.maximum_interval));
+    let mut timeouts = policy.non_retryable_error_types.iter().filter_map(|kind| kind.strip_prefix("TemporalTimeout:"));
+    are_times(&[policy.initial_interval, policy.maximum_interval])
+        && (policy.backoff_coefficient == 0.0 || 1.0 <= policy.backoff_coefficient)
+        && (longest.is_zero() || first <= longest)
+        && 0 <= policy.maximum_attempts
+        && timeouts.all(|kind| matches!(kind, "StartToClose" | "ScheduleToStart" | "ScheduleToClose" | "Heartbeat"))
+}
+
+/// Whether search attributes are proper in every namespace. Of others this model knows nothing.
+pub(super) fn are_plain(attributes: Option<&SearchAttributes>) -> bool {
+    attributes.iter().flat_map(|all| &all.indexed_fields).all(|(name, value)| name == NOTE && value.data.len() < 100)
+}
+
+/// `times`: for all attempts, for one, for its wait, and between heartbeats.
+pub(super) fn is_activity(
+    id: &str,
+    kind: Option<&ActivityType>,
+    queue: Option<&TaskQueue>,
+    times: [Option<prost_types::Duration>; 4],
+) -> bool {
+    is_name(id)
+        && kind.is_some_and(|kind| is_name(&kind.name))
+        && queue.is_some_and(|queue| !queue.name.is_empty())
+        && is_queue(queue)
+        && are_times(&times)
+        && !(span(times[0]) + span(times[1])).is_zero()
+}
+
+pub(super) fn is_operation(
+    names: [&str; 2],
+    times: [Option<prost_types::Duration>; 3],
+    header: &BTreeMap<String, String>,
+) -> bool {
+    let is_reserved = |name: &str| {
+        ["request-timeout", "caller-name", "caller-type", "call-initiation"].contains(&name)
+            || name.starts_with("xdc-redirection")
+    };
+    names.into_iter().all(is_short)
+        && are_times(&times)
+        && !header.keys().any(|name| is_reserved(&name.to_lowercase()))
+        && header.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= 8_192
+}

@@ -1,0 +1,316 @@
+//! Why a cluster has to refuse a completion, and why it may.
+#![allow(deprecated, reason = "workers may still send `namespace`")]
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message as _;
+use proto::temporal::api::{
+    command::v1::{Command, command::Attributes as C},
+    history::v1::history_event::Attributes as E,
+    protocol::v1::Message,
+    update::v1::{Acceptance, Rejection, Response},
+    workflowservice::v1::RespondWorkflowTaskCompletedRequest as Completion,
+};
+use replicator::{
+    ids::{EventId, RunId},
+    workflow::{MutableState, limits::RunLimits, ties::What, update::Progress},
+};
+
+use super::{
+    commands::closes,
+    forms::{are_plain, are_times, is_activity, is_cron, is_name, is_operation, is_policy, is_queue, is_short},
+};
+
+/// The reasons against a completion. Each is how the refusal would begin.
+#[derive(Default)]
+pub(super) struct Objections {
+    /// Those against its first wrong command or message.
+    pub(super) sure: Vec<&'static str>,
+    /// Those that rest on what this model does not know.
+    pub(super) possible: Vec<&'static str>,
+    /// Whether that command has too many bytes. That ends the run.
+    pub(super) is_large: bool,
+}
+
+/// Goes through a completion, and remembers what its earlier commands did.
+struct Reader<'a> {
+    run: &'a MutableState,
+    limits: &'a RunLimits,
+    found: Objections,
+    /// The ids that are taken.
+    activities: BTreeSet<&'a str>,
+    timers: BTreeSet<&'a str>,
+    /// Those that this completion starts.
+    children: BTreeSet<&'a str>,
+    /// How many are pending of each [`Kind`].
+    counts: [usize; 5],
+    cancelled: BTreeSet<i64>,
+    /// Events that the worker has not seen.
+    unseen: usize,
+    /// Whether each accepted update has its outcome.
+    updates: BTreeMap<&'a str, bool>,
+    messages: Vec<&'a Message>,
+}
+
+/// What a run may have only so many of.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Activity,
+    Child,
+    Signal,
+    Cancel,
+    Operation,
+}
+
+impl Objections {
+    pub(super) fn to<'a>(completion: &'a Completion, run: &'a MutableState, limits: &'a RunLimits) -> Self {
+        let mut reader = Reader::new(completion, run, limits);
+        let (commands, has_deployment) = (&completion.commands, completion.deployment_options.is_some());
+        let is_unknown = |command: &Command| command.command_type() as i32 == 0;
+        reader.unless(!commands.iter().any(is_unknown) && !commands.iter().rev().skip(1).any(closes), "");
+        reader.unless(completion.page_number == 0 && !completion.intermediate_page, "");
+        reader.unless(completion.messages.iter().all(|message| message.body.is_some()), "nil");
+        reader.unless(completion.versioning_behavior == 0 || has_deployment, "versioning");
+        reader.perhaps(completion.versioning_behavior != 0, "versioning");
+        for command in commands {
+            if reader.found.sure.is_empty() {
+                reader.read(command);
+            }
+        }
+        // Nothing is written behind the end of a run.
+        while reader.found.sure.is_empty() && !reader.messages.is_empty() && !commands.iter().any(closes) {
+            reader.read_message(0);
+        }
+        reader.found
+    }
+}
+
+impl<'a> Reader<'a> {
+    fn new(completion: &'a Completion, run: &'a MutableState, limits: &'a RunLimits) -> Self {
+        let ties = |is_meant: fn(&What) -> bool| run.ties.table.iter().filter(|(_, tie)| is_meant(&tie.what)).count();
+        let activities = run.activities.table.iter().map(|(_, activity)| activity);
+        // One that was cancelled before it started is over in the worker's eyes.
+        let activities =
+            activities.filter(|activity| activity.started.is_some() || activity.cancel_requested.is_none());
+        let accepted = run.updates.table.iter().filter(|(_, it)| !matches!(it.progress, Progress::Admitted { .. }));
+        Self {
+            run,
+            limits,
+            found: Objections::default(),
+            activities: activities.map(|activity| activity.attributes.activity_id.as_str()).collect(),
+            timers: run.timers.table.iter().map(|(_, timer)| timer.id.as_str()).collect(),
+            children: BTreeSet::new(),
+            counts: [
+                run.activities.table.len(),
+                ties(|what| matches!(what, What::Child(_))),
+                ties(|what| matches!(what, What::Signal(_))),
+                ties(|what| matches!(what, What::Cancel(_))),
+                run.operations.table.len(),
+            ],
+            cancelled: BTreeSet::new(),
+            unseen: run.local.buffered.len(),
+            updates: accepted
+                .map(|(id, it)| (id.as_str(), matches!(it.progress, Progress::Completed { .. })))
+                .collect(),
+            messages: completion.messages.iter().collect(),
+        }
+    }
+
+    fn unless(&mut self, is_proper: bool, cause: &'static str) {
+        self.found.sure.extend((!is_proper).then_some(cause));
+    }
+
+    fn perhaps(&mut self, is_doubtful: bool, cause: &'static str) {
+        self.found.possible.extend(is_doubtful.then_some(cause));
+    }
+
+    fn fits(&mut self, value: Option<&impl prost::Message>, most: usize) {
+        self.fits_bytes(value.map_or(0, prost::Message::encoded_len), most);
+    }
+
+    fn fits_bytes(&mut self, bytes: usize, most: usize) {
+        self.found.is_large |= most < bytes;
+        self.unless(bytes <= most, BAD);
+    }
+
+    fn one_more(&mut self, kind: Kind, most: usize) {
+        self.counts[kind as usize] += 1;
+        // Only of operations, zero allows none.
+        self.unless(self.counts[kind as usize] <= most || most == 0 && kind != Kind::Operation, "Pending");
+    }
+
+    fn read(&mut self, command: &'a Command) {
+        let is_of_kind =
+            |attributes: &&C| format!("{attributes:?}").starts_with(&format!("{:?}Command", command.command_type()));
+        let Some(attributes) = command.attributes.as_ref().filter(is_of_kind) else { return self.unless(false, BAD) };
+        if closes(command) {
+            self.unless(self.unseen == 0, "UnhandledCommand");
+        }
+        let is_proper = self.read_own(attributes).or_else(|| self.read_for_others(attributes));
+        self.unless(is_proper.unwrap_or(true), BAD);
+    }
+
+    /// Commands about the run itself. Answers whether their fields are proper.
+    fn read_own(&mut self, command: &'a C) -> Option<bool> {
+        let limits = self.limits;
+        Some(match command {
+            C::ScheduleActivityTaskCommandAttributes(c) => {
+                let is_new = self.activities.insert(&c.activity_id);
+                self.unless(is_new, "ScheduleActivityDuplicateId");
+                self.fits(c.input.as_ref(), limits.blob);
+                self.one_more(Kind::Activity, limits.pending_activities);
+                let times = [
+                    c.schedule_to_close_timeout,
+                    c.start_to_close_timeout,
+                    c.schedule_to_start_timeout,
+                    c.heartbeat_timeout,
+                ];
+                is_activity(&c.activity_id, c.activity_type.as_ref(), c.task_queue.as_ref(), times)
+                    && is_policy(c.retry_policy.as_ref())
+            }
+            C::RequestCancelActivityTaskCommandAttributes(c) => {
+                let Some(activity) = self.run.activities.table.get(&EventId(c.scheduled_event_id)) else {
+                    // It may be of this very completion.
+                    self.perhaps(true, BAD);
+                    self.perhaps(true, "ScheduleActivityDuplicateId");
+                    let is_new = self.run.next_event_id().0 < c.scheduled_event_id;
+                    self.activities.retain(|_| !is_new);
+                    return Some(is_new);
+                };
+                let is_first = self.cancelled.insert(c.scheduled_event_id) && activity.cancel_requested.is_none();
+                if activity.started.is_none() {
+                    self.activities.remove(activity.attributes.activity_id.as_str());
+                    return Some(is_first || activity.is_closing || activity.cancel_requested.is_none());
+                }
+                is_first || activity.is_closing
+            }
+            C::StartTimerCommandAttributes(c) => {
+                let is_new = self.timers.insert(&c.timer_id);
+                self.unless(is_new, "StartTimerDuplicateId");
+                is_name(&c.timer_id) && are_times(&[c.start_to_fire_timeout])
+            }
+            C::CancelTimerCommandAttributes(c) => {
+                let mut buffered = self.run.local.buffered.iter().filter_map(|event| event.attributes.as_ref());
+                let has_fired =
+                    buffered.any(|it| matches!(it, E::TimerFiredEventAttributes(it) if it.timer_id == c.timer_id));
+                self.unseen = self.unseen.saturating_sub(has_fired.into());
+                self.timers.remove(c.timer_id.as_str())
+            }
+            C::RecordMarkerCommandAttributes(c) => {
+                self.fits_bytes(
+                    c.details.iter().map(|(name, value)| name.len() + value.encoded_len()).sum(),
+                    limits.blob,
+                );
+                is_name(&c.marker_name)
+            }
+            C::ModifyWorkflowPropertiesCommandAttributes(c) => {
+                // The whole memo counts.
+                self.perhaps(limits.memo < 10_000, BAD);
+                self.fits(c.upserted_memo.as_ref(), limits.memo);
+                c.upserted_memo.as_ref().is_some_and(|memo| !memo.fields.is_empty())
+            }
+            C::UpsertWorkflowSearchAttributesCommandAttributes(c) => {
+                self.perhaps(!are_plain(c.search_attributes.as_ref()), BAD);
+                c.search_attributes.as_ref().is_some_and(|all| !all.indexed_fields.is_empty())
+            }
+            C::CompleteWorkflowExecutionCommandAttributes(c) => {
+                self.fits(c.result.as_ref(), limits.blob);
+                true
+            }
+            C::CancelWorkflowExecutionCommandAttributes(c) => {
+                self.fits(c.details.as_ref(), limits.blob);
+                true
+            }
+            C::FailWorkflowExecutionCommandAttributes(c) => {
+                self.fits(c.failure.as_ref(), limits.blob);
+                c.failure.is_some()
+            }
+            C::ContinueAsNewWorkflowExecutionCommandAttributes(c) => {
+                self.perhaps(!are_plain(c.search_attributes.as_ref()), BAD);
+                self.fits(c.input.as_ref(), limits.blob);
+                self.fits(c.memo.as_ref(), limits.memo);
+                c.workflow_type.as_ref().is_none_or(|kind| is_short(&kind.name))
+                    && is_queue(c.task_queue.as_ref())
+                    && are_times(&[c.workflow_run_timeout, c.workflow_task_timeout, c.backoff_start_interval])
+                    && is_policy(c.retry_policy.as_ref())
+            }
+            C::ProtocolMessageCommandAttributes(c) => {
+                let place = self.messages.iter().position(|message| message.id == c.message_id);
+                place.filter(|_| !c.message_id.is_empty()).map(|place| self.read_message(place)).is_some()
+            }
+            _ => return None,
+        })
+    }
+
+    /// Commands for other workflows and for Nexus handlers.
+    fn read_for_others(&mut self, command: &'a C) -> Option<bool> {
+        let limits = self.limits;
+        let is_run = |id: &str| id.is_empty() || RunId::parse(id).is_ok();
+        Some(match command {
+            C::StartChildWorkflowExecutionCommandAttributes(c) => {
+                let is_plain = c.versioning_override.is_none() && are_plain(c.search_attributes.as_ref());
+                self.perhaps(!c.namespace.is_empty() || !is_plain, BAD);
+                self.fits(c.input.as_ref(), limits.blob);
+                self.fits(c.memo.as_ref(), limits.memo);
+                self.one_more(Kind::Child, limits.pending_children);
+                self.children.insert(&c.workflow_id);
+                is_name(&c.workflow_id)
+                    && c.workflow_type.as_ref().is_some_and(|kind| is_name(&kind.name))
+                    && is_queue(c.task_queue.as_ref())
+                    && are_times(&[c.workflow_execution_timeout, c.workflow_run_timeout, c.workflow_task_timeout])
+                    && is_policy(c.retry_policy.as_ref())
+                    && is_cron(&c.cron_schedule)
+            }
+            C::SignalExternalWorkflowExecutionCommandAttributes(c) => {
+                self.perhaps(!c.namespace.is_empty(), BAD);
+                self.fits(c.input.as_ref(), limits.blob);
+                self.one_more(Kind::Signal, limits.pending_signals);
+                c.execution.as_ref().is_some_and(|to| is_name(&to.workflow_id) && is_run(&to.run_id))
+                    && !c.signal_name.is_empty()
+            }
+            C::RequestCancelExternalWorkflowExecutionCommandAttributes(c) => {
+                self.perhaps(!c.namespace.is_empty(), BAD);
+                self.one_more(Kind::Cancel, limits.pending_cancels);
+                is_name(&c.workflow_id) && is_run(&c.run_id) && !self.children.contains(c.workflow_id.as_str())
+            }
+            C::ScheduleNexusOperationCommandAttributes(c) => {
+                self.perhaps(true, "BadScheduleNexusOperationAttributes: endpoint");
+                self.fits(c.input.as_ref(), limits.blob);
+                self.one_more(Kind::Operation, limits.pending_operations);
+                let times = [c.schedule_to_close_timeout, c.schedule_to_start_timeout, c.start_to_close_timeout];
+                is_operation([&c.service, &c.operation], times, &c.nexus_header)
+            }
+            C::RequestCancelNexusOperationCommandAttributes(c) => {
+                let is_new = self.run.next_event_id().0 < c.scheduled_event_id;
+                self.perhaps(is_new, BAD);
+                let operation = self.run.operations.table.get(&EventId(c.scheduled_event_id));
+                self.cancelled.insert(c.scheduled_event_id) && operation.map_or(is_new, |it| it.cancellation.is_none())
+            }
+            _ => return None,
+        })
+    }
+
+    fn read_message(&mut self, place: usize) {
+        let Message { protocol_instance_id: id, body, .. } = self.messages.remove(place);
+        let (body, is_done) = (body.clone().unwrap_or_default(), self.updates.get(id.as_str()).copied());
+        self.fits(Some(&body), self.limits.blob);
+        let (is_proper, has_request) = if let Ok(accepted) = body.to_msg::<Acceptance>() {
+            self.updates.insert(id, false);
+            let has_ids =
+                accepted.accepted_request_sequencing_event_id != 0 && !accepted.accepted_request_message_id.is_empty();
+            (has_ids && is_done.is_none(), accepted.accepted_request.is_some())
+        } else if let Ok(rejected) = body.to_msg::<Rejection>() {
+            (is_done.is_none(), rejected.rejected_request.is_some())
+        } else if let Ok(Response { meta, outcome, .. }) = body.to_msg() {
+            self.updates.insert(id, true);
+            (meta.is_some_and(|meta| meta.update_id == *id) && outcome.is_some() && is_done == Some(false), true)
+        } else {
+            (false, true)
+        };
+        self.unless(is_proper, BAD);
+        // Until a worker accepts an update, only the shard's memory has it.
+        self.perhaps(!has_request, "BadUpdateWorkflowExecutionMessage: update ");
+    }
+}
+
+const BAD: &str = "Bad";

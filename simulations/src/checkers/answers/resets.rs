@@ -1,0 +1,117 @@
+//! A reset begins a run in the middle of another one, and brings along what came from outside since.
+#![allow(deprecated, reason = "callers still use `reset_reapply_type`")]
+
+use std::collections::BTreeSet;
+
+use proto::temporal::api::{
+    enums::v1::{EventType, ResetReapplyExcludeType as Exclude, ResetReapplyType as Reapply},
+    history::v1::history_event::Attributes as E,
+    workflow::v1::post_reset_operation::Variant,
+    workflowservice::v1::ResetWorkflowExecutionRequest as Reset,
+};
+use replicator::{
+    io::{Call, Response},
+    workflow::MutableState,
+};
+
+use super::{Exchange, runs};
+use crate::checkers::{
+    Replay,
+    replay::history,
+    verdict::{Verdict, require, same},
+};
+
+/// `base`: the run that was meant, as it is now.
+pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verdict {
+    let (Call::Reset(wanted), Some(before)) = (exchange.call, exchange.before) else { return Ok(()) };
+    if 1 < base.histories.all().len() {
+        return Ok(());
+    }
+    let shared = |state| {
+        history(state, exchange.store)
+            .into_iter()
+            .take_while(|event| event.event_id < wanted.workflow_task_finish_event_id)
+    };
+    let Ok(Response::Reset(told)) = exchange.reply else {
+        let is_behind_start =
+            shared(before).last().is_some_and(|last| last.event_type() == EventType::WorkflowTaskStarted);
+        let is_plain = wanted.post_reset_operations.is_empty() && !exchange.is_refused_for("not known");
+        let is_inside = wanted.workflow_task_finish_event_id < before.next_event_id().0;
+        return require(
+            !(exchange.is_invalid() && is_plain && is_behind_start && is_inside),
+            "a run is reset to the end of a workflow task",
+        );
+    };
+    let is_new = |new: &&MutableState| new.run.run.to_string() == told.run_id && new.local.record.0 == 1;
+    let Some(new) = exchange.current.filter(is_new).filter(|new| new.run != base.run) else { return Ok(()) };
+    if base.local.reset_run != Some(new.run.run) {
+        return require(
+            new.reset_request_id == wanted.request_id && !exchange.is_alone || before.local.record == base.local.record,
+            "the base names the new run",
+        );
+    }
+    require(!runs(base) && shared(new).eq(shared(base)), "the new run takes over the beginning of the old one")?;
+    let mut replay = Replay::default();
+    shared(new).try_for_each(|event| replay.read(event))?;
+    let is_repeated = replay.events.iter().any(|it| {
+        replay.seen < it.event_id
+            && matches!(it.event_type(), EventType::WorkflowTaskFailed | EventType::WorkflowTaskTimedOut)
+    });
+    require(replay.task.is_some() || is_repeated, "a workflow task is pending where it begins")?;
+    require(new.workflow_task.pending.is_some() || new.is_paused(), "a worker will go on with it")?;
+    check_inputs(exchange, wanted, base, new)
+}
+
+fn check_inputs<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableState, new: &'a MutableState) -> Verdict {
+    let excludes = |kind: Exclude| wanted.reset_reapply_exclude_types.contains(&kind.into());
+    let has_signals = !excludes(Exclude::Signal) && wanted.reset_reapply_type() != Reapply::None;
+    let has_updates =
+        !excludes(Exclude::Update) && !matches!(wanted.reset_reapply_type(), Reapply::None | Reapply::Signal);
+    let inputs = |state, kind: fn(&E) -> Option<String>| -> Vec<_> {
+        // An update may be admitted, and accepted later. One that came before the reset's place does not come again.
+        let (mut seen, first) = (BTreeSet::new(), wanted.workflow_task_finish_event_id as usize - 1);
+        let all = exchange.events(state).enumerate().filter_map(|(place, event)| Some((place, kind(event)?)));
+        all.filter(|(place, it)| (!it.starts_with("update") || seen.insert(it.clone())) && first <= *place)
+            .map(|(_, it)| it)
+            .collect()
+    };
+    let signal = |event: &E| match event {
+        E::WorkflowExecutionSignaledEventAttributes(it) => Some(format!("{it:?}")),
+        _ => None,
+    };
+    let update = |event: &E| match event {
+        E::WorkflowExecutionUpdateAcceptedEventAttributes(it) => Some(format!("update {}", it.protocol_instance_id)),
+        E::WorkflowExecutionUpdateAdmittedEventAttributes(it) => {
+            Some(format!("update {}", it.request.as_ref()?.meta.as_ref()?.update_id))
+        }
+        _ => None,
+    };
+    let added =
+        wanted.post_reset_operations.iter().filter(|it| matches!(it.variant, Some(Variant::SignalWorkflow(_)))).count();
+    // Later runs of the chain bring more.
+    let has_more = base.execution.close().is_some_and(|close| close.next_run.is_some());
+    for (what, kind, is_wanted, added) in
+        [("signals", signal as fn(&E) -> _, has_signals, added), ("updates", update, has_updates, 0)]
+    {
+        let (old, new) = (if is_wanted { inputs(base, kind) } else { Vec::new() }, inputs(new, kind));
+        require(new.starts_with(&old), &format!("it has the {what} of the old run, in their order"))?;
+        if exchange.is_alone && !(has_more && is_wanted) {
+            same(&format!("the number of its {what}"), new.len(), old.len() + added)?;
+        }
+    }
+    let ends = |state| {
+        exchange
+            .events(state)
+            .filter(|event| {
+                matches!(event, E::NexusOperationCompletedEventAttributes(it)
+            if it.scheduled_event_id < wanted.workflow_task_finish_event_id)
+            })
+            .count()
+    };
+    require(excludes(Exclude::Nexus) || ends(base) <= ends(new), "it knows of the operations that have ended")?;
+    let late = exchange
+        .events(new)
+        .skip(wanted.workflow_task_finish_event_id as usize - 1)
+        .any(|event| matches!(event, E::NexusOperationCompletedEventAttributes(_)));
+    require(!excludes(Exclude::Nexus) || !late, "it leaves out the ends of operations")
+}

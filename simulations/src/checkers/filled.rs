@@ -1,0 +1,63 @@
+//! What a cluster fills in where a caller says nothing, and what it cuts down.
+
+use std::time::Duration;
+
+use proto::temporal::api::common::v1::{Priority, RetryPolicy};
+use replicator::time::{duration, proto_duration};
+
+/// A time that is not set is zero.
+pub(super) fn span(time: Option<prost_types::Duration>) -> Duration {
+    duration(time.as_ref())
+}
+
+/// The shorter one of two times. Zero is no time at all.
+pub(super) fn within(own: Duration, outer: Duration) -> Duration {
+    [own, outer].into_iter().filter(|time| !time.is_zero()).min().unwrap_or_default()
+}
+
+/// The timeouts of a chain, of its runs and of their workflow tasks. None is longer than the one before it.
+pub(super) fn timeouts(wanted: [Option<prost_types::Duration>; 3]) -> [Duration; 3] {
+    let [chain, run, task] = wanted.map(span);
+    let task = if task.is_zero() { Duration::from_secs(10) } else { task.min(Duration::from_secs(120)) };
+    [chain, within(run, chain), within(task, within(run, chain))]
+}
+
+/// A retry policy with its defaults.
+pub(super) fn policy(wanted: &RetryPolicy) -> RetryPolicy {
+    let or = |time, usual| Some(span(time)).filter(|time| !time.is_zero()).unwrap_or(usual);
+    let first = or(wanted.initial_interval, Duration::from_secs(1));
+    RetryPolicy {
+        initial_interval: Some(proto_duration(first)),
+        maximum_interval: Some(proto_duration(or(wanted.maximum_interval, first * 100))),
+        backoff_coefficient: if wanted.backoff_coefficient == 0.0 { 2.0 } else { wanted.backoff_coefficient },
+        ..wanted.clone()
+    }
+}
+
+/// What an activity or a child does not say of its priority is its workflow's.
+#[must_use]
+pub fn priority(own: Option<&Priority>, workflow: Option<&Priority>) -> Priority {
+    let mut all = workflow.cloned().unwrap_or_default();
+    // Protocol Buffers leave out what is not set.
+    let own = own.map(prost::Message::encode_to_vec).unwrap_or_default();
+    prost::Message::merge(&mut all, &*own).map_or_else(|_| Priority::default(), |()| all)
+}
+
+/// A priority after the paths of a mask were applied to it.
+pub(super) fn masked(old: Option<&Priority>, given: Option<&Priority>, paths: &[String]) -> Priority {
+    let (mut new, given) = (old.cloned().unwrap_or_default(), given.cloned().unwrap_or_default());
+    for path in paths {
+        match path.as_str() {
+            "priority" => new = given.clone(),
+            "priority.priority_key" => new.priority_key = given.priority_key,
+            "priority.fairness_key" => new.fairness_key.clone_from(&given.fairness_key),
+            "priority.fairness_weight" => new.fairness_weight = given.fairness_weight,
+            _ => {}
+        }
+    }
+    new
+}
+
+/// The paths of a mask that are about a priority.
+pub(super) const PRIORITY: [&str; 4] =
+    ["priority", "priority.priority_key", "priority.fairness_key", "priority.fairness_weight"];

@@ -1,0 +1,187 @@
+//! A run's history says which version of workers has it. Descriptions, lists and its tasks say the same.
+#![allow(deprecated, reason = "older workers and callers still use these fields")]
+
+use proto::temporal::api::{
+    enums::v1::VersioningBehavior as Behavior,
+    history::v1::history_event::Attributes as E,
+    workflow::v1::{VersioningOverride, WorkflowExecutionInfo, versioning_override::Override},
+};
+use replicator::{
+    namespace::Namespace,
+    routing::{Affinity, Version},
+    workflow::{MutableState, describe::describe},
+};
+
+use super::{
+    Checker, Finding, Replay, Seen,
+    verdict::{Verdict, require, same},
+};
+
+/// This needs no memory.
+pub(super) struct Versioned;
+
+impl Checker for Versioned {
+    fn promise(&self) -> &'static str {
+        "a run is on the version of workers that its history names"
+    }
+
+    fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
+        let Seen::Decided { after, replay, .. } = seen else { return Ok(()) };
+        check(after, replay).map_err(|text| Finding::of(&after.run, text))
+    }
+}
+
+/// What a history says.
+#[derive(Default)]
+struct Told {
+    behavior: Behavior,
+    version: Option<Version>,
+    overridden: Option<Override>,
+    /// By build-id rules.
+    build: String,
+    prefers_ramp: bool,
+    /// Whether any of these was ever set, and whether a worker has completed a task.
+    had_version: bool,
+    has_begun: bool,
+    /// The first completion of each build: its checksum, its id and the event.
+    points: Vec<(String, String, i64)>,
+}
+
+impl Told {
+    fn of(replay: &Replay<'_>) -> Result<Self, String> {
+        let (start, mut told) = (replay.start()?, Self::default());
+        let kind = |given: &Option<VersioningOverride>| given.clone().and_then(|given| given.r#override);
+        if let Some(upgrade) = &start.inherited_auto_upgrade_info {
+            told.behavior = Behavior::AutoUpgrade;
+            told.version = upgrade.source_deployment_version.as_ref().map(Version::from);
+            told.prefers_ramp = upgrade.continue_as_new_initial_versioning_behavior().as_str_name().contains("RAMPING");
+        }
+        if let Some(pinned) = &start.inherited_pinned_version {
+            (told.behavior, told.version) = (Behavior::Pinned, Some(pinned.into()));
+        }
+        (told.overridden, told.build) = (kind(&start.versioning_override), start.inherited_build_id.clone());
+        for point in start.prev_auto_reset_points.iter().flat_map(|all| &all.points) {
+            let event = point.first_workflow_task_completed_id;
+            told.points.push((point.binary_checksum.clone(), point.build_id.clone(), event));
+        }
+        told.has_begun = 0 < replay.seen && !replay.attributes.keys().any(|name| *name == "BuildIds");
+        for event in &replay.events {
+            told.had_version |= told.has_version();
+            match &event.attributes {
+                Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(a)) => {
+                    told.overridden.take_if(|_| a.unset_versioning_override);
+                    told.overridden = kind(&a.versioning_override).or(told.overridden);
+                }
+                Some(E::WorkflowTaskStartedEventAttributes(a)) if a.target_worker_deployment_version_changed => {
+                    require(
+                        told.behavior == Behavior::Pinned && told.overridden.is_none(),
+                        "only a pinned run hears of a newer version",
+                    )?;
+                }
+                Some(E::WorkflowTaskCompletedEventAttributes(a)) => {
+                    let (worker, stamp) = (a.deployment_version.as_ref(), a.worker_version.clone().unwrap_or_default());
+                    let is_versioned = a.versioning_behavior() != Behavior::Unspecified;
+                    (told.behavior, told.prefers_ramp) = (a.versioning_behavior(), false);
+                    told.version = worker.filter(|_| is_versioned).map(Version::from);
+                    told.build = if stamp.use_versioning && !is_versioned { stamp.build_id.clone() } else { "".into() };
+                    let is_used = |once: &mut Override| {
+                        matches!(once, Override::OneTime(once)
+                        if once.target_deployment_version.as_ref() == worker)
+                    };
+                    told.overridden.take_if(is_used);
+                    let id = told.version.as_ref().map_or(stamp.build_id, |version| version.build().into());
+                    if !told.points.iter().any(|(checksum, known, _)| (checksum, known) == (&a.binary_checksum, &id)) {
+                        told.points.push((a.binary_checksum.clone(), id, event.event_id));
+                    }
+                }
+                _ => {}
+            }
+        }
+        told.had_version |= told.has_version();
+        Ok(told)
+    }
+
+    fn has_version(&self) -> bool {
+        self.behavior != Behavior::Unspecified || self.overridden.is_some() || !self.build.is_empty()
+    }
+
+    /// The version that an operator chose.
+    fn chosen(&self) -> Option<Version> {
+        match self.overridden.as_ref()? {
+            Override::Pinned(pinned) => pinned.version.as_ref().map(Version::from),
+            Override::OneTime(once) => once.target_deployment_version.as_ref().map(Version::from),
+            Override::AutoUpgrade(_) => None,
+        }
+    }
+
+    fn affinity(&self) -> Affinity {
+        match self.version.clone() {
+            _ if self.overridden.is_some() => self.chosen().map_or(Affinity::Target, Affinity::Pinned),
+            _ if !self.build.is_empty() => Affinity::Build(Version::of_build(&self.build)),
+            _ if self.prefers_ramp => Affinity::Ramp,
+            Some(version) if self.behavior == Behavior::Pinned => Affinity::Pinned(version),
+            _ => Affinity::Target,
+        }
+    }
+}
+
+fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
+    let told = Told::of(replay)?;
+    same("where its tasks go", state.affinity(), told.affinity())?;
+    let namespace = Namespace::local(state.run.workflow.namespace, "", "".into(), Default::default());
+    let info = describe(state, &namespace, replay.began.0).workflow_execution_info.unwrap_or_default();
+    let points = info.auto_reset_points.iter().flat_map(|all| &all.points);
+    let points =
+        points.map(|it| (it.binary_checksum.clone(), it.build_id.clone(), it.first_workflow_task_completed_id));
+    same(
+        "its points to be reset to",
+        &*points.collect::<Vec<_>>(),
+        &told.points[told.points.len().saturating_sub(20)..],
+    )?;
+    let shown = info.versioning_info.clone().unwrap_or_default();
+    same(
+        "its version",
+        (shown.behavior(), shown.deployment_version.as_ref().map(Version::from), &shown.version),
+        (told.behavior, told.version.clone(), &told.version.as_ref().map(Version::dotted).unwrap_or_default()),
+    )?;
+    same(
+        "its builds",
+        [&info.assigned_build_id, &info.inherited_build_id],
+        [&told.build, &replay.start()?.inherited_build_id],
+    )?;
+    if state.local.buffered.is_empty() {
+        same("its override", &shown.versioning_override.and_then(|given| given.r#override), &told.overridden)?;
+    }
+    check_marks(&told, &info)
+}
+
+/// The search attributes by which operators find the runs of a version.
+fn check_marks(told: &Told, info: &WorkflowExecutionInfo) -> Verdict {
+    let mark = |name: &str| {
+        let payload = info.search_attributes.as_ref().and_then(|all| all.indexed_fields.get(name));
+        payload.map(|payload| String::from_utf8_lossy(&payload.data).replace(['"', '[', ']'], "")).unwrap_or_default()
+    };
+    require(
+        told.had_version || !told.has_begun || mark("BuildIds").starts_with("unversioned"),
+        "lists show that it has no version",
+    )?;
+    let Some(version) = told.chosen().or(told.version.clone()) else {
+        return same("its version in lists", mark("TemporalWorkerDeploymentVersion"), String::new());
+    };
+    let is_pinned = matches!(told.affinity(), Affinity::Pinned(_));
+    same(
+        "its deployment",
+        [&*info.worker_deployment_name, &mark("TemporalWorkerDeployment")],
+        [version.deployment(); 2],
+    )?;
+    same("its version in lists", mark("TemporalWorkerDeploymentVersion"), version.to_string())?;
+    same("whether lists show it as pinned", mark("TemporalWorkflowVersioningBehavior") == "Pinned", is_pinned)?;
+    same("whether its builds name the pin", mark("BuildIds") == format!("pinned:{version}"), is_pinned)?;
+    let used = told.version.as_ref().filter(|_| told.points.iter().any(|(_, id, _)| !id.is_empty()));
+    let all = mark("TemporalUsedWorkerDeploymentVersions");
+    same(
+        "a version that lists leave out",
+        used.filter(|used| !all.is_empty() && !all.contains(&used.to_string())),
+        None,
+    )
+}
