@@ -282,10 +282,12 @@ impl Closed {
         let is_carried = changes.created && carried.contains_key(&state.run.run);
         let mut new_run = changes.new_run.and_then(|run| Some((run, carried.get(&run)?.clone())));
         let synced = || changes.synced_activities.iter().filter_map(|scheduled| state.activities.table.get(scheduled));
+        // Those came from a newer active cluster. A third cluster may not have them.
+        let has_later_attempts = state.last_write_version() < state.newest_version();
         let last = changes.batches.len().saturating_sub(1);
         for (index, batch) in changes.batches.iter().enumerate().skip(usize::from(is_carried)) {
             let is_end = index == last;
-            let is_told = is_end && synced().next().is_none() && state.is_comparable();
+            let is_told = is_end && synced().next().is_none() && state.is_comparable() && !has_later_attempts;
             let digest = is_told.then_some(state.local.digest);
             let mut batch_told = written(state, batch, digest);
             let new_run = if is_end { new_run.take() } else { None };
