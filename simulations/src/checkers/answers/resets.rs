@@ -58,7 +58,8 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
             && matches!(it.event_type(), EventType::WorkflowTaskFailed | EventType::WorkflowTaskTimedOut)
     });
     require(replay.task.is_some() || is_repeated, "a workflow task is pending where it begins")?;
-    require(new.workflow_task.pending.is_some() || new.is_paused(), "a worker will go on with it")?;
+    // Another call may have ended it in the same write.
+    require(new.workflow_task.pending.is_some() || new.is_paused() || !runs(new), "a worker will go on with it")?;
     check_inputs(exchange, wanted, base, new)
 }
 
