@@ -74,6 +74,11 @@ impl Quorum {
         let quorum = Self { a, b, witness };
         let _ = quorum.at_a(&["quorum", "add", "b"]).ok();
         let _ = quorum.at_a(&["quorum", "add", "--witness", quorum.witness.address()]).ok();
+        // The quorum gives a namespace to no cluster that has not got all of it yet.
+        wait::until("b to be ready for the namespace", || {
+            let plan = quorum.at_a(&["failover", "shop", "--to", "b", "--plan"]);
+            plan.success.then_some(()).ok_or(format!("{plan:?}"))
+        });
         quorum
     }
 
