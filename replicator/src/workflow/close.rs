@@ -282,7 +282,7 @@ impl Closed {
         let is_carried = changes.created && carried.contains_key(&state.run.run);
         let mut new_run = changes.new_run.and_then(|run| Some((run, carried.get(&run)?.clone())));
         let synced = || changes.synced_activities.iter().filter_map(|scheduled| state.activities.table.get(scheduled));
-        // Those came from a newer active cluster. A third cluster may not have them.
+        // Attempts of a higher version came from a newer active cluster. A third cluster may lack them, so its digest may differ.
         let has_later_attempts = state.last_write_version() < state.newest_version();
         let last = changes.batches.len().saturating_sub(1);
         for (index, batch) in changes.batches.iter().enumerate().skip(usize::from(is_carried)) {

@@ -153,14 +153,7 @@ fn check_register(scene: Scene<'_>, wanted: &RegisterNamespaceRequest, change: O
     );
     (should.is_global, should.data) = (wanted.is_global_namespace, wanted.data.clone());
     (should.description, should.owner_email) = (wanted.description.clone(), wanted.owner_email.clone());
-    let mut seen = BTreeSet::new();
-    let named: Vec<_> = wanted
-        .clusters
-        .iter()
-        .filter(|it| seen.insert(&it.cluster_name))
-        .map(|it| it.cluster_name.as_str().into())
-        .collect();
-    should.clusters = Some(named).filter(|it| !it.is_empty()).unwrap_or(should.clusters);
+    should.clusters = distinct(&wanted.clusters).unwrap_or(should.clusters);
     let begin = |offer: &Offer, state, uri| {
         let is_usual = state == ArchivalState::Unspecified && !offer.schemes.is_empty();
         archive(offer, &Archival::default(), if is_usual { offer.default.state } else { state }, uri)
@@ -204,14 +197,8 @@ fn check_update(
     let mut should = Namespace { is_global: old.is_global || wanted.promote_namespace, ..old.clone() };
     should.data.extend(info.data.clone());
     should.retention = config.workflow_execution_retention_ttl.map_or(old.retention, |time| duration(Some(&time)));
-    let (moves, mut seen) = (!places.active_cluster_name.is_empty(), BTreeSet::new());
-    let named: Vec<_> = places
-        .clusters
-        .iter()
-        .filter(|it| seen.insert(&it.cluster_name))
-        .map(|it| it.cluster_name.as_str().into())
-        .collect();
-    should.clusters = Some(named).filter(|it| !it.is_empty()).unwrap_or(should.clusters);
+    let moves = !places.active_cluster_name.is_empty();
+    should.clusters = distinct(&places.clusters).unwrap_or(should.clusters);
     should.active = if moves { places.active_cluster_name.as_str().into() } else { should.active };
     let archives = archive(
         &federation.history_archival,
@@ -430,4 +417,13 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
                 && old.failover_version < new.failover_version,
         "a failover is on record",
     )
+}
+
+/// The clusters that a request names, each once. `None`: it names no cluster.
+fn distinct(
+    named: &[proto::temporal::api::replication::v1::ClusterReplicationConfig],
+) -> Option<Vec<replicator::version::ClusterName>> {
+    let mut seen = BTreeSet::new();
+    let names = named.iter().map(|it| it.cluster_name.as_str()).filter(|name| seen.insert(*name));
+    Some(names.map(Into::into).collect::<Vec<_>>()).filter(|names| !names.is_empty())
 }

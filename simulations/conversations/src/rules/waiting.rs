@@ -69,7 +69,7 @@ impl Waiting {
         else {
             return Ok(());
         };
-        // An answer that waited for a partner is older than the updates that have come since.
+        // A task may have waited for a partner to confirm it. Then it lacks the updates that came meanwhile.
         let is_late = scene.here().records.values().any(|record| record.partner.is_some());
         if is_busy || is_late || earlier.as_ref() == Some(&task.claim) || scene.past.had(&[Trouble::Valve]) {
             return Ok(());
@@ -150,7 +150,7 @@ impl Waiting {
                     .is_some_and(|task| scene.stage.now < task.started_time + run.execution.start.task_timeout());
                 let is_stored =
                     run.workflow_task.pending.is_some() || run.execution.backoff_pending || run.pause().is_some();
-                // A poll that a handover turns away uses up the offer on the stage. Matching would keep it.
+                // The stage drops an offer when a worker polls, even if a handover then turns that worker away.
                 let is_turned_away = record.is_some_and(|record| record.replication_state.pause().is_some());
                 require(
                     is_offered
