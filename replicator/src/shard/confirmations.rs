@@ -12,7 +12,10 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Shard, slot::Phase};
+use super::{
+    Shard,
+    slot::{Phase, Slot},
+};
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId, WorkflowKey},
@@ -86,6 +89,13 @@ impl Confirmations {
     /// Whether somebody waits for a partner.
     pub(super) fn is_urgent(&self) -> bool {
         !self.sent.is_empty()
+    }
+
+    /// Whether a workflow has to stay in memory. Otherwise its answers would wait until its workflow task ends, because
+    /// nobody would know that its buffer is empty. That would include the answer that gives the task to a worker.
+    pub(super) fn needs(&self, workflow: &WorkflowKey, slot: &Slot) -> bool {
+        let mut tasks = slot.runs.values().filter_map(|run| run.state.workflow_task.pending.as_ref());
+        self.partners.contains_key(&workflow.namespace) && tasks.any(|task| task.started.is_some())
     }
 
     /// When something is due.

@@ -117,8 +117,9 @@ impl Slots {
     }
 
     /// Drop the least recently used, until the rest is below the limit. At most `looks` slots are looked at. Those that
-    /// cannot be dropped go to the end, so that the next call looks at others. Answers those that were dropped.
-    fn evict(&mut self, looks: usize) -> Vec<WorkflowKey> {
+    /// cannot be dropped, or that `stays` wants, go to the end. So the next call looks at others. Answers those that were
+    /// dropped.
+    fn evict(&mut self, looks: usize, stays: impl Fn(&WorkflowKey, &Slot) -> bool) -> Vec<WorkflowKey> {
         let mut dropped = Vec::new();
         for _ in 0..looks.min(self.slots.len()) {
             if self.weight <= self.limit {
@@ -126,7 +127,7 @@ impl Slots {
             }
             let Some((_, key)) = self.by_use.pop_first() else { break };
             let Some(slot) = self.slots.get(&key) else { continue };
-            if slot.is_idle() {
+            if slot.is_idle() && !stays(&key, slot) {
                 self.weight -= slot.weighed;
                 self.slots.remove(&key);
                 self.evicted += 1;
@@ -186,7 +187,7 @@ impl Shard {
 
     /// Make room. At most `looks` workflows are looked at.
     pub(super) fn evict(&mut self, looks: usize) {
-        for key in self.slots.evict(looks) {
+        for key in self.slots.evict(looks, |key, slot| self.confirmations.needs(key, slot)) {
             self.queue_unwritten(&key);
         }
     }
