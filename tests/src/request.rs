@@ -199,4 +199,12 @@ pub mod command {
             "continueAsNewWorkflowExecutionCommandAttributes": merged(attributes, fields),
         })
     }
+
+    /// Go on as a new run that gets no workflow task while the test lasts.
+    ///
+    /// Without a delay the run waits for the rest of a second. Then what it shows depends on how fast the test is.
+    #[must_use]
+    pub fn continue_later(fields: Value) -> Value {
+        continue_as_new(merged(json!({"backoffStartInterval": "3600s"}), fields))
+    }
 }

@@ -1,9 +1,11 @@
 //! Every command that is built, accepted and refused.
 
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
 
 use tests::request::command::{
-    activity, cancel, cancel_activity, cancel_timer, complete, continue_as_new, fail, marker, timer,
+    activity, cancel, cancel_activity, cancel_timer, complete, continue_as_new, continue_later, fail, marker, timer,
 };
 
 use crate::{compare::compare, side::Side};
@@ -35,7 +37,7 @@ fn closing() {
             ("complete without result", json!([without(complete(), "result")])),
             ("fail", json!([fail()])),
             ("cancel", json!([cancel()])),
-            ("continue", json!([continue_as_new(json!({}))])),
+            ("continue", json!([continue_later(json!({}))])),
         ]
     });
 }
@@ -47,13 +49,26 @@ fn continue_as_new_with_everything() {
         let fields = json!({
             "workflowType": {"name": "next type"},
             "taskQueue": {"name": queue},
-            "workflowRunTimeout": "600s",
+            "workflowRunTimeout": "7200s",
             "workflowTaskTimeout": "5s",
             "initiator": "CONTINUE_AS_NEW_INITIATOR_WORKFLOW",
             "header": {"fields": {"trace": tests::raw::payload(&json!("header"))}},
             "memo": {"fields": {"note": tests::raw::payload(&json!("memo"))}},
         });
-        vec![("full", json!([continue_as_new(fields)]))]
+        vec![("full", json!([continue_later(fields)]))]
+    });
+}
+
+#[test]
+fn a_run_that_continues_at_once_leaves_the_rest_of_its_second_to_the_next_one() {
+    compare("rest after continue as new", async |side| {
+        let begin = Instant::now();
+        side.started_with("quick", json!([continue_as_new(json!({}))])).await;
+        let poll = json!({"namespace": "default", "taskQueue": {"name": side.script}, "identity": "worker"});
+        let task = side.quietly("PollWorkflowTaskQueue", poll).await;
+        // A slow machine only adds to the time.
+        let has_rested = Duration::from_millis(900) < begin.elapsed();
+        side.note("next task", json!({"started": task["startedEventId"], "has rested": has_rested}));
     });
 }
 

@@ -79,7 +79,7 @@ fn signal_after_the_end() {
 #[test]
 fn signal_without_name_of_the_run_reaches_the_current_one() {
     compare("signal to a run", async |side| {
-        let first = side.started_with("chain", json!([command::continue_as_new(json!({}))])).await;
+        let first = side.started_with("chain", json!([command::continue_later(json!({}))])).await;
         assert!(first.is_object());
         side.call("SignalWorkflowExecution", request::signal(&side.id("chain"))).await;
         side.history("chain").await;

@@ -78,7 +78,7 @@ fn priorities_change() {
         change(side, "no mask", json!({"workflowExecutionOptions": {}})).await;
         side.history("run").await;
         let task = side.workflow_task().await;
-        side.complete(&task, json!([continue_as_new(json!({}))])).await;
+        side.complete(&task, json!([continue_as_new(json!({"backoffStartInterval": "1s"}))])).await;
         let next = side.workflow_task().await;
         side.complete(&next, json!([complete()])).await;
         side.history("run").await;

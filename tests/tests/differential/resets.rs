@@ -110,7 +110,7 @@ fn a_reset_carries_signals_of_the_chain() {
         let run = side.describe("chain").await["workflowExecutionInfo"]["execution"]["runId"].clone();
         side.call("SignalWorkflowExecution", signal(side, "chain", "one")).await;
         let task = side.workflow_task().await;
-        side.complete(&task, json!([command::continue_as_new(json!({}))])).await;
+        side.complete(&task, json!([command::continue_as_new(json!({"backoffStartInterval": "3s"}))])).await;
         side.call("SignalWorkflowExecution", signal(side, "chain", "two")).await;
         side.workflow_task().await;
         side.call("SignalWorkflowExecution", signal(side, "chain", "three")).await;

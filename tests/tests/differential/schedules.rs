@@ -24,10 +24,11 @@ fn runs_of_a_schedule() {
 fn a_schedule_that_continues_as_new() {
     compare("continued schedule", async |side| {
         side.start_with("continued", json!({"cronSchedule": "@every 1s"})).await;
+        let mut task = side.workflow_task().await;
         for schedule in ["@every 1s", "", "unreadable"] {
-            let next = command::continue_as_new(json!({"cronSchedule": schedule}));
-            let task = side.workflow_task().await;
-            side.complete(&task, json!([next])).await;
+            side.complete(&task, json!([command::continue_as_new(json!({"cronSchedule": schedule}))])).await;
+            // Once a worker has the next task, the history stands still.
+            task = side.workflow_task().await;
             side.history("continued").await;
         }
         // Each run waits for the rest of a second, so its delay says how fast the one before was.

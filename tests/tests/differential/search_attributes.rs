@@ -116,7 +116,7 @@ fn set_by_commands() {
                 "upsertWorkflowSearchAttributesCommandAttributes": given(&attributes),
             }])
         };
-        let next = |attributes: Value| json!([command::continue_as_new(given(&attributes))]);
+        let next = |attributes: Value| json!([command::continue_later(given(&attributes))]);
         for (name, commands) in [
             ("changed", upsert(json!({"Colour": "blue", "Paid": true}))),
             ("removed", upsert(json!({"Colour": [], "Size": []}))),

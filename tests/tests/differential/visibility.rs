@@ -14,7 +14,7 @@ async fn prepare(side: &mut Side) {
     {
         side.started_with(name, json!([close])).await;
     }
-    side.started_with("continued", json!([command::continue_as_new(json!({"workflowType": {"name": "other"}}))])).await;
+    side.started_with("continued", json!([command::continue_later(json!({"workflowType": {"name": "other"}}))])).await;
     for name in ["open", "open too"] {
         side.start(name).await;
     }
