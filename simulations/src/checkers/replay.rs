@@ -64,6 +64,8 @@ pub(super) struct Activity<'a> {
     pub(super) scheduled: &'a api::ActivityTaskScheduledEventAttributes,
     started: i64,
     pub(super) cancel_requested: i64,
+    /// The request before that one.
+    earlier_request: i64,
 }
 
 /// The stored events of a run's current branch.
@@ -187,11 +189,13 @@ impl<'a> Replay<'a> {
         let id = event.event_id;
         let completed = match attributes {
             E::ActivityTaskScheduledEventAttributes(a) => {
-                self.activities.insert(id, Activity { scheduled: a, started: 0, cancel_requested: 0 });
+                self.activities
+                    .insert(id, Activity { scheduled: a, started: 0, cancel_requested: 0, earlier_request: 0 });
                 a.workflow_task_completed_event_id
             }
             E::ActivityTaskCancelRequestedEventAttributes(a) => {
-                self.activities.get_mut(&a.scheduled_event_id).ok_or(NOT_PENDING)?.cancel_requested = id;
+                let activity = self.activities.get_mut(&a.scheduled_event_id).ok_or(NOT_PENDING)?;
+                activity.earlier_request = std::mem::replace(&mut activity.cancel_requested, id);
                 a.workflow_task_completed_event_id
             }
             E::TimerStartedEventAttributes(a) => {
@@ -264,7 +268,12 @@ impl<'a> Replay<'a> {
             }
             E::ActivityTaskCanceledEventAttributes(a) => {
                 let activity = self.end_activity(a.scheduled_event_id, a.started_event_id)?;
-                same("its request", a.latest_cancel_requested_event_id, activity.cancel_requested)?;
+                // The end may have waited behind the workflow task that asked once more.
+                let requested = self.event(activity.cancel_requested).map(|(_, time)| time);
+                let has_waited = activity.earlier_request != 0 && requested.is_some_and(|it| time(event) <= it);
+                if !has_waited || a.latest_cancel_requested_event_id != activity.earlier_request {
+                    same("its request", a.latest_cancel_requested_event_id, activity.cancel_requested)?;
+                }
             }
             E::ActivityTaskTimedOutEventAttributes(a) => self.time_out_activity(a, time(event))?,
             E::TimerFiredEventAttributes(a) => require(self.timers.remove(&a.started_event_id).is_some(), PENDING)?,

@@ -48,20 +48,23 @@ fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
         return Ok(());
     }
     let winning = runs().filter(|run| run.execution.close().is_none_or(|close| !close.lost));
+    let branches = Vec::from_iter(loser.histories.all().iter().map(|history| {
+        let batches = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());
+        batches.flat_map(|batch| batch.iter()).collect::<Vec<_>>()
+    }));
+    // A branch on which the run came to its end has used its inputs.
+    let used = branches.iter().filter(|events| {
+        let end = events.last().and_then(|last| last.attributes.as_ref());
+        end.is_some_and(|it| closes_run(it) && !matches!(it, E::WorkflowExecutionTerminatedEventAttributes(_)))
+    });
     let known: BTreeSet<_> = winning
         .flat_map(|run| scene.events(run, EventId::FIRST).chain(&run.local.buffered))
+        .chain(used.flatten().copied())
         .filter_map(input)
         .collect();
-    for history in loser.histories.all() {
-        let batches = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());
-        let events: Vec<_> = batches.flat_map(|batch| batch.iter()).collect();
-        // A branch on which the run came to its end has used its inputs.
-        let was_used = events
-            .last()
-            .and_then(|last| last.attributes.as_ref())
-            .is_some_and(|it| closes_run(it) && !matches!(it, E::WorkflowExecutionTerminatedEventAttributes(_)));
+    for events in &branches {
         let is_there = |event: &&HistoryEvent| input(event).is_none_or(|it| known.contains(&it));
-        require(was_used || events.iter().all(is_there), "it has every signal and update")?;
+        require(events.iter().all(is_there), "it has every signal and update")?;
         for event in events.iter().filter(|_| current.run == loser.run) {
             let Some(E::NexusOperationCompletedEventAttributes(it)) = &event.attributes else { continue };
             require(

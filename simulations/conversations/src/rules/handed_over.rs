@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use replicator::{
     ids::NamespaceId,
-    io::{Call, HandoverProgress, Output, Report, Request},
+    io::{Call, HandoverProgress, Output, Report},
     namespace::{Namespace, Pause},
-    time::Timestamp,
     version::ClusterName,
     workflow::MutableState,
 };
@@ -16,7 +15,7 @@ use simulations::{
     trace::number,
 };
 
-use super::{Moment, Rule, Scene, Trouble, peers::is_level};
+use super::{Moment, Rule, Scene, Trouble, past::Asked, peers::is_level};
 use crate::stage::FIRST;
 
 #[derive(Default)]
@@ -79,7 +78,7 @@ impl Rule for HandedOver {
             }
             Moment::Said(Output::Reply(id, reply)) if reply.is_ok() => {
                 if let Some(asked) = scene.past.asked.get(id) {
-                    check_answer(scene, &asked.request, asked.time)?;
+                    check_answer(scene, asked)?;
                 }
             }
             Moment::Settled => {
@@ -144,13 +143,13 @@ fn has(scene: Scene<'_>, other: &ClusterName, run: &MutableState) -> bool {
 }
 
 /// A call has succeeded.
-fn check_answer(scene: Scene<'_>, request: &Request, asked: Timestamp) -> Verdict {
+fn check_answer(scene: Scene<'_>, Asked { request, time: asked, commits, .. }: &Asked) -> Verdict {
     let (here, is_write) = (
         scene.here(),
         matches!(request.call, Call::Start(_) | Call::Signal(_) | Call::Terminate(_) | Call::RequestCancel(_)),
     );
     let Some(record) = here.records.get(&request.workflow.namespace).filter(|_| is_write) else { return Ok(()) };
-    let is_later = scene.past.is_calm(asked, &[Trouble::Change, Trouble::Valve], 0);
+    let is_later = scene.past.is_calm(*asked, &[Trouble::Change, Trouble::Valve], 0);
     require(
         pause(scene, record).is_none() || !is_later || record.partner.is_some() || scene.past.had(&[Trouble::Valve]),
         "a write waits while the namespace is handed over",
@@ -159,7 +158,7 @@ fn check_answer(scene: Scene<'_>, request: &Request, asked: Timestamp) -> Verdic
         return Ok(());
     };
     // What was written later may be missing.
-    let is_last = scene.past.is_calm(asked, &[Trouble::Write], 0) && scene.past.asked.len() == 1;
+    let is_last = *commits <= 1 && scene.past.is_calm(*asked, &[Trouble::Write], 0) && scene.past.asked.len() == 1;
     require(
         !is_last
             || has(scene, partner, run)

@@ -39,7 +39,9 @@ impl Rule for Kept {
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         match *moment {
-            Moment::Answered(exchange) if exchange.is_alone && exchange.reply.is_ok() => check_call(scene, exchange),
+            Moment::Answered(exchange) if exchange.is_alone && exchange.reply.is_ok() && !is_repeated(exchange) => {
+                check_call(scene, exchange)
+            }
             Moment::Said(Output::Call(id, request)) => match (scene.here().state(&id.run), &**request) {
                 (Some(run), Request { call: Call::Errand(errand), .. }) => check_errand(scene, run, id.event, errand),
                 _ => Ok(()),
@@ -57,6 +59,11 @@ impl Rule for Kept {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether a run that is over knew a signal already. Then the current run has no event of it.
+fn is_repeated(exchange: &Exchange<'_>) -> bool {
+    matches!(exchange.call, Call::Signal(_)) && exchange.before.is_some_and(|run| !run.is_open())
 }
 
 /// A call, and the events that it has caused.

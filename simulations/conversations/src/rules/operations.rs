@@ -49,7 +49,9 @@ impl Rule for Operations {
                 else {
                     return Ok(());
                 };
-                if exchange.current.is_none_or(|current| current.run != before.run) {
+                // A run that outgrows its limits is terminated instead.
+                let is_too_long = before.is_open() && !after.is_open() && scene.past.had(&[Trouble::Setting]);
+                if is_too_long || exchange.current.is_none_or(|current| current.run != before.run) {
                     return Ok(());
                 }
                 let pending = before.operations.get(EventId(named.event_id));

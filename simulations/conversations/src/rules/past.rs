@@ -9,6 +9,7 @@ use std::{
 use replicator::{
     ids::{RunId, WorkflowKey},
     io::{Call, Failure, Reply, Request, RequestId},
+    task::{HistoryTask, TaskKind},
     time::Timestamp,
     workflow::MutableState,
 };
@@ -52,6 +53,8 @@ pub(crate) struct Past {
     pub(super) deleted: BTreeSet<WorkflowKey>,
     /// The clusters whose store was restored.
     pub(super) restored: BTreeSet<usize>,
+    /// When a valve first held something up or broke it.
+    first_valve: Option<Timestamp>,
     /// When each cluster was looked at, unless something has happened since.
     looked: BTreeMap<usize, Timestamp>,
 }
@@ -64,6 +67,8 @@ pub(super) struct Asked {
     before: Option<Arc<MutableState>>,
     /// How often its workflow was written since. More than once: something else happened, too.
     writes: usize,
+    /// The same, however long it has waited and whoever else has asked.
+    pub(super) commits: usize,
 }
 
 impl Past {
@@ -73,6 +78,12 @@ impl Past {
 
     pub(super) fn is_calm(&self, now: Timestamp, kinds: &[Trouble], millis: u64) -> bool {
         kinds.iter().filter_map(|kind| self.last.get(kind)).all(|last| *last + Duration::from_millis(millis) <= now)
+    }
+
+    /// For how many milliseconds a cluster may rest before it tries again. Rests grow while a fault lasts.
+    pub(super) fn longest_rest(&self) -> u64 {
+        let outage = self.last.get(&Trouble::Valve).zip(self.first_valve).map(|(last, first)| last.since(first));
+        if outage > Some(Duration::from_secs(20)) { 30_000 } else { 1_000 }
     }
 
     /// Answers whether the moment has any news.
@@ -102,20 +113,32 @@ impl Past {
                 });
                 let writes = if is_crowded || here.shard.is_writing() { 2 } else { 0 };
                 let before = here.run(&request.workflow, named(request)).cloned();
-                self.asked.insert(*id, Asked { at, request: (*request).clone(), time: now, before, writes });
+                self.asked
+                    .insert(*id, Asked { at, request: (*request).clone(), time: now, before, writes, commits: 0 });
                 None
             }
-            Moment::Committed(transaction, _) => transaction.runs.first().map(|write| {
-                let asked =
-                    self.asked.values_mut().filter(|it| it.at == at && it.request.workflow == write.run.workflow);
-                // Events of a peer are not what the request has caused.
-                let is_replicated =
-                    here.records.get(&write.run.workflow.namespace).is_some_and(|it| it.is_replicated());
-                let is_heard =
-                    is_replicated && !transaction.history.is_empty() && !is_decided_here(at, transaction, &write.run);
-                asked.for_each(|asked| asked.writes += if is_heard { 2 } else { 1 });
-                Trouble::Write
-            }),
+            Moment::Committed(transaction, _) => transaction
+                .runs
+                .first()
+                .map(|write| {
+                    let asked =
+                        self.asked.values_mut().filter(|it| it.at == at && it.request.workflow == write.run.workflow);
+                    // Events of a peer are not what the request has caused.
+                    let is_replicated =
+                        here.records.get(&write.run.workflow.namespace).is_some_and(|it| it.is_replicated());
+                    let is_heard = is_replicated
+                        && !transaction.history.is_empty()
+                        && !is_decided_here(at, transaction, &write.run);
+                    for asked in asked {
+                        asked.writes += if is_heard { 2 } else { 1 };
+                        asked.commits += 1;
+                    }
+                    Trouble::Write
+                })
+                .or_else(|| {
+                    let is_quarantined = |task: &HistoryTask| matches!(task.kind, TaskKind::Quarantined(_));
+                    transaction.tasks.iter().any(is_quarantined).then_some(Trouble::Write)
+                }),
             Moment::Changed => Some(Trouble::Change),
             Moment::Restored => {
                 self.restored.insert(at);
@@ -130,6 +153,7 @@ impl Past {
             }
             _ => None,
         };
+        self.first_valve = self.first_valve.or(is_stuck.then_some(now));
         let all = [trouble, is_stuck.then_some(Trouble::Valve), is_cut.then_some(Trouble::Cut)];
         self.last.extend(all.into_iter().flatten().map(|kind| (kind, now)));
         true

@@ -138,7 +138,7 @@ pub(super) fn is_level(scene: Scene<'_>, millis: u64) -> bool {
     let all = (0..scene.stage.clusters.len()).map(|at| Scene { at, ..scene });
     let is_whole = |other: Scene<'_>| other.is_well() && other.here().shard.quarantined().next().is_none();
     scene.is_calm(&[Write, Cut, Restart, Change], millis)
-        && scene.is_calm(&[Valve], millis + 1_000)
+        && scene.is_calm(&[Valve], millis + scene.past.longest_rest())
         && all.into_iter().all(is_whole)
 }
 

@@ -99,7 +99,9 @@ impl Rule for Reports {
                     {
                         self.happened.push(format!("{at} gives inputs to {:?}", Some(run.run.run)));
                     }
-                    if is_decided_here(at, transaction, &run.run) && run.lineage.resets().is_empty() {
+                    let record = scene.here().records.get(&run.run.workflow.namespace);
+                    let is_local = record.is_some_and(|record| !record.is_global);
+                    if (is_local || is_decided_here(at, transaction, &run.run)) && run.lineage.resets().is_empty() {
                         self.note_growth(scene, old, run);
                     }
                 }

@@ -8,6 +8,7 @@ use replicator::{
     io::{Frame, Output},
     shard::{Exposure, Standing},
     task::{Category, HistoryTask, ReplicationTask, TaskKind, TimerTask},
+    workflow::MutableState,
 };
 use simulations::checkers::verdict::{Verdict, require, same};
 
@@ -63,8 +64,12 @@ impl Rule for Status {
                     same("the cache", (cache.workflows, cache.bytes, cache.evicted), (0, 0, all))?;
                 }
                 let is_idle = scene.stage.callers.is_empty() && !scene.past.had(&[Trouble::Valve]);
+                // With a partner, a workflow stays while a worker has its task.
+                let is_worked_on =
+                    |run: &MutableState| run.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some());
+                let is_needed = scene.past.had(&[Trouble::Change]) && here.states().any(is_worked_on);
                 require(
-                    !is_idle || !self.cramped.contains(&scene.at) || cache.bytes == 0,
+                    !is_idle || is_needed || !self.cramped.contains(&scene.at) || cache.bytes == 0,
                     "the cache keeps its limit",
                 )?;
                 let rows = |kind: Category| {
