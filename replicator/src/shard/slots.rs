@@ -222,7 +222,7 @@ mod tests {
         let mut slots = of(4);
         slots.at(&key(0));
         slots.limit(2 * slots.weight() / 4);
-        slots.evict(usize::MAX);
+        slots.evict(usize::MAX, |_, _| false);
         assert_eq!(names(&slots), ["0", "3"]);
         assert_eq!(slots.evicted(), 2);
     }
@@ -236,11 +236,11 @@ mod tests {
         slots.at(&key(2));
         slots.at(&key(3));
         slots.limit(0);
-        slots.evict(2);
+        slots.evict(2, |_, _| false);
         assert_eq!(slots.evicted(), 0, "the two that were looked at wait");
-        slots.evict(2);
+        slots.evict(2, |_, _| false);
         assert_eq!(names(&slots), ["0", "1"]);
-        slots.evict(usize::MAX);
+        slots.evict(usize::MAX, |_, _| false);
         assert_eq!(names(&slots), ["0", "1"]);
         assert_eq!(slots.by_use.len(), 2);
     }
