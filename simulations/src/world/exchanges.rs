@@ -74,11 +74,13 @@ impl World {
         let named = here.state(&request.workflow, request.run).map(AsRef::as_ref);
         let after = before.and_then(|before| here.states.get(&before.run)).map(AsRef::as_ref).or(named);
         let record = |state: Option<&MutableState>| state.map(|state| (state.run.run, state.local.record));
+        // Its first write may only have ended a workflow task of another cluster. Others can share the second one.
+        let is_one_write = before.zip(after).is_none_or(|(old, new)| new.local.record.0 <= old.local.record.0 + 1);
         let exchange = Exchange {
             call: &request.call,
             reply,
             now: arrived.time,
-            is_alone: arrived.has_own_write || record(before) == record(named),
+            is_alone: arrived.has_own_write && is_one_write || record(before) == record(named),
             before,
             after,
             current: here.state(&request.workflow, None).map(AsRef::as_ref),
