@@ -1,8 +1,8 @@
 //! Tombstones of removed runs, so that late tasks of peers do not bring the runs back.
 //!
 //! Each run that a caller deleted leaves a tombstone. So does each run that retention removed, while another cluster may still
-//! have it open (`copies.rs` says which), or while peers' tasks of its workflow wait here or are sent once more. So does
-//! a run to which several clusters wrote.
+//! have it open (`copies.rs` says which), while peers' tasks of its workflow wait here, or while a connected cluster sends
+//! a full resend. So does a run to which several clusters wrote.
 //!
 //! A tombstone says how far the run had come. A peer's task that goes no further is late, and is dropped. One that
 //! goes further was written by a cluster that did not know of the deletion: then the whole run is fetched again, from its

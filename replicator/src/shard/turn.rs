@@ -503,7 +503,8 @@ impl Shard {
         let is_told = namespace.has_others_than(self.topology.current());
         let is_wanted = is_told && !matches!(why, Why::Retention(_));
         let waits_here = self.slots.get(&run.workflow).is_some_and(Slot::holds_arrivals);
-        let is_resent = self.seeds.is_wanted(run.workflow.namespace);
+        // A page that is under way may have been read before the run ended. A cluster that is away reads its pages later.
+        let is_resent = self.is_being_seeded(run.workflow.namespace);
         let comes_late = has_moved || waits_here || is_resent || self.quarantine.holds_of(&run.workflow);
         let may_come_back = !awaits.is_empty() || comes_late;
         if !is_wanted && (!may_come_back || planted(Defect::EndIsForgotten)) {

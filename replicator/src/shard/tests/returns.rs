@@ -298,6 +298,25 @@ fn only_runs_that_a_cluster_left_open_are_remembered() {
     assert_eq!(world.picture(B), Vec::<String>::new());
 }
 
+/// `b` disconnects before it has answered the first request for a full resend. That request waits for as long as `b` is away.
+#[test]
+fn a_full_resend_that_waits_for_its_cluster_causes_no_tombstones() {
+    let mut world = World::new(2);
+    world.is_wired = true;
+    reconnect(&mut world, A);
+    cut(&mut world, B);
+    assert_eq!(world.clusters[A].shard.seeding().count(), 1);
+    world.write_another(A);
+    for _ in 0..5 {
+        world.start(A, 0);
+        world.terminate(A);
+    }
+    world.tick_far(LONG_AFTER);
+    assert_eq!((world.picture(A), tombstones(&world, A)), (Vec::new(), 0));
+    come_back(&mut world, A, Kept::Tasks);
+    assert_eq!(world.picture(B), Vec::<String>::new());
+}
+
 /// `a` began a workflow, `b` took over and finished it, and both removed its runs. Then `a` sends its old tasks again,
 /// because it does not know how far `b` had acknowledged them.
 #[test]
