@@ -231,9 +231,14 @@ impl Shard {
                     // Fetched events are needed for something that is not late.
                     let is_news = !matches!(arrival.how, How::Fetched(_));
                     if is_news && arrival.incoming.forget_deleted(is_here, is_late) {
-                        // Another run that followed it goes on.
-                        let was_last = self.tombstones.was_last(key, arrival.incoming.run.run);
-                        if was_last && (turn.mode == Mode::Own || receive::outlives(&mut draft, &arrival.incoming)) {
+                        let (incoming, is_own) = (&arrival.incoming, turn.mode == Mode::Own);
+                        // Another run that followed it goes on, whether that was here or at the peer.
+                        let was_last = self.tombstones.was_last(key, incoming.run.run);
+                        if was_last && (is_own || receive::outlives(&mut draft, incoming))
+                            || incoming
+                                .successor()
+                                .is_some_and(|next| is_own || receive::follow(&mut draft, next).is_some())
+                        {
                             turn.stop = Some(Stop::AfterWrite(Work::Incoming(arrival)));
                             break;
                         }

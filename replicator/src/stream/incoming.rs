@@ -161,6 +161,13 @@ impl Incoming {
         }
     }
 
+    /// The run that followed a removed one at the peer.
+    #[must_use]
+    pub fn successor(&self) -> Option<RunId> {
+        let IncomingKind::Deletion { removal, .. } = &self.kind else { return None };
+        removal.as_ref()?.successor
+    }
+
     /// Leave out events of runs that were removed here and had come at least as far. The run that the removed one started
     /// stays, and what is left is about that one. Answers whether nothing is left.
     #[must_use]

@@ -94,9 +94,7 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
         IncomingKind::Deletion { is_gone: true, .. } if !draft.runs.contains_key(&id) => Received::Duplicate,
         IncomingKind::Deletion { removal, .. } => match removal.as_deref() {
             Some(removal) if removal.is_over => receive_end(draft, id, removal),
-            Some(removal) if !draft.runs.contains_key(&id) => {
-                supersede(draft, id, removal.last().version).unwrap_or_else(|| Received::Deleted(removal.clone()))
-            }
+            Some(removal) if !draft.runs.contains_key(&id) => remove(draft, id, removal),
             removal => receive_deletion(draft, id, removal),
         },
         IncomingKind::Reference { versions, last, new_run } => {
@@ -153,11 +151,11 @@ fn ask_children(draft: &mut Draft<'_>, id: RunId) {
 ///
 /// A peer may not say how far the run had come. Then the deletion only counts for a closed run whose namespace is not
 /// active here.
-fn receive_deletion(draft: &Draft<'_>, id: RunId, removal: Option<&Removal>) -> Received {
+fn receive_deletion(draft: &mut Draft<'_>, id: RunId, removal: Option<&Removal>) -> Received {
     let run = draft.runs.get(&id);
     let here = run.map(|run| run.state.histories.current().versions.last());
     match (removal, run.zip(here)) {
-        (Some(removal), Some((_, here))) if removal.covers(here) => Received::Deleted(removal.clone()),
+        (Some(removal), Some((_, here))) if removal.covers(here) => remove(draft, id, removal),
         (None, Some((run, here))) if !run.state.is_open() && draft.require_active().is_err() => {
             Received::Deleted(Removal::after(here))
         }
@@ -186,13 +184,20 @@ fn receive_end(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received 
         };
     }
     if shared == Some(last) || !draft.topology.is_mine(last.version) || draft.recovers {
-        return Received::Deleted(removal.clone());
+        return remove(draft, id, removal);
     }
     if run.changes.is_touched() {
         return Received::Later;
     }
     placement::end_outlived(draft, id, version, shared);
     Received::Later
+}
+
+/// Remove a run as a peer did. It may have come further there than here, and have won over the current run.
+fn remove(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received {
+    let may_have_won = removal.successor.is_none() && *draft.current != Some(id);
+    let first = may_have_won.then(|| supersede(draft, id, removal.last().version)).flatten();
+    first.unwrap_or_else(|| Received::Deleted(removal.clone()))
 }
 
 /// A task of a run that was removed here. If another cluster went on with that run, under a newer version than that of the
@@ -216,7 +221,7 @@ fn supersede(draft: &mut Draft<'_>, id: RunId, version: FailoverVersion) -> Opti
 
 /// A removed run that is not here was followed by this one. The current run here may have had another end elsewhere, before
 /// both. Then the follower takes its place. Answers what to do first, if anything.
-fn follow(draft: &mut Draft<'_>, successor: RunId) -> Option<Received> {
+pub fn follow(draft: &mut Draft<'_>, successor: RunId) -> Option<Received> {
     let is_touched = |run: &RunId| draft.runs.get(run).is_some_and(|run| run.changes.is_touched());
     let waits = draft.current.iter().chain([&successor]).any(is_touched);
     (waits || placement::follow_outlived(draft, successor)).then_some(Received::Later)
