@@ -143,6 +143,8 @@ impl Shard {
             }
             self.offer_all(now, namespace.id);
         }
+        // A stream may have opened before the record said who had left.
+        self.remind_of_rejoined();
         let parked = self.slots.iter().filter(|(_, slot)| !slot.parked.is_empty()).map(|(key, _)| key.clone());
         for key in parked.collect::<Vec<_>>() {
             self.advance(now, &key);
