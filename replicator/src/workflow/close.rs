@@ -247,7 +247,7 @@ impl Closed {
 
         let expected = (!changes.created).then_some(state.local.record);
         state.local.record = RecordVersion(state.local.record.0 + 1);
-        state.local.state_transitions += i64::from(!changes.uncounted);
+        state.local.state_transitions += i64::from(!changes.uncounted || !changes.batches.is_empty());
         let change = put(state, changes.created);
         run.stored.note(&change);
         self.runs.push(RunWrite { run: state.run.clone(), expected, change });
