@@ -204,9 +204,8 @@ fn doubt_children(draft: &mut Draft<'_>, owed: &[Debt], current: Option<RunId>) 
     let stretches = owed.iter().filter_map(|debt| draft.read.get(&debt.stretch));
     let events = stretches.flatten().flat_map(|batch| batch.events());
     for (initiated, news) in events.filter_map(|event| event::of_tie(event.attributes.as_ref()?)) {
-        if news == TieNews::ChildClosed && run.state.ties.doubt(initiated) {
-            run.changes.uncounted |= !run.changes.is_touched();
-            run.changes.changed = true;
+        if news == TieNews::ChildClosed {
+            run.doubt_child(initiated);
         }
     }
 }

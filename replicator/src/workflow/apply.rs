@@ -262,11 +262,13 @@ impl MutableState {
         })
     }
 
-    /// Whether the run is over for its parent, or for the schedule that began it.
+    /// Whether the run is over for its parent, or for the schedule that began it. A parent also hears that its child has
+    /// lost: the winner may be somebody else's, and never tell it.
     fn is_reported(&self, closed: &Attributes) -> bool {
-        let start = &self.execution.start.attributes;
-        let is_awaited = start.parent_workflow_execution.is_some() || self.scheduled_by().is_some();
-        is_awaited && !planted(Defect::ParentIsNotTold) && self.is_last(closed)
+        let is_child = self.execution.start.attributes.parent_workflow_execution.is_some();
+        let has_lost = is_child && self.execution.close().is_some_and(|close| close.lost);
+        let is_awaited = is_child || self.scheduled_by().is_some();
+        is_awaited && !planted(Defect::ParentIsNotTold) && (self.is_last(closed) || has_lost)
     }
 
     /// Whether this event has closed the run, and no other run goes on with it.

@@ -143,7 +143,8 @@ pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &T
             let start = &state.execution.start;
             let closed = ChildClosed {
                 initiated_event_id: start.attributes.parent_initiated_event_id,
-                event: Some(closed.as_ref().clone()),
+                // The end of a run that lost is not that of the child. Without one, the parent asks what became of it.
+                event: state.execution.close().is_none_or(|close| !close.lost).then(|| closed.as_ref().clone()),
                 workflow_type: start.attributes.workflow_type.clone(),
                 first_run_id: start.first_run.to_string(),
                 initiated_event_version: start.attributes.parent_initiated_event_version,
@@ -245,6 +246,14 @@ pub fn conclude(draft: &mut Draft<'_>, run: RunId, event: EventId, was_left: boo
 }
 
 impl Run {
+    /// A child may be over, and may never tell: ask it.
+    pub(crate) fn doubt_child(&mut self, initiated: EventId) {
+        if self.state.ties.doubt(initiated) {
+            self.changes.uncounted |= !self.changes.is_touched();
+            self.changes.changed = true;
+        }
+    }
+
     /// A child will tell of its end, if it has not.
     fn be_sure_of_child(&mut self, initiated: EventId) {
         if let Some(Tie { what: What::Child(child), .. }) = self.state.ties.table.get_mut(&initiated) {

@@ -147,12 +147,13 @@ fn close_child(draft: &mut Draft<'_>, from: &Sender, wanted: CloseChild) -> Resu
 fn tell_again(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result<Handled, Failure> {
     let done = Ok(Handled::Answered(Response::Done));
     let mut last = find::run(draft, request)?;
-    if !is_parent(&draft.runs[&last].state, from) {
-        return Err(find::missing(request));
-    }
     let mut passed = BTreeSet::new();
     let close = loop {
         let state = &draft.runs[&last].state;
+        // Somebody else's run may have won.
+        if !is_parent(state, from) {
+            return Err(find::missing(request));
+        }
         let Some(close) = state.execution.close() else { return done };
         passed.insert(last);
         // If the run is the current one, its reset has lost.
@@ -169,9 +170,10 @@ fn tell_again(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result
         last = next;
     };
     let run = draft.runs.get_mut(&last).expect("it was looked at");
-    // Somebody else's run may have won.
-    if !is_parent(&run.state, from) {
-        return Err(find::missing(request));
+    if close.lost {
+        // The winner is gone, or has not reached this cluster yet.
+        let is_coming = *draft.current == Some(last) && run.state.local.gave_way.is_none();
+        return if is_coming { done } else { Err(find::missing(request)) };
     }
     if run.state.ties.table.get(&close.event).is_some() {
         return done;
@@ -221,6 +223,10 @@ fn child_closed(
     let Some((run, initiated)) = named.into_iter().chain(*draft.current).find_map(waiting) else {
         return Ok(Response::Done);
     };
+    if closed.event.is_none() {
+        draft.runs.get_mut(&run).expect("the run is loaded").doubt_child(initiated);
+        return Ok(Response::Done);
+    }
     let mut transition = draft.transition(run).expect("the run is loaded");
     // After a reset it is another run than the one that the child was told of.
     failover::on_version_change(&mut transition);
