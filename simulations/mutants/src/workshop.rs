@@ -112,9 +112,7 @@ impl Workshop {
             if errors.is_empty() {
                 return Ok(left);
             }
-            let guilty = errors.iter().flat_map(|error| &error.places);
-            let guilty = guilty.filter_map(|(file, at)| woven.get(file.as_path())?.at(*at));
-            let guilty: BTreeSet<u32> = guilty.collect();
+            let guilty: BTreeSet<u32> = errors.iter().filter_map(|error| error.mutant(&woven)).collect();
             if guilty.is_empty() {
                 let texts: Vec<_> = errors.iter().map(|error| error.text.as_str()).collect();
                 bail!("the copy of the core does not compile\n{}", texts.join("\n"));
@@ -201,13 +199,19 @@ impl CompileError {
         if message["level"] != "error" {
             return None;
         }
-        let spans = message["spans"].as_array()?.iter().filter(|span| span["is_primary"] == true);
+        let mut spans = Vec::from_iter(message["spans"].as_array()?);
+        spans.sort_by_key(|span| span["is_primary"] != true);
         let place = |span: &Value| {
             let at = usize::try_from(span["byte_start"].as_u64()?).ok()?;
             Some((PathBuf::from(span["file_name"].as_str()?), at))
         };
         let text = message["rendered"].as_str().unwrap_or_default().to_owned();
-        Some(Self { places: spans.filter_map(place).collect(), text })
+        Some(Self { places: spans.into_iter().filter_map(place).collect(), text })
+    }
+
+    /// The mutant that causes it. The compiler may blame other code: a mutant moves a value, which that code uses later.
+    fn mutant(&self, woven: &BTreeMap<&Path, Woven>) -> Option<u32> {
+        self.places.iter().find_map(|(file, at)| woven.get(file.as_path())?.at(*at))
     }
 }
 
@@ -220,3 +224,22 @@ fn program(messages: &[Value], target: &str) -> anyhow::Result<PathBuf> {
 
 /// The folder of the core.
 const CORE: &str = "replicator";
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_error_is_that_of_the_mutant_which_the_compiler_blames_or_else_mentions() {
+        let woven = Woven { text: String::new(), places: vec![(1, 10..20), (2, 30..40)] };
+        let woven = BTreeMap::from([(Path::new("a.rs"), woven)]);
+        let mutant = |mentioned: usize, blamed: usize| {
+            let span = |at, is_primary| json!({"file_name": "a.rs", "byte_start": at, "is_primary": is_primary});
+            let spans = [span(mentioned, false), span(blamed, true)];
+            CompileError::of(&json!({"message": {"level": "error", "spans": spans}}))?.mutant(&woven)
+        };
+        assert_eq!([mutant(15, 35), mutant(15, 50), mutant(0, 50)], [Some(2), Some(1), None]);
+    }
+}
