@@ -50,7 +50,16 @@ fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
                 "its workflow task will time out",
             )?;
         }
-        Some((_, None)) => require(tasks.workflow_task.is_some(), "its workflow task is offered")?,
+        Some((task, None)) => {
+            require(tasks.workflow_task.is_some(), "its workflow task is offered")?;
+            if let Some(sticky) = state.local.sticky.as_ref().filter(|_| task.sticky) {
+                let timer = tasks.workflow_task_schedule_to_start.map(|task| task.key);
+                require(
+                    is_by(timer, task.scheduled_time + sticky.schedule_to_start),
+                    "other workers will get its task",
+                )?;
+            }
+        }
         None => require(
             replay.news <= replay.seen || replay.is_paused || is_by(tasks.backoff, replay.began.1),
             "a worker will see its last events",

@@ -7,6 +7,7 @@ use proto::{
             QueryRejectCondition, UpdateWorkflowExecutionLifecycleStage as Stage, WorkflowExecutionStatus as Status,
         },
         history::v1::history_event::Attributes as E,
+        workflow::v1::versioning_override::Override,
         workflowservice::v1::UpdateWorkflowExecutionRequest,
     },
 };
@@ -91,11 +92,22 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 return exchange.succeeds(false).map(drop);
             };
             let Ok(Response::Options(told)) = reply else {
-                return require(paths.iter().any(is_of_version), "proper options are taken");
+                let kind = given.versioning_override.as_ref().map(|it| it.r#override.as_ref());
+                let is_plain = matches!(kind, None | Some(Some(Override::AutoUpgrade(true))));
+                return require(paths.iter().any(is_of_version) && !is_plain, "proper options are taken");
             };
             let priority = filled::masked(before.priority(), given.priority.as_ref(), paths);
             let has = [told.priority.as_ref(), after.priority()].map(|priority| priority.cloned().unwrap_or_default());
+            let is_same =
+                priority == before.priority().cloned().unwrap_or_default() && before.local.buffered.is_empty();
             same("its priority", has, [priority.clone(), priority])?;
+            let had = before.execution.versioning.as_ref().and_then(|it| it.overridden.as_ref());
+            if before.local.buffered.is_empty() && !paths.iter().any(is_of_version) {
+                same("its override", told.versioning_override.as_ref(), had)?;
+            }
+            if is_same && told.versioning_override.as_ref() == had {
+                same("its events", exchange.events(after).count(), exchange.events(before).count())?;
+            }
             require(
                 !paths.iter().any(is_of_version)
                     || told.versioning_override.is_some() == given.versioning_override.is_some(),

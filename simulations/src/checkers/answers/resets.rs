@@ -10,6 +10,7 @@ use proto::temporal::api::{
     workflowservice::v1::ResetWorkflowExecutionRequest as Reset,
 };
 use replicator::{
+    history::event::of_tie,
     io::{Call, Response},
     workflow::MutableState,
 };
@@ -24,6 +25,14 @@ use crate::checkers::{
 /// `base`: the run that was meant, as it is now.
 pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verdict {
     let (Call::Reset(wanted), Some(before)) = (exchange.call, exchange.before) else { return Ok(()) };
+    if let Ok(Response::Reset(told)) = exchange.reply
+        && exchange.is_alone
+        && !wanted.request_id.is_empty()
+        && before.reset_request_id == wanted.request_id
+        && runs(before)
+    {
+        return same("the run of a reset that is repeated", &told.run_id, &before.run.run.to_string());
+    }
     if 1 < base.histories.all().len() {
         return Ok(());
     }
@@ -60,7 +69,18 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
     require(replay.task.is_some() || is_repeated, "a workflow task is pending where it begins")?;
     // Another call may have ended it in the same write.
     require(new.workflow_task.pending.is_some() || new.is_paused() || !runs(new), "a worker will go on with it")?;
+    check_ties(exchange, wanted, base, new)?;
     check_inputs(exchange, wanted, base, new)
+}
+
+/// What other workflows have answered since reaches the new run at once, in its order.
+fn check_ties<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableState, new: &'a MutableState) -> Verdict {
+    let finish = wanted.workflow_task_finish_event_id;
+    let news = |state| {
+        let later = exchange.events(state).skip(finish as usize - 1);
+        Vec::from_iter(later.filter_map(of_tie).filter(|(begun, _)| begun.0 < finish))
+    };
+    require(!exchange.is_alone || news(new).starts_with(&news(base)), "it hears what other workflows have answered")
 }
 
 fn check_inputs<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableState, new: &'a MutableState) -> Verdict {

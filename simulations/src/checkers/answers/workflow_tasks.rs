@@ -169,11 +169,8 @@ fn check_completion<'a>(
     same("whether the run goes on", runs(after), !closes)?;
     same("its signals", exchange.signals(after).count(), exchange.signals(before).count())?;
     require(next.is_none() || completion.return_new_workflow_task, "only a worker that asks gets the next task")?;
+    same("whether the task is forgotten", reset_to.is_some(), leaves_nothing(claim, completion, before))?;
     if let Some(event) = reset_to {
-        require(
-            completion.commands.is_empty() && before.next_event_id() == claim.scheduled,
-            "only a task without events and commands is forgotten",
-        )?;
         return same("where the worker goes back to", *event, before.workflow_task.last_completed_started);
     }
     require(
@@ -208,6 +205,18 @@ fn check_completion<'a>(
     completion.commands.iter().filter(|command| !rejects(command)).try_for_each(|command| {
         commands::check(command, events.next().ok_or("a command has no event")?, after, exchange.current)
     })
+}
+
+/// Whether a task has no events, its worker only rejects updates, and can forget what it was shown with the task.
+fn leaves_nothing(claim: &TaskClaim, completion: &RespondWorkflowTaskCompletedRequest, before: &MutableState) -> bool {
+    let (completed, mut messages) = (before.workflow_task.last_completed.0, completion.messages.iter());
+    let can_forget = completion.capabilities.is_some_and(|can| can.discard_speculative_workflow_task_with_events);
+    (claim.attempt, claim.scheduled) == (1, before.next_event_id())
+        && completion.commands.is_empty()
+        && !completion.force_create_new_workflow_task
+        && messages.all(|it| it.body.as_ref().is_some_and(|body| body.type_url.ends_with("Rejection")))
+        && 0 < completed
+        && claim.scheduled.0 - completed - 1 <= if can_forget { 10 } else { 0 }
 }
 
 /// A refusal has a reason. It fails the task, so that another one can follow; only too many bytes end the run.
