@@ -159,7 +159,7 @@ const SPELLS: [(&str, &str); 25] = [
     ("at b back-up", "at b restore & wait 1s"),
     ("approach b & namespace stop b 1 5s", "wait 200ms & namespace switch b 1 1s"),
     ("namespace stop b 1 5s", "wait 4s & namespace release"),
-    ("namespace pair b", "wait 1s & namespace pair"),
+    ("namespace pair b & given confirmation", "given confirmation & wait 1s & given confirmation & namespace pair"),
 ];
 /// So many of the first need a workflow.
 const FOR_WORKFLOWS: usize = 5;

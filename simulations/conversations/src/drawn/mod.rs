@@ -4,6 +4,7 @@
 //! agree in the end. Until a namespace moves, no fault may change an answer.
 
 mod garnish;
+mod handover;
 mod mix;
 
 use std::{sync::LazyLock, time::Duration};
@@ -46,7 +47,8 @@ pub fn of_seed(seed: u64, keeps_lines: bool) -> Outcome {
     for (says, sees) in judged.iter().flatten() {
         trace.note(BEGIN, Place::World, "step", None, format_args!("{says}: {sees}"));
     }
-    let finding = judged.err().map(|wrong| Finding::of_all(shrink(turns, wrong, judge).to_string()));
+    let wrong = judged.err().map(|wrong| shrink(turns, wrong, judge).to_string());
+    let finding = wrong.or_else(|| handover::play(&mut random).err()).map(Finding::of_all);
     Outcome {
         violation: finding.map(|finding| Violation { at: Duration::ZERO, promise: PROMISE, finding }),
         coverage: Coverage::default(),
@@ -114,7 +116,7 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
                 lines.extend(say(&mut speakers, says));
             }
             if let Some(complaint) = lines.iter().find(|line| COMPLAINTS.iter().any(|words| line.contains(words)))
-                && !had(&speakers, &[Trouble::Forgery, Trouble::Valve])
+                && !may_complain(&speakers)
             {
                 return Err(format!("a cluster complains: {complaint}"));
             }
@@ -154,6 +156,13 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
         }),
         None => Ok(transcript),
     }
+}
+
+/// Whether a step has forged something, or has kept a cluster from reading.
+fn may_complain(speakers: &Speakers) -> bool {
+    let reads = ["branches", "fetches", "runs", "workflows"];
+    had(speakers, &[Trouble::Forgery])
+        || speakers.stage.rules.as_ref().is_some_and(|it| it.borrow().past.touched(&reads))
 }
 
 fn had(speakers: &Speakers, kinds: &[Trouble]) -> bool {

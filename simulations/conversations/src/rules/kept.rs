@@ -108,6 +108,8 @@ fn check_call<'a>(scene: Scene<'a>, exchange: &Exchange<'a>) -> Verdict {
         )),
         Call::StartActivityExecution(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionStarted, "retry_policy"),
         Call::StartOperation(it) => starts(Fields::of(&**it)),
+        Call::TerminateActivityExecution(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionTerminated, ""),
+        Call::TerminateOperation(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionTerminated, ""),
         Call::CreateSchedule(it) => starts(Fields::of(&**it)),
         Call::Signal(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionSignaled, ""),
         Call::RequestCancel(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionCancelRequested, "reason>cause"),

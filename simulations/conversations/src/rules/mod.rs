@@ -4,6 +4,8 @@
 
 mod past;
 
+mod backlogs;
+mod calls;
 mod checked;
 mod complete;
 mod conflicts;
@@ -11,17 +13,25 @@ mod due;
 mod family;
 mod fields;
 mod handed_over;
+mod heirs;
 mod kept;
 mod namespaces;
 mod offers;
+mod once;
 mod operations;
+mod partners;
 mod peers;
+mod quarantines;
 mod recoveries;
+mod removals;
 mod reports;
+mod resends;
 mod rest;
+mod sent;
 mod standalone;
 mod status;
 mod waiting;
+mod writes;
 
 use std::sync::Arc;
 
@@ -30,6 +40,7 @@ use replicator::{
     ids::{EventId, NamespaceId},
     io::{Delivery, OutboundId, Output, Request, RequestId, Transaction},
     namespace::Namespace,
+    shard::Confirmation,
     workflow::MutableState,
 };
 use simulations::checkers::{Exchange, verdict::Verdict};
@@ -54,6 +65,8 @@ pub(crate) enum Moment<'a> {
     Delivered(&'a OutboundId, &'a Delivery),
     /// An operator or a peer wants a namespace to change.
     Wished(&'a Wish<'a>),
+    /// A shard says how the writes of a namespace are confirmed.
+    Confirms(NamespaceId, &'a Confirmation),
     /// The record of a namespace has changed.
     Changed,
     /// The store is that of a backup.
@@ -92,23 +105,33 @@ pub(crate) struct Rules {
 impl Rules {
     pub(crate) fn new() -> Self {
         let all: Vec<Box<dyn Rule>> = vec![
+            Box::new(backlogs::Backlogs::default()),
+            Box::new(calls::Calls::default()),
             Box::new(checked::Checked::new()),
             Box::new(complete::Complete),
             Box::new(conflicts::Conflicts),
             Box::new(due::Due),
             Box::new(family::Family),
             Box::new(handed_over::HandedOver::default()),
+            Box::new(heirs::Heirs),
             Box::new(kept::Kept),
             Box::new(namespaces::Namespaces),
             Box::new(offers::Offers::default()),
+            Box::new(once::Once::default()),
             Box::new(operations::Operations::default()),
+            Box::new(partners::Partners::default()),
             Box::new(peers::Peers::default()),
+            Box::new(quarantines::Quarantines::default()),
             Box::new(recoveries::Recoveries),
+            Box::new(removals::Removals::default()),
             Box::new(reports::Reports::default()),
+            Box::new(resends::Resends::default()),
             Box::new(rest::Rest::default()),
+            Box::new(sent::Sent::default()),
             Box::new(standalone::Standalone::default()),
             Box::new(status::Status::default()),
             Box::new(waiting::Waiting::default()),
+            Box::new(writes::Writes),
         ];
         Self { past: Past::default(), all }
     }
@@ -147,6 +170,22 @@ impl<'a> Scene<'a> {
         self.here().shard.is_ready() && !self.here().shard.is_recovering() && self.is_calm(&[Trouble::Valve], 500)
     }
 
+    /// Whether the cluster knows a namespace to be active in it.
+    fn is_active(self, namespace: NamespaceId) -> bool {
+        let here = self.here();
+        here.records.get(&namespace).is_some_and(|record| record.is_active_in(here.federation.topology.current()))
+    }
+
+    /// The runs that a transaction has written and not removed: as they were, unless they are new, and as they are.
+    fn written(
+        self,
+        transaction: &'a Transaction,
+        before: &'a [Arc<MutableState>],
+    ) -> impl Iterator<Item = (Option<&'a MutableState>, &'a MutableState)> {
+        let runs = transaction.runs.iter().filter_map(move |write| self.here().state(&write.run));
+        runs.map(|run| (before.iter().find(|old| old.run == run.run).map(AsRef::as_ref), run.as_ref()))
+    }
+
     /// The record of a namespace, if the cluster decides for it at this moment.
     fn deciding(self, namespace: NamespaceId) -> Option<&'a Namespace> {
         let (here, now) = (self.here(), self.stage.now);
@@ -173,4 +212,9 @@ impl<'a> Scene<'a> {
         let all = simulations::checkers::history(run, &self.here().store);
         all.into_iter().filter(move |event| first.0 <= event.event_id)
     }
+}
+
+/// Whether a worker has the workflow task of a run.
+fn is_worked_on(run: &MutableState) -> bool {
+    run.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some())
 }

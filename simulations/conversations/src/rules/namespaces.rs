@@ -10,8 +10,14 @@ use proto::temporal::{
     server::api::replication::v1::NamespaceTaskAttributes,
 };
 use replicator::{
-    namespace::{Archival, Change, Namespace, NamespaceState, Refusal, archival::Offer, replication::describe},
+    namespace::{
+        Archival, Change, Namespace, NamespaceState, Refusal,
+        archival::Offer,
+        collision::{self, Held},
+        replication::describe,
+    },
     time::duration,
+    version::ClusterName,
 };
 use simulations::checkers::verdict::{Verdict, require, same};
 
@@ -58,10 +64,16 @@ impl Rule for Namespaces {
             require(new.failover_history.len() <= 10, "it remembers ten failovers")?;
             require(old.state != NamespaceState::Deleted || new.state == old.state, "it stays deleted")?;
         }
+        change.map_or(Ok(()), |change| check_names(scene, *old, &change.namespace))?;
         match (what, old) {
             (Wanted::Register(wanted), _) => check_register(scene, wanted, change),
             (Wanted::Update(wanted), Some(old)) => check_update(scene, old, wanted, change),
             (Wanted::Merge(theirs), Some(old)) if decided.is_ok() => check_merge(old, theirs, change),
+            (Wanted::Merge(theirs), Some(old)) if !scene.past.had(&[Trouble::Hearsay]) => {
+                let info = theirs.info.clone().unwrap_or_default();
+                let is_removed = old.is_removed() || info.state().as_str_name().ends_with("DELETED");
+                require(info.name != old.name && !is_removed, "a peer's record of the same namespace is taken")
+            }
             (Wanted::Other(verb, rest), Some(old)) => check_other(scene, old, verb, rest, change),
             _ => Ok(()),
         }
@@ -72,7 +84,7 @@ impl Rule for Namespaces {
 fn check_agreed(scene: Scene<'_>) -> Verdict {
     let is_public = |it: &&Namespace| {
         it.is_replicated()
-            && it.state != NamespaceState::Deleted
+            && (it.state != NamespaceState::Deleted || it.is_removed())
             && !scene.past.had(&[Trouble::Hearsay, Trouble::Restore])
     };
     for ours in scene
@@ -97,6 +109,26 @@ fn check_agreed(scene: Scene<'_>) -> Verdict {
             };
             same("its record elsewhere", told(theirs), told(ours))?;
         }
+    }
+    Ok(())
+}
+
+/// Before a change, the clusters are asked that get the namespace or become active. Two namespaces of one name collide if one
+/// is shared with the cluster of the other.
+fn check_names(scene: Scene<'_>, old: Option<&Namespace>, new: &Namespace) -> Verdict {
+    let me = scene.here().federation.topology.current();
+    let had = |cluster: &ClusterName| old.is_some_and(|old| old.is_global && old.is_on(cluster));
+    let takes_over = |cluster: &ClusterName| new.active == *cluster && old.is_some_and(|old| old.active != *cluster);
+    let asked =
+        new.members().filter(|cluster| new.is_global && *cluster != me && (!had(cluster) || takes_over(cluster)));
+    same("the clusters that are asked", collision::concerned(old, new, me), asked.cloned().collect())?;
+    for other in &scene.stage.clusters {
+        let by = other.federation.topology.current();
+        let Some(theirs) = other.records.values().find(|it| it.name == new.name && by != me) else { continue };
+        let held = Held::of_answer(&describe(theirs), by).ok_or("a cluster cannot read another one's record")?;
+        let meet = new.is_global && new.is_on(by) || theirs.is_global && theirs.is_on(me);
+        let collides = collision::between(&new.name, &Held::of(new, me), &held).is_some();
+        same("whether the names collide", collides, theirs.id != new.id && meet)?;
     }
     Ok(())
 }
@@ -179,7 +211,11 @@ fn check_register(scene: Scene<'_>, wanted: &RegisterNamespaceRequest, change: O
         federation.topology.id_of(&new.active).filter(|_| new.is_global),
     )?;
     same("whether peers are told", change.publish.is_some(), new.is_global && 1 < new.clusters.len())?;
-    same("its record", new, &Namespace { id: new.id, failover_version: new.failover_version, ..should })
+    same(
+        "its record",
+        new,
+        &Namespace { id: new.id, failover_version: new.failover_version, config_version: 0, ..should },
+    )
 }
 
 fn check_update(
@@ -342,7 +378,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
                 || was.config != is.config
                 || old.clusters != new.clusters
                 || old.config_version < new.config_version)
-            || new.state == NamespaceState::Deleted,
+            || new.state == NamespaceState::Deleted && (!new.is_removed() || old.config_version == new.config_version),
         "new settings are passed on",
     )
 }
@@ -384,6 +420,17 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
             )?;
             (is_new, old.active.as_str(), old.is_replicated())
         }
+        ("deprecate", _) => {
+            let federation = &scene.here().federation;
+            let may = federation.is_master || !federation.global_namespaces;
+            require(change.is_none() || may, "only the master deprecates")?;
+            let new = change.map(|it| (it.namespace.state, it.namespace.config_version));
+            let is_usual = may && old.state == NamespaceState::Registered && pause.is_none();
+            return require(
+                !is_usual || new == Some((NamespaceState::Deprecated, old.config_version + 1)),
+                "it is deprecated",
+            );
+        }
         ("add-attributes", _) => {
             let names = words.iter().filter_map(|word| Some(word.split_once('=')?.0.trim_matches('\'')));
             let has = |name: &str| {
@@ -420,9 +467,7 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
 }
 
 /// The clusters that a request names, each once. `None`: it names no cluster.
-fn distinct(
-    named: &[proto::temporal::api::replication::v1::ClusterReplicationConfig],
-) -> Option<Vec<replicator::version::ClusterName>> {
+fn distinct(named: &[proto::temporal::api::replication::v1::ClusterReplicationConfig]) -> Option<Vec<ClusterName>> {
     let mut seen = BTreeSet::new();
     let names = named.iter().map(|it| it.cluster_name.as_str()).filter(|name| seen.insert(*name));
     Some(names.map(Into::into).collect::<Vec<_>>()).filter(|names| !names.is_empty())

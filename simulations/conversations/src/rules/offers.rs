@@ -80,12 +80,21 @@ impl Rule for Offers {
 
 impl Offers {
     fn check_made(&self, scene: Scene<'_>, run: &MutableState) -> Verdict {
+        let mut offers = scene.here().offers.values().filter(|offer| offer.run == run.run);
+        if let Some(offer) = offers.find(|offer| matches!(offer.queue, DispatchQueue::Sticky(..)))
+            && let Some(sticky) = run.local.sticky.as_ref().filter(|_| !scene.past.had(&[Trouble::Valve]))
+        {
+            let end = offer.scheduled_time + sticky.schedule_to_start;
+            require(scene.stage.now < end, "a task waits for one worker only as long as that has asked")?;
+        }
         let check = |scheduled, attempt, queue, own: Option<&Activity>| {
             let offer = self
                 .made
                 .get(&(scene.at, run.run.clone(), scheduled))
                 .ok_or(format!("task {scheduled} is not offered"))?;
             same("its attempt", offer.attempt, attempt)?;
+            let since = run.lineage.begin(run.run.run).map(|reset| reset.time);
+            require(since.is_none_or(|since| since <= offer.scheduled_time), "a reset schedules it anew")?;
             // A worker that lets go of a run may still be offered its task.
             require(
                 offer.queue == queue

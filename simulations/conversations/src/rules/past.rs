@@ -53,6 +53,8 @@ pub(crate) struct Past {
     pub(super) deleted: BTreeSet<WorkflowKey>,
     /// The clusters whose store was restored.
     pub(super) restored: BTreeSet<usize>,
+    /// The kinds of outputs that a step has held up or broken.
+    channels: BTreeSet<String>,
     /// When a valve first held something up or broke it.
     first_valve: Option<Timestamp>,
     /// When each cluster was looked at, unless something has happened since.
@@ -74,6 +76,11 @@ pub(super) struct Asked {
 impl Past {
     pub(crate) fn had(&self, kinds: &[Trouble]) -> bool {
         kinds.iter().any(|kind| self.last.contains_key(kind))
+    }
+
+    /// Whether a step has held up or broken outputs of these kinds.
+    pub(crate) fn touched(&self, channels: &[&str]) -> bool {
+        channels.iter().any(|channel| self.channels.contains(*channel))
     }
 
     pub(super) fn is_calm(&self, now: Timestamp, kinds: &[Trouble], millis: u64) -> bool {
@@ -101,6 +108,8 @@ impl Past {
         let trouble = match moment {
             Moment::Step(verb, rest) => {
                 self.last.extend(of_step(verb, rest).iter().map(|kind| (*kind, now)));
+                let turns_valve = matches!(*verb, "hold" | "pass" | "break" | "spoil");
+                self.channels.extend(rest.split(' ').next().filter(|_| turns_valve).map(String::from));
                 None
             }
             Moment::Asked(id, request) => {

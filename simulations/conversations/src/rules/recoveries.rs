@@ -1,6 +1,9 @@
 //! A cluster whose store was restored decides nothing until it has caught up, and it does catch up.
 
-use replicator::{io::Output, namespace::Namespace};
+use replicator::{
+    io::{Failure, Output, Reply},
+    namespace::Namespace,
+};
 use simulations::{
     checkers::verdict::{Verdict, require},
     world::is_decided_here,
@@ -25,7 +28,7 @@ impl Rule for Recoveries {
             record.is_global && record.is_active_in(me) && record.resumed_in != Some(here.store.life())
         };
         match *moment {
-            Moment::Said(Output::Reply(id, reply)) if reply.is_ok() && here.shard.is_recovering() => {
+            Moment::Said(Output::Reply(id, reply)) if says_something(reply) && here.shard.is_recovering() => {
                 let record =
                     scene.past.asked.get(id).and_then(|asked| here.records.get(&asked.request.workflow.namespace));
                 require(!record.is_some_and(waits), "it answers no caller")
@@ -59,4 +62,9 @@ impl Rule for Recoveries {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether an answer says something of a run. That there is none does.
+fn says_something(reply: &Reply) -> bool {
+    matches!(reply, Ok(_) | Err(Failure::NotFound(_)))
 }

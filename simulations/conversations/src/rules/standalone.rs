@@ -10,7 +10,7 @@ use proto::temporal::api::{
 };
 use replicator::{
     ids::RunId,
-    io::Call,
+    io::{Call, Failure as Refusal},
     workflow::{MutableState, describe::describe},
 };
 use simulations::checkers::{
@@ -19,7 +19,7 @@ use simulations::checkers::{
 };
 
 use super::{Moment, Rule, Scene, complete, fields::Fields};
-use crate::notation::reflect;
+use crate::{notation::reflect, stage::ENDPOINT};
 
 #[derive(Default)]
 pub(super) struct Standalone {
@@ -42,6 +42,7 @@ impl Rule for Standalone {
                     Call::StartOperation(it) => Some(Fields::of(&**it)),
                     _ => None,
                 };
+                check_start(exchange)?;
                 let begun = exchange.current.filter(|run| exchange.before.is_none_or(|before| before.run != run.run));
                 if let Some((start, run)) = start.zip(begun) {
                     require(run.is_activity() || run.is_operation(), "it has no workflow")?;
@@ -65,6 +66,7 @@ impl Standalone {
     fn check_run(&self, scene: Scene<'_>, run: &MutableState) -> Verdict {
         let (Some(start), now) = (self.starts.get(&run.run.run), scene.stage.now) else { return Ok(()) };
         let close = run.execution.close();
+        require(scene.here().lists.get(&run.run).is_some_and(|it| it.memo.is_empty()), "lists show no memo of it")?;
         let is_alike = |status: &str| {
             run.execution.status().as_str_name().split("STATUS_").nth(1)
                 == status.replace("PAUSED", "RUNNING").split("STATUS_").nth(1)
@@ -95,6 +97,8 @@ impl Standalone {
                 matches!(told.outcome, Some(Outcome::Result(_))),
                 run.execution.status() == Status::Completed,
             )?;
+            let has_failed = matches!(run.execution.status(), Status::Failed) && info.operation_token.is_empty();
+            require(!has_failed || info.last_attempt_failure.is_some(), "it shows the attempt that ended it")?;
             same("its callbacks", told.completion_callbacks.len(), run.callbacks.table.len())?;
             return require(
                 is_alike(info.status().as_str_name()) && (info.state == 0) == close.is_some(),
@@ -223,4 +227,25 @@ impl Standalone {
             _ => Ok(()),
         }
     }
+}
+
+/// An operation needs an endpoint. A start that gets the open run instead leaves there what it wants to.
+fn check_start(exchange: &Exchange<'_>) -> Verdict {
+    let (request, attaches) = match exchange.call {
+        Call::StartOperation(it) => {
+            let is_unknown = matches!(exchange.reply, Err(Refusal::NotFound(_)));
+            require(!is_unknown || it.endpoint != ENDPOINT, "an endpoint that is there is found")?;
+            require(exchange.reply.is_err() || it.endpoint == ENDPOINT, "it has an endpoint")?;
+            (&it.request_id, it.on_conflict_options.is_some_and(|it| it.attach_request_id))
+        }
+        Call::StartActivityExecution(it) => {
+            (&it.request_id, it.on_conflict_options.is_some_and(|it| it.attach_request_id))
+        }
+        _ => return Ok(()),
+    };
+    let Some(run) = exchange.current.filter(|run| exchange.reply.is_ok() && run.execution.start.request_id != *request)
+    else {
+        return Ok(());
+    };
+    require(!attaches || run.execution.options.attached.contains_key(request), "the run stands for the request")
 }

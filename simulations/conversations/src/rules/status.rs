@@ -8,11 +8,10 @@ use replicator::{
     io::{Frame, Output},
     shard::{Exposure, Standing},
     task::{Category, HistoryTask, ReplicationTask, TaskKind, TimerTask},
-    workflow::MutableState,
 };
 use simulations::checkers::verdict::{Verdict, require, same};
 
-use super::{Moment, Rule, Scene, Trouble, peers::is_level};
+use super::{Moment, Rule, Scene, Trouble, is_worked_on, peers::is_level};
 use crate::stage::{Cluster, number_of};
 
 #[derive(Default)]
@@ -65,8 +64,6 @@ impl Rule for Status {
                 }
                 let is_idle = scene.stage.callers.is_empty() && !scene.past.had(&[Trouble::Valve]);
                 // With a partner, a workflow stays while a worker has its task.
-                let is_worked_on =
-                    |run: &MutableState| run.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some());
                 let is_needed = scene.past.had(&[Trouble::Change]) && here.states().any(is_worked_on);
                 require(
                     !is_idle || is_needed || !self.cramped.contains(&scene.at) || cache.bytes == 0,
@@ -91,6 +88,12 @@ impl Rule for Status {
                         "the first task in quarantine, as its sender is told",
                         ack.held_task_id,
                         first.unwrap_or_default(),
+                    )?;
+                    let held = here.shard.quarantined().filter(|it| it.from.cluster == *peer);
+                    same(
+                        "the namespaces in quarantine, as their sender is told",
+                        ack.held_namespace_ids.iter().cloned().collect::<BTreeSet<_>>(),
+                        held.map(|it| it.run.workflow.namespace.to_string()).collect(),
                     )?;
                 }
                 let unarchived = rows(Category::Timer)

@@ -8,7 +8,7 @@ use std::{
 use proto::temporal::api::update::v1::Request as Update;
 use replicator::{
     ids::WorkflowKey,
-    io::{Call, DispatchQueue, Output, Request, Response, TaskClaim},
+    io::{Call, DispatchQueue, Failure, Output, Request, Response, TaskClaim},
     workflow::update::Progress,
 };
 use simulations::checkers::verdict::{Verdict, require};
@@ -35,6 +35,12 @@ impl Rule for Waiting {
         match *moment {
             Moment::Said(Output::Reply(id, reply)) => match (scene.past.asked.get(id), &**reply) {
                 (Some(asked), Ok(answer)) => self.on_answer(scene, &asked.request, answer),
+                (Some(Asked { request, .. }), Err(Failure::NotFound(_)))
+                    if matches!(request.call, Call::PollUpdate(_)) =>
+                {
+                    let is_here = scene.here().run(&request.workflow, request.run).is_some_and(|run| run.is_open());
+                    require(!is_here || scene.is_active(request.workflow.namespace), "a standby denies no update")
+                }
                 _ => Ok(()),
             },
             Moment::Settled if scene.is_well() => scene

@@ -148,7 +148,7 @@ impl Stage {
     pub(crate) fn configure(&mut self) {
         for Cluster { shard, .. } in &mut self.clusters {
             shard.limit_runs(self.settings.limits.clone().into());
-            shard.know_endpoints(Arc::new([("bank".into(), "bank-id".into())].into()));
+            shard.know_endpoints(Arc::new([(ENDPOINT.into(), "bank-id".into())].into()));
             shard.know_routings(Arc::new([(FIRST, Routing::new(self.settings.routing.clone()).into())].into()));
         }
     }
@@ -291,7 +291,7 @@ impl Cluster {
     }
 }
 
-fn id_of(number: usize) -> ClusterId {
+pub(crate) fn id_of(number: usize) -> ClusterId {
     ClusterId(number as i32 + 1)
 }
 
@@ -301,6 +301,8 @@ pub(crate) fn number_of(id: ClusterId) -> usize {
 
 /// The namespace that is there from the beginning.
 pub(crate) const FIRST: NamespaceId = NamespaceId(uuid::Uuid::from_bytes([1; 16]));
+/// The one Nexus endpoint.
+pub(crate) const ENDPOINT: &str = "bank";
 const SHARD: ShardId = ShardId(1);
 /// In this time new clusters tell each other all that they have to.
 const WARM_UP: Duration = Duration::from_secs(10);

@@ -17,6 +17,7 @@ use replicator::{
 use super::Speakers;
 use crate::{
     notation::{show, time},
+    rules::Moment,
     sights::{abridged, cluster, only_if, words},
 };
 
@@ -87,7 +88,9 @@ impl Speakers {
                 vec![format!("{} workflows, {} evicted", here.shard.cache().workflows, here.shard.cache().evicted)]
             }
             "confirmation" => {
-                self.here().shard.confirmation(now, namespace).iter().map(|it| format!("{it:?}")).collect()
+                let told = self.here().shard.confirmation(now, namespace);
+                told.iter().for_each(|told| self.stage.witness(self.at, &Moment::Confirms(namespace, told)));
+                told.iter().map(|it| format!("{it:?}")).collect()
             }
             _ => return Ok(false),
         };

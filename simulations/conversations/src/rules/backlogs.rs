@@ -1,0 +1,80 @@
+//! A cluster keeps its tasks for a peer that is away, up to its limit. It tells of a gap only if it has dropped some.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use replicator::{
+    ids::TaskId,
+    io::{Frame, Output},
+    stream::BacklogLimit,
+    task::{Category, HistoryTask},
+};
+use simulations::checkers::verdict::{Verdict, require};
+
+use super::{Moment, Rule, Scene, Trouble};
+use crate::stage::{id_of, number_of};
+
+#[derive(Default)]
+pub(super) struct Backlogs {
+    /// The tasks that each cluster has for its peers, and whether each is for all of them.
+    rows: BTreeMap<(usize, TaskId), bool>,
+    /// Below which task of each cluster each peer has acknowledged everything.
+    acknowledged: BTreeMap<(usize, usize), TaskId>,
+    /// The clusters that have dropped something, each with the peer that may lack it.
+    gaps: BTreeSet<(usize, usize)>,
+}
+
+impl Rule for Backlogs {
+    fn promise(&self) -> &'static str {
+        "tasks are kept for a peer up to a limit"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let at = scene.at;
+        match *moment {
+            Moment::Said(Output::Frame(key, frame)) => match &**frame {
+                Frame::Ack(ack) => {
+                    let below = self.acknowledged.entry((number_of(key.cluster), at)).or_default();
+                    *below = TaskId(ack.inclusive_low_watermark).max(*below);
+                    Ok(())
+                }
+                Frame::Tasks(frame) if frame.meridian.as_ref().is_some_and(|more| more.gap) => {
+                    let may_lack = self.gaps.contains(&(at, number_of(key.cluster)));
+                    let is_unsure = scene.past.had(&[Trouble::Restore]) || scene.past.touched(&["acks"]);
+                    require(may_lack || is_unsure, "a gap is of tasks that the peer lacks")
+                }
+                Frame::Tasks(_) => Ok(()),
+            },
+            Moment::Committed(transaction, _) => {
+                let new = transaction.tasks.iter().filter(|task| task.kind.category() == Category::Replication);
+                let is_for_all =
+                    |task: &HistoryTask| (0..scene.stage.clusters.len()).all(|peer| task.is_for(id_of(peer)));
+                self.rows.extend(new.map(|task| ((at, task.key.id), is_for_all(task))));
+                transaction.replicated.map_or(Ok(()), |last| self.drop_rows(scene, last))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Backlogs {
+    fn drop_rows(&mut self, scene: Scene<'_>, last: TaskId) -> Verdict {
+        let (at, limit) = (scene.at, scene.here().backlog);
+        let dropped: Vec<_> = self.rows.extract_if((at, TaskId(0))..=(at, last), |_, _| true).collect();
+        let mut is_missed = false;
+        for peer in (0..scene.stage.clusters.len()).filter(|peer| *peer != at) {
+            let below = self.acknowledged.get(&(at, peer)).copied().unwrap_or_default();
+            self.gaps.extend((below <= last).then_some((at, peer)));
+            is_missed |= dropped.iter().any(|((_, id), is_for_all)| below <= *id && *is_for_all);
+        }
+        let usual = BacklogLimit::default();
+        let counts_rows = (limit.bytes, limit.age) == (usual.bytes, usual.age) && limit.rows < usual.rows;
+        if !is_missed || !counts_rows || scene.past.had(&[Trouble::Change, Trouble::Restore]) {
+            return Ok(());
+        }
+        let kept = self.rows.range((at, TaskId(0))..(at + 1, TaskId(0))).count() as u64;
+        require(limit.rows < kept + (limit.rows / PORTIONS).max(1), "it drops only what exceeds the limit")
+    }
+}
+
+/// Tasks are dropped in portions, of which so many make the limit.
+const PORTIONS: u64 = 32;

@@ -1,0 +1,126 @@
+//! An input has its effect once, however often sides lose and runs follow. Operators are told how much lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes as E};
+use replicator::{
+    divergence::Origin,
+    history::event::next_run,
+    ids::{EventId, RunId},
+    io::{Output, Report},
+    workflow::MutableState,
+};
+use simulations::{
+    checkers::{
+        is_ordinary,
+        verdict::{Verdict, require, same},
+    },
+    world::is_decided_here,
+};
+
+use super::{Moment, Rule, Scene, Trouble};
+
+#[derive(Default)]
+pub(super) struct Once {
+    /// Of each run in each cluster: how many events have lost since everything last settled, and how many were reported.
+    lost: BTreeMap<(usize, RunId), [i64; 2]>,
+}
+
+impl Rule for Once {
+    fn promise(&self) -> &'static str {
+        "an input counts once"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Committed(transaction, before) => {
+                for (old, run) in scene.written(transaction, before) {
+                    if 1 < run.histories.all().len() {
+                        let new = losers(run).difference(&old.map(losers).unwrap_or_default()).count();
+                        self.lost.entry((scene.at, run.run.run)).or_default()[0] += new as i64;
+                    }
+                    let is_own = is_decided_here(scene.at, transaction, &run.run) || !run.local.buffered.is_empty();
+                    if is_own && is_ordinary(run) {
+                        check_run(scene, old, run)?;
+                    }
+                }
+            }
+            Moment::Said(Output::Report(report)) => {
+                if let Report::Lost { run, events, .. } = &**report {
+                    self.lost.entry((scene.at, run.run)).or_default()[1] += events;
+                }
+            }
+            Moment::Settled => {
+                let is_sure = !scene.past.touched(&["writes"]) && scene.past.deleted.is_empty();
+                let mut counts = std::mem::take(&mut self.lost).into_values().filter(|_| is_sure);
+                counts.try_for_each(|[lost, reported]| same("the events that are reported as lost", reported, lost))?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// The events of a run that are not on its current branch, each with its version.
+fn losers(run: &MutableState) -> BTreeSet<(i64, i64)> {
+    let events = |history: &replicator::version::VersionHistory| {
+        let ids = 1..=history.last().event_id.0;
+        BTreeSet::from_iter(ids.filter_map(|id| Some((id, history.version_of(EventId(id))?.0))))
+    };
+    let all: BTreeSet<_> = run.histories.all().iter().flat_map(|history| events(&history.versions)).collect();
+    &all - &events(&run.histories.current().versions)
+}
+
+fn inputs<'a>(scene: Scene<'a>, run: &'a MutableState) -> impl Iterator<Item = &'a HistoryEvent> {
+    scene.events(run, EventId::FIRST).chain(&run.local.buffered)
+}
+
+fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -> Verdict {
+    let (mut requests, mut origins) = (BTreeSet::new(), BTreeSet::new());
+    for event in inputs(scene, run) {
+        require(Origin::named_by(event).is_none_or(|origin| origins.insert(origin)), "a run gets an input once")?;
+        match &event.attributes {
+            Some(E::WorkflowExecutionSignaledEventAttributes(it)) if !it.request_id.is_empty() => {
+                require(requests.insert(&it.request_id), "a run has a signal once")?;
+            }
+            Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => {
+                require(*it != Default::default() || !event.links.is_empty(), "an event of options changes something")?;
+            }
+            _ => {}
+        }
+    }
+    // A reset gives inputs a second time.
+    let Some(old) = old.filter(|_| scene.past.deleted.is_empty() && !scene.past.had(&[Trouble::Restore])) else {
+        return Ok(());
+    };
+    inputs(scene, old).filter_map(Origin::named_by).for_each(|origin| _ = origins.remove(&origin));
+    origins.into_iter().try_for_each(|origin| check_given(scene, run, origin))
+}
+
+/// A run has just been given an input of a side that lost.
+fn check_given(scene: Scene<'_>, run: &MutableState, origin: Origin) -> Verdict {
+    let (here, workflow) = (scene.here(), &run.run.workflow);
+    // A run that a reset made has the inputs of another one, and may be on a side that lost.
+    let has_won = |other: &&MutableState| {
+        other.execution.close().is_some_and(|close| !close.lost) && other.lineage.resets().is_empty()
+    };
+    let mut earlier =
+        here.states().filter(|other| other.run.workflow == *workflow && other.run != run.run).filter(has_won);
+    require(
+        !earlier.any(|other| inputs(scene, other).any(|event| Origin::named_by(event) == Some(origin))),
+        "no earlier run has had it",
+    )?;
+    let before = |run: &&MutableState| {
+        let id = RunId::parse(&run.execution.start.attributes.continued_execution_run_id).ok()?;
+        here.run(workflow, Some(id)).map(AsRef::as_ref)
+    };
+    let chain = Vec::from_iter(std::iter::successors(Some(run), before).map(|run| run.run.run.to_string()));
+    let Some(source) = here.run(workflow, Some(origin.run)) else { return Ok(()) };
+    let mut branches = source.histories.all().iter().filter(|history| history.versions.contains(origin.item()));
+    let has_led_here = branches.any(|history| {
+        let events = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());
+        let last = events.flat_map(|batch| batch.iter()).last().and_then(|last| last.attributes.as_ref());
+        last.and_then(next_run).is_some_and(|next| chain.iter().any(|run| run == next))
+    });
+    require(!has_led_here, "it was not used on the branch that this run follows")
+}

@@ -1,0 +1,82 @@
+//! A task in quarantine is tried again, after a longer wait each time, until it can be applied or an operator skips it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use replicator::{
+    ids::TaskId,
+    io::{Output, Report},
+    time::Timestamp,
+};
+use simulations::checkers::verdict::{Verdict, require, same};
+
+use super::{Moment, Rule, Scene, Trouble};
+
+#[derive(Default)]
+pub(super) struct Quarantines {
+    /// The task that an operator has just had skipped.
+    skipped: Option<(usize, TaskId)>,
+    /// The clusters in which something has begun the waits anew.
+    hurried: BTreeSet<usize>,
+}
+
+impl Rule for Quarantines {
+    fn promise(&self) -> &'static str {
+        "a task leaves quarantine when it can"
+    }
+
+    fn bears_forgery(&self) -> bool {
+        true
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let (at, here) = (scene.at, scene.here());
+        match *moment {
+            Moment::Step("skip", place) if scene.is_well() => {
+                let all: BTreeSet<TaskId> = here.shard.quarantined().map(|task| task.task).collect();
+                let place = place.parse().ok().and_then(|place: usize| place.checked_sub(1));
+                self.skipped = place.and_then(|place| all.into_iter().nth(place)).map(|task| (at, task));
+            }
+            Moment::Step("retry" | "doubt", _) | Moment::Restarted => drop(self.hurried.insert(at)),
+            Moment::Said(Output::Report(report)) if matches!(**report, Report::Released { .. }) => {
+                self.hurried.insert(at);
+            }
+            Moment::Settled if here.shard.is_ready() => {
+                if let Some((_, skipped)) = self.skipped.take_if(|(of, _)| *of == at) {
+                    require(here.shard.quarantined().all(|it| it.task != skipped), "a task that is skipped is gone")?;
+                }
+                if !self.hurried.contains(&at) && !scene.past.touched(&["writes"]) {
+                    check_tries(scene)?;
+                }
+                check_released(scene)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// The first task of a run is tried after one second, two, four and so on.
+fn check_tries(scene: Scene<'_>) -> Verdict {
+    let mut runs = BTreeSet::new();
+    for task in scene.here().shard.quarantined().filter(|task| runs.insert(task.run.clone())) {
+        let next = |(due, wait): &(Timestamp, Duration)| Some((*due + *wait, (*wait * 2).min(LONGEST)));
+        let tries = std::iter::successors(Some((task.since + SHORTEST, SHORTEST)), next);
+        same("its tries", task.tries as usize, tries.take_while(|(due, _)| *due <= scene.stage.now).count())?;
+    }
+    Ok(())
+}
+
+/// What is wrong with a task that nobody forged passes. The wait for its next try is at most as long as its stay until then.
+fn check_released(scene: Scene<'_>) -> Verdict {
+    let causes = [Trouble::Valve, Trouble::Cut, Trouble::Restart, Trouble::Change];
+    let is_overdue = |since: Timestamp| {
+        let stay = u64::try_from(scene.stage.now.since(since).as_millis()).unwrap_or(u64::MAX);
+        scene.is_calm(&causes, stay / 2 + 1_100) && 2_200 < stay
+    };
+    let left = scene.here().shard.quarantined().find(|task| is_overdue(task.since));
+    let may_stay = scene.past.had(&[Trouble::Forgery, Trouble::Restore]);
+    same("a task that stays in quarantine", left.filter(|_| !may_stay).map(|task| task.reason), None)
+}
+
+const SHORTEST: Duration = Duration::from_secs(1);
+const LONGEST: Duration = Duration::from_secs(300);

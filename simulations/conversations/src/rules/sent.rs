@@ -1,0 +1,248 @@
+//! What a cluster sends of a run is what it has stored, with all that peers of any release read. It leaves no task out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+use proto::temporal::server::api::{
+    enums::v1::ReplicationTaskType as Type,
+    replication::v1::{
+        self as wire, HistoryTaskAttributes, SyncActivityTaskAttributes, WorkflowReplicationMessages,
+        replication_task::Attributes,
+    },
+};
+use replicator::{
+    ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId},
+    io::{Frame, Output, Transaction},
+    task::{HistoryStretch, HistoryTask, ReplicationTask, TaskKind},
+    workflow::{MutableState, activity::Activity},
+};
+use simulations::{
+    checkers::verdict::{Verdict, require, same},
+    trace::{name, number},
+};
+
+use super::{Moment, Rule, Scene, Trouble};
+use crate::stage::{id_of, number_of};
+
+#[derive(Default)]
+pub(super) struct Sent {
+    /// The tasks that each cluster has written for its peers.
+    rows: BTreeMap<(usize, TaskId), HistoryTask>,
+    /// Those of them that a peer is still to be sent for the first time.
+    unsent: BTreeSet<(usize, ClusterId, TaskId)>,
+}
+
+impl Rule for Sent {
+    fn promise(&self) -> &'static str {
+        "peers are sent what is stored"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Committed(transaction, before) => {
+                transaction.tasks.iter().for_each(|task| self.note(scene, task));
+                scene.written(transaction, before).try_for_each(|(old, run)| check_rows(scene, transaction, old, run))
+            }
+            Moment::Said(Output::Frame(key, frame)) => match &**frame {
+                Frame::Tasks(frame) => self.check_frame(scene, key.cluster, frame),
+                Frame::Ack(_) => Ok(()),
+            },
+            Moment::Restored => {
+                self.unsent.retain(|(at, ..)| *at != scene.at);
+                Ok(())
+            }
+            Moment::Changed => {
+                let rows = &self.rows;
+                self.unsent.retain(|(at, to, id)| *at != scene.at || is_shared(scene, *to, &rows[&(*at, *id)].run));
+                Ok(())
+            }
+            Moment::Settled if scene.is_well() && !scene.past.had(&[Trouble::Valve, Trouble::Setting]) => {
+                self.check_urgent(scene)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Sent {
+    fn note(&mut self, scene: Scene<'_>, task: &HistoryTask) {
+        if !matches!(task.kind, TaskKind::Replication(_)) {
+            return;
+        }
+        let peers = (0..scene.stage.clusters.len()).filter(|peer| *peer != scene.at).map(id_of);
+        let peers = peers.filter(|peer| task.is_for(*peer) && is_shared(scene, *peer, &task.run));
+        self.unsent.extend(peers.map(|peer| (scene.at, peer, task.key.id)));
+        self.rows.insert((scene.at, task.key.id), task.clone());
+    }
+
+    fn check_frame(&mut self, scene: Scene<'_>, to: ClusterId, frame: &WorkflowReplicationMessages) -> Verdict {
+        let (at, more) = (scene.at, frame.meridian.clone().unwrap_or_default());
+        let has_news = more.gap || 0 < more.settled.len() + more.seeded.len() + more.rejoined_namespace_ids.len();
+        require(has_news || !frame.replication_tasks.is_empty(), "a frame says something")?;
+        for task in &frame.replication_tasks {
+            let id = TaskId(task.source_task_id);
+            self.unsent.remove(&(at, to, id));
+            let row = self.rows.get(&(at, id)).ok_or("it sends a task that it has not written")?;
+            require(row.is_for(to), "a task goes only to the cluster that it is for")?;
+            check_task(row, task)?;
+        }
+        let passed = (at, to, TaskId(0))..(at, to, TaskId(frame.exclusive_high_watermark));
+        let left_out = self.unsent.extract_if(passed, |_| true).last().filter(|_| !more.gap);
+        same("a task that it passes over", left_out.map(|(.., id)| &self.rows[&(at, id)].kind), None)?;
+        // What waits for room in the stream may be out of date when it leaves.
+        let may_be_late = scene.past.touched(&["acks", "backlog", "frames"]) || scene.past.had(&[Trouble::Setting]);
+        let mut settled = more.settled.iter().filter_map(|it| NamespaceId::parse(&it.namespace_id).ok());
+        require(may_be_late || !settled.any(|id| scene.is_active(id)), "only a standby says that it writes no more")
+    }
+
+    /// While a handover waits for a peer, no task waits for the next beat.
+    fn check_urgent(&self, scene: Scene<'_>) -> Verdict {
+        let is_awaited = |(at, to, id): &&(usize, ClusterId, TaskId)| {
+            let namespace = self.rows[&(*at, *id)].run.workflow.namespace;
+            let pause = scene.here().records.get(&namespace).and_then(|record| record.replication_state.pause());
+            let heir = pause.filter(|pause| scene.stage.now < pause.until).and_then(|pause| pause.to.as_ref());
+            let heir = heir.and_then(|heir| number(heir.as_str())).filter(|heir| *heir == number_of(*to));
+            *at == scene.at && scene.is_active(namespace) && heir.is_some_and(|it| scene.stage.peers(*at).contains(&it))
+        };
+        same("a task that the new side waits for", self.unsent.iter().find(is_awaited), None)
+    }
+}
+
+fn is_shared(scene: Scene<'_>, peer: ClusterId, run: &RunKey) -> bool {
+    let record = scene.here().records.get(&run.workflow.namespace);
+    record.is_some_and(|record| record.is_on(&name(number_of(peer)).into()))
+}
+
+/// The tasks by which all peers hear of a write.
+fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableState>, run: &MutableState) -> Verdict {
+    let (mut stretches, mut attempts) = (Vec::new(), BTreeMap::new());
+    for task in transaction.tasks.iter().filter(|task| task.run == run.run) {
+        match &task.kind {
+            TaskKind::Replication(ReplicationTask::History(it)) if it.to.is_none() => stretches.push(it),
+            TaskKind::Replication(ReplicationTask::SyncActivity { scheduled, attributes, to: None, .. }) => {
+                let Some(activity) = run.activities.table.get(scheduled) else { continue };
+                let told = SyncActivityTaskAttributes::decode(attributes.clone()).map_err(|it| it.to_string())?;
+                check_attempt(activity, &told)?;
+                attempts.insert(*scheduled, told);
+            }
+            _ => {}
+        }
+    }
+    stretches.iter().try_for_each(|stretch| check_stretch(scene, run, stretch))?;
+    let Some(last) = stretches.last() else { return Ok(()) };
+    let (activities, version) = (&run.activities.table, run.last_write_version());
+    // Attempts have no events. So the states of two clusters with the same events may differ in them.
+    let is_comparable = attempts.is_empty()
+        && (activities.is_empty() || run.histories.all().len() == 1)
+        && activities.iter().all(|(_, activity)| activity.version <= version);
+    same("the digest for peers", last.batch.digest, is_comparable.then(|| run.digest()))?;
+    let is_taken_over = old.is_some_and(|old| old.last_write_version() < version && old.histories.all().len() == 1);
+    let mut begun = activities.iter().filter(|(_, activity)| 1 < activity.attempt || activity.started.is_some());
+    require(
+        !is_taken_over || begun.all(|(scheduled, _)| attempts.contains_key(scheduled)),
+        "its first write under a version tells all attempts",
+    )
+}
+
+fn check_stretch(scene: Scene<'_>, run: &MutableState, stretch: &HistoryStretch) -> Verdict {
+    let begins = stretch.batch.first == EventId::FIRST || stretch.base.is_some();
+    let request = if begins { &run.execution.start.request_id } else { "" };
+    same("the request of its start", &*stretch.batch.start_request_id, request)?;
+    if let Some(base) = &stretch.base {
+        same("its reset", (base.last.event_id.next(), &base.request_id), (stretch.batch.first, &run.reset_request_id))?;
+    }
+    let Some((next, batch)) = &stretch.new_run else { return Ok(()) };
+    let Some(next) = scene.here().run(&run.run.workflow, Some(*next)) else { return Ok(()) };
+    same("the request of the next run", &batch.start_request_id, &next.execution.start.request_id)?;
+    same("the digest of the next run", batch.digest, (batch.next == next.next_event_id()).then(|| next.digest()))
+}
+
+fn check_attempt(activity: &Activity, told: &SyncActivityTaskAttributes) -> Verdict {
+    let (start, beat) = (activity.started.as_ref(), activity.heartbeat.as_ref());
+    same("its attempt", (told.attempt, told.version), (activity.attempt, activity.version.0))?;
+    same(
+        "its times",
+        [told.first_scheduled_time, told.scheduled_time, told.started_time, told.last_attempt_complete_time],
+        [
+            Some(activity.first_scheduled_time),
+            Some(activity.scheduled_time),
+            start.map(|start| start.time),
+            activity.last_attempt_complete_time,
+        ]
+        .map(|time| time.map(Into::into)),
+    )?;
+    same(
+        "its start",
+        (told.started_event_id < 0, told.start_version, &told.last_worker_identity),
+        (start.is_some(), start.map_or(0, |start| start.version.0), &activity.last_worker_identity),
+    )?;
+    same(
+        "its progress",
+        (told.last_heartbeat_time, told.details.as_ref(), told.last_failure.as_ref()),
+        (beat.map(|it| it.time.into()), beat.and_then(|it| it.details.as_ref()), activity.last_failure.as_deref()),
+    )?;
+    same(
+        "what operators did",
+        (told.stamp, told.paused),
+        (activity.control.changes, activity.control.pause.is_some()),
+    )?;
+    let retry = activity.attributes.retry_policy.clone().unwrap_or_default();
+    same(
+        "its policy",
+        (told.retry_initial_interval, told.retry_maximum_interval, told.retry_maximum_attempts),
+        (retry.initial_interval, retry.maximum_interval, retry.maximum_attempts),
+    )?;
+    same("how its waits grow", told.retry_backoff_coefficient, retry.backoff_coefficient)
+}
+
+/// A task on the wire, and its row.
+fn check_task(row: &HistoryTask, task: &wire::ReplicationTask) -> Verdict {
+    let TaskKind::Replication(kind) = &row.kind else { return Ok(()) };
+    let removed = task.meridian.as_ref().and_then(|more| more.removed.as_ref());
+    require(removed.is_none_or(|it| it.run_id == row.run.run.to_string()), "a removal names its run")?;
+    let kind = match (kind, &task.attributes) {
+        (ReplicationTask::History(stretch), Some(Attributes::HistoryTaskAttributes(told))) => {
+            match stretch.new_run.as_ref().filter(|_| removed.is_some()) {
+                Some((next, _)) => same("the run that follows a removed one", &told.run_id, &next.to_string())?,
+                None => check_history(stretch, task, told)?,
+            }
+            Type::HistoryV2Task
+        }
+        (ReplicationTask::SyncActivity { .. }, Some(Attributes::SyncActivityTaskAttributes(_))) => {
+            Type::SyncActivityTask
+        }
+        (ReplicationTask::History(_) | ReplicationTask::Deletion { .. }, None) => Type::DeleteExecutionTask,
+        _ => return Err("a task is sent as one of another kind".into()),
+    };
+    same("its type", task.task_type(), kind)
+}
+
+fn check_history(stretch: &HistoryStretch, task: &wire::ReplicationTask, told: &HistoryTaskAttributes) -> Verdict {
+    let (more, batch) = (task.meridian.clone().unwrap_or_default(), &stretch.batch);
+    let digest = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
+    same("when it was written", [task.visibility_time, more.written_time], [Some(stretch.written.into()); 2])?;
+    same(
+        "its request and digest",
+        (&more.start_request_id, digest(&more.state_digest)),
+        (&batch.start_request_id, batch.digest),
+    )?;
+    same(
+        "its base",
+        told.base_execution_info.as_ref().map(|it| {
+            let last = (it.lowest_common_ancestor_event_id, it.lowest_common_ancestor_event_version);
+            (it.run_id.clone(), last, &more.reset_request_id)
+        }),
+        stretch.base.as_ref().map(|it| (it.run.to_string(), (it.last.event_id.0, it.last.version.0), &it.request_id)),
+    )?;
+    // The next run may be removed first.
+    let next = stretch.new_run.as_ref().filter(|_| told.new_run_events.is_some());
+    same(
+        "the next run",
+        (&*told.new_run_id, &*more.new_run_start_request_id, digest(&more.new_run_state_digest)),
+        (
+            &next.map(|(run, _)| run.to_string()).unwrap_or_default(),
+            next.map_or("", |(_, batch)| &batch.start_request_id),
+            next.and_then(|(_, batch)| batch.digest),
+        ),
+    )
+}
