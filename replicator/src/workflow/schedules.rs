@@ -167,7 +167,7 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
         let running = state.info.iter().flat_map(|info| &info.running_workflows);
         running.for_each(|workflow| ask(transition, workflow));
     }
-    carry_out(transition, &schedule, &plan);
+    carry_out(transition, &schedule, &plan, state.info.as_ref().map_or(0, |info| info.action_count));
     if plan.is_over {
         let completed = WorkflowExecutionCompletedEventAttributes::default();
         transition.record(Attributes::WorkflowExecutionCompletedEventAttributes(completed));
@@ -212,12 +212,12 @@ fn news(event: &HistoryEvent) -> Option<News> {
     }
 }
 
-fn carry_out(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Plan) {
+fn carry_out(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Plan, earlier: i64) {
     if let Some(schedule_action::Action::StartWorkflow(workflow)) =
         schedule.action.as_ref().and_then(|action| action.action.as_ref())
     {
         for action in &plan.starts {
-            start(transition, workflow, action);
+            start(transition, workflow, action, earlier);
         }
     }
     for (workflow, reason, control) in [(&plan.cancelled, CANCELLED, ""), (&plan.terminated, TERMINATED, TERMINATE)]
@@ -261,13 +261,17 @@ fn wake(transition: &mut Transition<'_>, time: Option<Timestamp>) {
     }
 }
 
-/// Begin an action.
-fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, action: &Action) {
+/// Begin an action, after so many earlier ones.
+fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, action: &Action, earlier: i64) {
     let state = &transition.run.state;
     let id = state.run.workflow.workflow.as_str();
     let nominal = action.nominal.as_ref().map_or(transition.now, Timestamp::from);
     let first_run = state.execution.start.first_run;
-    let half = |name| Digest::new(name).bytes(first_run.as_bytes()).time(nominal).finish();
+    let half = |name| {
+        let digest = Digest::new(name).bytes(first_run.as_bytes()).time(nominal);
+        // A caller may ask for a time that has had its action. That is another request, and begins another run.
+        if action.is_manual { digest.number(earlier) } else { digest }.finish()
+    };
     let request = digest::uuid(half("action"), half("action again"));
     let mut search_attributes = workflow.search_attributes.clone().unwrap_or_default();
     search_attributes.indexed_fields.extend([
