@@ -105,7 +105,7 @@ impl MutableState {
         self.histories.append(VersionHistoryItem { event_id: at.event, version: at.version });
         self.clock = TaskId(event.task_id);
         self.reapplied.apply(event);
-        self.lineage.apply(event);
+        self.lineage.apply(event, &self.execution.start.attributes);
         Ok(())
     }
 

@@ -5,7 +5,10 @@
 
 use alloc::vec::Vec;
 
-use proto::temporal::api::{enums::v1::WorkflowTaskFailedCause, history::v1::WorkflowTaskFailedEventAttributes};
+use proto::temporal::api::{
+    enums::v1::WorkflowTaskFailedCause,
+    history::v1::{WorkflowExecutionStartedEventAttributes, WorkflowTaskFailedEventAttributes},
+};
 
 use super::{MutableState, apply::At};
 use crate::{
@@ -32,7 +35,7 @@ pub struct Reset {
     pub version: FailoverVersion,
     /// Task id of the event: orders runs of one version by when they began.
     pub clock: TaskId,
-    /// The run whose history is shared up to it.
+    /// The run that wrote the events before it, back to the reset before this one. The run that was reset may only share them.
     pub base: RunId,
     /// The run that it made.
     pub run: RunId,
@@ -84,11 +87,14 @@ impl Lineage {
         next.map_or(run, |reset| reset.base)
     }
 
-    pub(super) fn apply(&mut self, event: &HistoryEvent) {
+    /// `start`: the first event of the history.
+    pub(super) fn apply(&mut self, event: &HistoryEvent, start: &WorkflowExecutionStartedEventAttributes) {
         let Some(Attributes::WorkflowTaskFailedEventAttributes(failed)) = &event.attributes else { return };
         let at = At::of(event, EventId(event.event_id));
         if let Some(reset) = at.ok().and_then(|at| Reset::recorded_by(at, failed)) {
-            self.resets.push(Reset { clock: TaskId(event.task_id), ..reset });
+            let writer =
+                self.resets.last().map(|last| last.run).or(RunId::parse(&start.original_execution_run_id).ok());
+            self.resets.push(Reset { clock: TaskId(event.task_id), base: writer.unwrap_or(reset.base), ..reset });
         }
     }
 }

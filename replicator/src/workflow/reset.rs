@@ -171,21 +171,27 @@ pub fn give_messages(
         messages.extend(wanted.map(|event| (run.state.origin(event), event.clone())));
         first = EventId::FIRST;
     }
+    // A reset writes the start of its workflow task in the place of whatever the old run had there.
+    let base = chain.first().and_then(|(_, stored)| draft.read.get(stored)).into_iter().flatten();
+    let shared = base.flat_map(|batch| batch.events()).take_while(|event| EventId(event.event_id) < finish);
+    let shared = shared.filter(|event| !event.attributes.as_ref().is_some_and(event::is_of_workflow_task));
+    let shared: BTreeSet<EventId> = shared.map(|event| EventId(event.event_id)).collect();
     // An input of a losing side is there, and again where it was applied.
     let mut seen = BTreeSet::new();
     for (origin, event) in messages.into_iter().filter(|(origin, _)| seen.insert(*origin)) {
         match event.attributes.as_ref().and_then(event::of_tie) {
             Some((begun, news)) => give_news(draft, id, begun, news, event),
-            None if is_shared(draft, id, finish, origin) => {}
+            None if is_shared(draft, id, &shared, origin) => {}
             None => give_message(draft, id, origin, &event),
         }
     }
 }
 
 /// Whether the new run has an input before the place of the reset. After a conflict, a later run can have got that again.
-fn is_shared(draft: &Draft<'_>, id: RunId, finish: EventId, origin: Origin) -> bool {
+fn is_shared(draft: &Draft<'_>, id: RunId, shared: &BTreeSet<EventId>, origin: Origin) -> bool {
     let state = &draft.runs[&id].state;
-    origin.event < finish && state.is_own(origin) || state.reapplied.table.get(&origin) == Some(&Knowledge::OnBranch)
+    shared.contains(&origin.event) && state.is_own(origin)
+        || state.reapplied.table.get(&origin) == Some(&Knowledge::OnBranch)
 }
 
 /// Another workflow had answered, or a child had ended. The new run hears of it, too.
