@@ -37,9 +37,15 @@ impl WorkflowTasks {
 
 /// Schedule a task if updates wait for one and none is pending.
 pub(super) fn schedule(transition: &mut Transition<'_>) {
+    if request::has_unsent_updates(transition.run) {
+        add_task(transition);
+    }
+}
+
+fn add_task(transition: &mut Transition<'_>) {
     let state = &transition.run.state;
-    let is_needed = request::is_running(state) && request::has_unsent_updates(transition.run);
-    if !is_needed || state.is_paused() || state.workflow_task.pending.is_some() || state.execution.backoff_pending {
+    let goes_on = request::is_running(state) && !state.is_paused() && !state.execution.backoff_pending;
+    if !goes_on || state.workflow_task.pending.is_some() {
         return;
     }
     // Events of this turn get an ordinary task, which takes the updates along. Peers would not know of this one.
@@ -62,11 +68,13 @@ pub(super) fn schedule(transition: &mut Transition<'_>) {
 }
 
 /// Somebody asks again for an update that waits for a worker. Events of another cluster may have taken the place of its
-/// task, and then no worker has it either.
+/// task, and then no worker has it either. Or an event has admitted it, and only another cluster knows of its rejection.
 pub(super) fn renew(transition: &mut Transition<'_>) {
     if transition.run.state.workflow_task.pending.is_none() {
         transition.run.updates.sent.clear();
-        schedule(transition);
+        if request::has_undecided_updates(transition.run) {
+            add_task(transition);
+        }
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) fn handle(
 
 /// Whether a workflow task has anything to take along.
 fn carries(run: &Run) -> bool {
-    updates::has_unsent_updates(run) || !run.queries.is_empty()
+    updates::has_undecided_updates(run) || !run.queries.is_empty()
 }
 
 /// The pending workflow task starts.

@@ -31,6 +31,11 @@ pub(in crate::workflow) fn has_unsent_updates(run: &Run) -> bool {
     only_in_memory(run).any(|update| !run.updates.sent.contains_key(id_of(update)))
 }
 
+/// The same, or an event has admitted an update that no worker has accepted or rejected here.
+pub(in crate::workflow) fn has_undecided_updates(run: &Run) -> bool {
+    has_unsent_updates(run) || run.state.updates.admitted().next().is_some()
+}
+
 /// The task that was just started takes along all updates that no worker has.
 pub(super) fn send(run: &mut Run) {
     let Some(started) = started_event(run) else { return };
