@@ -77,7 +77,8 @@ pub fn prepare(
 ) -> Result<Preparation, Unfit> {
     let (branch, shared) = known.lowest_common_ancestor(incoming).ok_or(Unfit::Unrelated)?;
     // So far only versions were compared. Branches that share a version must also share what comes before it.
-    if known.all()[branch].versions.truncated(shared) != incoming.truncated(shared) {
+    let up_to = |versions: &VersionHistory| versions.contains(shared).then(|| versions.truncated(shared));
+    if up_to(&known.all()[branch].versions).is_none_or(|ours| Some(ours) != up_to(incoming)) {
         return Err(Unfit::SameVersion);
     }
     let skip = batches.clone().take_while(|batch| batch.last <= shared.event_id).count();
