@@ -209,9 +209,15 @@ impl CompileError {
         Some(Self { places: spans.into_iter().filter_map(place).collect(), text })
     }
 
-    /// The mutant that causes it. The compiler may blame other code: a mutant moves a value, which that code uses later.
+    /// The mutant that causes it. The compiler may blame other code: a mutant moves a value that is used later, or keeps one
+    /// that should be gone by then. So a mutant between the places of the error counts, too.
     fn mutant(&self, woven: &BTreeMap<&Path, Woven>) -> Option<u32> {
-        self.places.iter().find_map(|(file, at)| woven.get(file.as_path())?.at(*at))
+        let named = self.places.iter().find_map(|(file, at)| woven.get(file.as_path())?.at(*at));
+        let (file, _) = self.places.first()?;
+        let places = || self.places.iter().filter(|(other, _)| other == file).map(|(_, at)| *at);
+        let span = places().min()?..places().max()?;
+        let mut between = woven.get(file.as_path()).into_iter().flat_map(|woven| &woven.places);
+        named.or_else(|| between.find(|(_, place)| span.contains(&place.start)).map(|(number, _)| *number))
     }
 }
 
@@ -232,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_is_that_of_the_mutant_which_the_compiler_blames_or_else_mentions() {
+    fn an_error_is_that_of_the_mutant_which_the_compiler_blames_mentions_or_surrounds() {
         let woven = Woven { text: String::new(), places: vec![(1, 10..20), (2, 30..40)] };
         let woven = BTreeMap::from([(Path::new("a.rs"), woven)]);
         let mutant = |mentioned: usize, blamed: usize| {
@@ -240,6 +246,6 @@ mod tests {
             let spans = [span(mentioned, false), span(blamed, true)];
             CompileError::of(&json!({"message": {"level": "error", "spans": spans}}))?.mutant(&woven)
         };
-        assert_eq!([mutant(15, 35), mutant(15, 50), mutant(0, 50)], [Some(2), Some(1), None]);
+        assert_eq!([mutant(15, 35), mutant(15, 50), mutant(25, 50), mutant(45, 50)], [Some(2), Some(1), Some(2), None]);
     }
 }
