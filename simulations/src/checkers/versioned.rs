@@ -43,7 +43,7 @@ struct Told {
     /// Whether any of these was ever set, and whether a worker has completed a task.
     had_version: bool,
     has_begun: bool,
-    /// The versions that have completed a task.
+    /// The last versions that have completed a task.
     used: Vec<String>,
     /// The first completion of each build: its checksum, its id and the event.
     points: Vec<(String, String, i64)>,
@@ -87,6 +87,7 @@ impl Told {
                     told.version = worker.filter(|_| is_versioned).map(Version::from);
                     let name = told.version.as_ref().map(Version::to_string);
                     told.used.extend(name.filter(|name| !told.used.contains(name)));
+                    told.used.drain(..told.used.len().saturating_sub(20));
                     told.build = if stamp.use_versioning && !is_versioned { stamp.build_id.clone() } else { "".into() };
                     let is_used = |once: &mut Override| {
                         matches!(once, Override::OneTime(once)
@@ -181,6 +182,5 @@ fn check_marks(told: &Told, info: &WorkflowExecutionInfo) -> Verdict {
     same("its version in lists", mark("TemporalWorkerDeploymentVersion"), version.to_string())?;
     same("whether lists show it as pinned", mark("TemporalWorkflowVersioningBehavior") == "Pinned", is_pinned)?;
     same("whether its builds name the pin", mark("BuildIds") == format!("pinned:{version}"), is_pinned)?;
-    let used = &told.used[told.used.len().saturating_sub(20)..];
-    same("the versions that lists say it has used", mark("TemporalUsedWorkerDeploymentVersions"), used.join(","))
+    same("the versions that lists say it has used", mark("TemporalUsedWorkerDeploymentVersions"), told.used.join(","))
 }

@@ -126,6 +126,8 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
             is_comparable &= !fault.is_some_and(|fault| fault.starts_with("move")) && !says.contains("handler");
             // Only its memory tells a shard that a worker has tried to close a run.
             is_comparable &= !calm.is_some_and(|calm| calm[number].1.contains("workflow is closing"));
+            // Several workflows that are called at once answer in the order in which they are read.
+            is_comparable &= calm.is_none_or(|calm| calm[number].1.matches("Initiated").count() < 3);
             let should = calm.filter(|_| is_comparable).map(|calm| &calm[number].1);
             if let Some(should) = should.filter(|should| steady(should) != steady(&seen)) {
                 return Err(format!("a fault changes an answer: it is\n{seen}\nand without faults\n{should}"));

@@ -3,8 +3,12 @@
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
+use proto::temporal::api::{common::v1::link::workflow_event::EventReference, enums::v1::EventType};
 use replicator::io::{Call, Frame, Outbound, Output, Request, Response};
-use simulations::{checkers::verdict::Verdict, world::is_decided_here};
+use simulations::{
+    checkers::verdict::{Verdict, same},
+    world::is_decided_here,
+};
 
 use super::{Moment, Rule, Scene};
 use crate::notation::reflect;
@@ -68,6 +72,11 @@ pub(super) fn check(message: &DynamicMessage) -> Verdict {
     let kind = message.descriptor();
     if let Some(name) = REQUIRED.get(kind.name()).into_iter().flatten().find(|name| !message.has_field_by_name(name)) {
         return Err(format!("{} has no {name}", kind.name()));
+    }
+    if kind.name() == "EventReference" {
+        let told: EventReference = message.transcode_to().map_err(|error| error.to_string())?;
+        let is_start = told.event_type() == EventType::WorkflowExecutionStarted;
+        same("whether a link names the first event", told.event_id == 1, is_start)?;
     }
     let values = message.fields().flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)));
     values.filter_map(Value::as_message).try_for_each(check)

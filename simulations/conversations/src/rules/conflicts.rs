@@ -66,6 +66,16 @@ fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
         let is_there = |event: &&HistoryEvent| input(event).is_none_or(|it| known.contains(&it));
         require(events.iter().all(is_there), "it has every signal and update")?;
         for event in events.iter().filter(|_| current.run == loser.run) {
+            match &event.attributes {
+                Some(E::WorkflowExecutionCancelRequestedEventAttributes(_)) if current.is_open() => {
+                    let mut all = scene.events(current, EventId::FIRST).chain(&current.local.buffered);
+                    require(all.any(|it| it.event_type == event.event_type), "it is asked to stop")?;
+                }
+                Some(E::WorkflowExecutionTerminatedEventAttributes(it)) if !it.identity.starts_with("history-") => {
+                    require(!current.is_open(), "it is terminated")?;
+                }
+                _ => {}
+            }
             let Some(E::NexusOperationCompletedEventAttributes(it)) = &event.attributes else { continue };
             require(
                 current.operations.of_request(EventId(it.scheduled_event_id), &it.request_id).is_none(),

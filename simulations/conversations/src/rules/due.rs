@@ -1,5 +1,7 @@
 //! Nothing that is due waits for a later chance: no timer, no removal, no call of another workflow, no input of a losing side.
 
+use std::time::Duration;
+
 use replicator::{
     task::{HistoryTask, TaskKind, TimerTask, TransferTask},
     workflow::MutableState,
@@ -20,6 +22,7 @@ impl Rule for Due {
             Moment::Settled if scene.is_well() => {
                 let left = scene.here().store.tasks().map(|(_, task)| task).find(|task| is_overdue(scene, task));
                 same("a task that is left", left.map(|task| &task.kind), None)?;
+                scene.here().states().try_for_each(|run| check_kept(scene, run))?;
                 scene.decided().try_for_each(|run| check_run(scene, run))
             }
             Moment::Committed(transaction, before) => {
@@ -90,6 +93,25 @@ fn check_run(scene: Scene<'_>, run: &MutableState) -> Verdict {
     require(first.is_none_or(|due| scene.stage.now < due), "its timers have fired")
 }
 
+/// A run is kept beyond its time only while it has something to do. A standby gives the active cluster two minutes for that.
+fn check_kept(scene: Scene<'_>, run: &MutableState) -> Verdict {
+    let (tasks, now, namespace) = (&run.local.outstanding, scene.stage.now, run.run.workflow.namespace);
+    let is_held = scene.here().records.get(&namespace).is_none_or(|it| it.replication_state.pause().is_some());
+    require(!run.local.is_deleted || is_held, "a run that was deleted is removed")?;
+    let Some(close) = run.execution.close() else {
+        return require(tasks.archive.is_none() && tasks.retention.is_none(), "an open run is not archived or removed");
+    };
+    require(run.local.sticky.is_none(), "a closed run has no sticky queue")?;
+    let is_busy = run.callbacks.due().next().is_some() || run.ties.wanting().next().is_some();
+    let may_be_busy = scene.is_active(namespace) || now < close.time + Duration::from_secs(120 + 60);
+    // It looks again once a minute.
+    let was_busy =
+        !run.callbacks.table.is_empty() || run.execution.start.attributes.parent_workflow_execution.is_some();
+    let has_reason = (is_busy || was_busy) && may_be_busy || tasks.archive.is_some() || tasks.reapply.is_some();
+    let has_had_time = close.delete_after + Duration::from_secs(61) <= now && !scene.past.had(&[Trouble::Change]);
+    require(!has_had_time || has_reason || is_held, "a run whose retention is over is removed")
+}
+
 /// A run that has just closed is kept for the retention of its namespace, and archived if that wants it.
 fn check_closed(scene: Scene<'_>, run: &MutableState) -> Verdict {
     let (here, now) = (scene.here(), scene.stage.now);
@@ -106,6 +128,6 @@ fn check_closed(scene: Scene<'_>, run: &MutableState) -> Verdict {
     let is_wanted = archives.contains(&true) && !run.run.workflow.workflow.as_str().starts_with("temporal-sys-");
     // A standby gives the active cluster a minute.
     let is_active = record.is_active_in(here.federation.topology.current());
-    let due = if is_active { now } else { now + (record.retention / 2).min(std::time::Duration::from_secs(60)) };
+    let due = if is_active { now } else { now + (record.retention / 2).min(Duration::from_secs(60)) };
     same("when it is archived", run.local.outstanding.archive.map(|task| task.fire_time), is_wanted.then_some(due))
 }

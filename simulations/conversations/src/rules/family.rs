@@ -12,7 +12,7 @@ use replicator::{
 };
 use simulations::checkers::verdict::{Verdict, require};
 
-use super::{Moment, Rule, Scene, fields::Fields, peers::is_level};
+use super::{Moment, Rule, Scene, Trouble, fields::Fields, peers::is_level};
 
 pub(super) struct Family;
 
@@ -47,7 +47,17 @@ fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
                 }
             }
             _ if children.is_empty() => {}
-            _ => drop(children.remove(&Fields::of_event(event).id("initiated_event_id").unwrap_or_default())),
+            _ => {
+                let fields = Fields::of_event(event);
+                if let Some((_, first_run)) = children.remove(&fields.id("initiated_event_id").unwrap_or_default()) {
+                    let is_running = |run: &MutableState| run.is_open() && run.run.run.to_string() == first_run;
+                    let had_conflict = scene.past.had(&[Trouble::Change, Trouble::Restore]);
+                    require(
+                        had_conflict || !scene.here().states().any(is_running),
+                        "a child is over when its parent hears so",
+                    )?;
+                }
+            }
         }
     }
     for (wanted, first_run) in children.into_values() {

@@ -18,7 +18,7 @@ use replicator::{
 use simulations::{
     checkers::{
         is_ordinary,
-        verdict::{Verdict, require, same},
+        verdict::{Verdict, same},
     },
     world::is_decided_here,
 };
@@ -115,9 +115,13 @@ fn check_next(scene: Scene<'_>, run: &MutableState, next: &MutableState) -> Verd
         _ => Inherited { is_overridden, build: old.inherited_build_id.clone(), ..Inherited::default() },
     };
     same("what it inherits", Inherited::of(start), should)?;
-    require(
-        start.declined_target_version_upgrade.is_none() || start.inherited_pinned_version.is_some(),
-        "only a pinned run declines a version",
+    let was_notified = run.execution.versioning.as_ref().is_some_and(|it| it.is_notified);
+    let declines =
+        old.declined_target_version_upgrade.is_some() || was_notified && start.initiator() != Initiator::Retry;
+    same(
+        "whether it has declined a newer version",
+        start.declined_target_version_upgrade.is_some(),
+        declines && start.inherited_pinned_version.is_some(),
     )
 }
 

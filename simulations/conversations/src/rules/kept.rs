@@ -214,7 +214,9 @@ fn check_event(scene: Scene<'_>, run: &MutableState, event: &HistoryEvent) -> Ve
             earlier("started_event_id").map_or(Ok(()), |it| it.some_are_in(&fields, "timer_id"))
         }
         Some(E::WorkflowExecutionStartedEventAttributes(start)) if start.initiator() as i32 == 1 => {
-            let before = last_of(&run.run.workflow, &start.continued_execution_run_id);
+            // After a conflict, the run before it may have another end.
+            let before = last_of(&run.run.workflow, &start.continued_execution_run_id)
+                .filter(|end| end.get("backoff_start_interval").is_some());
             before.map_or(Ok(()), |it| it.are_in(&fields, "user_metadata event_group_markers identity", Duration::ZERO))
         }
         Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(_)) => {

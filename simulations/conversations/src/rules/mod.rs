@@ -13,6 +13,7 @@ mod due;
 mod family;
 mod fields;
 mod handed_over;
+mod heard;
 mod heirs;
 mod kept;
 mod namespaces;
@@ -27,6 +28,7 @@ mod removals;
 mod reports;
 mod resends;
 mod rest;
+mod schedules;
 mod sent;
 mod standalone;
 mod status;
@@ -35,7 +37,7 @@ mod writes;
 
 use std::sync::Arc;
 
-use proto::temporal::api::history::v1::HistoryEvent;
+use proto::temporal::{api::history::v1::HistoryEvent, server::api::replication::v1::ReplicationTask};
 use replicator::{
     ids::{EventId, NamespaceId},
     io::{Delivery, OutboundId, Output, Request, RequestId, Transaction},
@@ -61,6 +63,8 @@ pub(crate) enum Moment<'a> {
     Answered(&'a Exchange<'a>),
     /// A transaction is durable. These were its runs before.
     Committed(&'a Transaction, &'a [Arc<MutableState>]),
+    /// A peer's task arrives, as the valves have left it.
+    Heard(&'a ReplicationTask),
     /// A handler has answered.
     Delivered(&'a OutboundId, &'a Delivery),
     /// An operator or a peer wants a namespace to change.
@@ -113,6 +117,7 @@ impl Rules {
             Box::new(due::Due),
             Box::new(family::Family),
             Box::new(handed_over::HandedOver::default()),
+            Box::new(heard::Heard::default()),
             Box::new(heirs::Heirs),
             Box::new(kept::Kept),
             Box::new(namespaces::Namespaces),
@@ -127,6 +132,7 @@ impl Rules {
             Box::new(reports::Reports::default()),
             Box::new(resends::Resends::default()),
             Box::new(rest::Rest::default()),
+            Box::new(schedules::Schedules),
             Box::new(sent::Sent::default()),
             Box::new(standalone::Standalone::default()),
             Box::new(status::Status::default()),

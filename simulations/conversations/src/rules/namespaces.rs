@@ -74,6 +74,9 @@ impl Rule for Namespaces {
                 let is_removed = old.is_removed() || info.state().as_str_name().ends_with("DELETED");
                 require(info.name != old.name && !is_removed, "a peer's record of the same namespace is taken")
             }
+            (Wanted::Merge(_), None) => {
+                require(change.is_none_or(|it| it.publish.is_none()), "a new one is not passed on")
+            }
             (Wanted::Other(verb, rest), Some(old)) => check_other(scene, old, verb, rest, change),
             _ => Ok(()),
         }
@@ -329,6 +332,13 @@ fn check_update(
 
 /// Of settings and of the active cluster, the higher version stays.
 fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option<&Change>) -> Verdict {
+    let (places, info) =
+        (theirs.replication_config.clone().unwrap_or_default(), theirs.info.clone().unwrap_or_default());
+    let retention = theirs.config.as_ref().and_then(|config| config.workflow_execution_retention_ttl);
+    let is_whole = !info.name.is_empty() && !places.active_cluster_name.is_empty() && !places.clusters.is_empty();
+    let has_numbers =
+        0 <= theirs.config_version && 0 < theirs.failover_version && !duration(retention.as_ref()).is_zero();
+    require(is_whole && has_numbers, "a record that lacks something is refused")?;
     let new = change.map_or(old, |change| &change.namespace);
     same(
         "its versions",
@@ -419,6 +429,11 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
                 "it goes on under a new version",
             )?;
             (is_new, old.active.as_str(), old.is_replicated())
+        }
+        ("pair", partner) => {
+            let partner = partner.first().map(|name| ClusterName::from(*name));
+            let new = change.map(|it| (it.namespace.partner.clone(), it.publish.is_some()));
+            return same("its new partner", new, (old.partner != partner).then_some((partner, false)));
         }
         ("deprecate", _) => {
             let federation = &scene.here().federation;

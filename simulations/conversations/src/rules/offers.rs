@@ -68,7 +68,9 @@ impl Rule for Offers {
                 same("a write that nobody hears of", self.untold.pop().map(|(_, it)| it), None)?;
                 let mut going = scene.decided().filter(|run| run.is_open() && run.execution.options.pause.is_none());
                 going.try_for_each(|run| self.check_made(scene, run))?;
-                if !scene.past.had(&[Trouble::Valve]) {
+                // After a conflict, a worker that takes an old offer is turned away.
+                let had_conflict = scene.past.had(&[Trouble::Cut]) && scene.past.had(&[Trouble::Change]);
+                if !scene.past.had(&[Trouble::Valve]) && !had_conflict {
                     scene.here().offers.values().try_for_each(|offer| check_wanted(scene, offer))?;
                 }
             }

@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes as E};
+use proto::temporal::api::{
+    enums::v1::EventType as Kind,
+    history::v1::{HistoryEvent, history_event::Attributes as E},
+};
 use replicator::{
     divergence::Origin,
     history::event::next_run,
     ids::{EventId, RunId},
     io::{Output, Report},
+    ndc::clock::RunClock,
     workflow::MutableState,
 };
 use simulations::{
@@ -24,6 +28,8 @@ use super::{Moment, Rule, Scene, Trouble};
 pub(super) struct Once {
     /// Of each run in each cluster: how many events have lost since everything last settled, and how many were reported.
     lost: BTreeMap<(usize, RunId), [i64; 2]>,
+    /// How many inputs runs were given since then, and how many were reported.
+    given: [usize; 2],
 }
 
 impl Rule for Once {
@@ -42,16 +48,24 @@ impl Rule for Once {
                     let is_own = is_decided_here(scene.at, transaction, &run.run) || !run.local.buffered.is_empty();
                     if is_own && is_ordinary(run) {
                         check_run(scene, old, run)?;
+                        let given = |run| inputs(scene, run).filter_map(Origin::named_by).count();
+                        self.given[0] += given(run).saturating_sub(old.map_or(0, given));
                     }
                 }
             }
-            Moment::Said(Output::Report(report)) => {
-                if let Report::Lost { run, events, .. } = &**report {
-                    self.lost.entry((scene.at, run.run)).or_default()[1] += events;
+            Moment::Said(Output::Report(report)) => match &**report {
+                Report::Lost { run, events, .. } => self.lost.entry((scene.at, run.run)).or_default()[1] += events,
+                Report::Reapplied { from, given, .. }
+                    if !from.workflow.workflow.as_str().starts_with("temporal-sys-") =>
+                {
+                    self.given[1] += given;
                 }
-            }
+                _ => {}
+            },
             Moment::Settled => {
                 let is_sure = !scene.past.touched(&["writes"]) && scene.past.deleted.is_empty();
+                let [given, reported] = std::mem::take(&mut self.given);
+                require(!is_sure || reported <= given, "it reports only inputs that it has given")?;
                 let mut counts = std::mem::take(&mut self.lost).into_values().filter(|_| is_sure);
                 counts.try_for_each(|[lost, reported]| same("the events that are reported as lost", reported, lost))?;
             }
@@ -73,6 +87,10 @@ fn losers(run: &MutableState) -> BTreeSet<(i64, i64)> {
 
 fn inputs<'a>(scene: Scene<'a>, run: &'a MutableState) -> impl Iterator<Item = &'a HistoryEvent> {
     scene.events(run, EventId::FIRST).chain(&run.local.buffered)
+}
+
+fn is_stop(event: &HistoryEvent) -> bool {
+    matches!(event.event_type(), Kind::WorkflowExecutionCancelRequested | Kind::WorkflowExecutionTerminated)
 }
 
 fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -> Verdict {
@@ -116,6 +134,9 @@ fn check_given(scene: Scene<'_>, run: &MutableState, origin: Origin) -> Verdict 
     };
     let chain = Vec::from_iter(std::iter::successors(Some(run), before).map(|run| run.run.run.to_string()));
     let Some(source) = here.run(workflow, Some(origin.run)) else { return Ok(()) };
+    let stops = inputs(scene, run).filter(|event| Origin::named_by(event) == Some(origin)).any(is_stop);
+    let is_later = RunClock::of_start(source) < RunClock::of_start(run) && run.lineage.resets().is_empty();
+    require(!stops || !is_later, "a request to stop is not meant for a run that began later")?;
     let mut branches = source.histories.all().iter().filter(|history| history.versions.contains(origin.item()));
     let has_led_here = branches.any(|history| {
         let events = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());

@@ -13,12 +13,15 @@ use proto::{
 };
 use replicator::{
     ids::EventId,
-    io::{Call, Delivery, Failure as Refusal, Outbound, OutboundId, Output, Purpose, Reply},
+    io::{Call, Delivery, Failure as Refusal, Outbound, OutboundId, Output, Purpose},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
     workflow::{MutableState, describe::describe},
 };
-use simulations::checkers::verdict::{Verdict, require, same};
+use simulations::checkers::{
+    Exchange,
+    verdict::{Verdict, require, same},
+};
 
 use super::{Moment, Rule, Scene, Trouble, fields::Fields};
 
@@ -45,6 +48,13 @@ impl Rule for Operations {
                 Ok(())
             }
             Moment::Answered(exchange) if exchange.is_alone => {
+                if let (
+                    Call::CompleteOperation(named, told),
+                    Err(Refusal::NotFound(_) | Refusal::WorkflowNotReady(_)),
+                ) = (exchange.call, exchange.reply)
+                {
+                    check_refusal(scene, named, told, exchange)?;
+                }
                 let (Call::CompleteOperation(named, told), Some(before), Some(after)) =
                     (exchange.call, exchange.before, exchange.after)
                 else {
@@ -61,9 +71,6 @@ impl Rule for Operations {
                     exchange.reply.is_ok(),
                     pending.is_some_and(|it| it.scheduled.request_id == named.request_id),
                 )?;
-                if exchange.reply.is_err() {
-                    check_refusal(scene, named, told, exchange.reply)?;
-                }
                 exchange.reply.iter().try_for_each(|_| {
                     check_end(scene, after, named.event_id, &told.outcome.clone().unwrap_or_default(), &[])
                 })
@@ -85,16 +92,17 @@ impl Rule for Operations {
 }
 
 /// A handler is asked to call again if its operation may still come from another cluster, for three days after its end.
-fn check_refusal(scene: Scene<'_>, named: &Reference, told: &Completion, reply: &Reply) -> Verdict {
+fn check_refusal(scene: Scene<'_>, named: &Reference, told: &Completion, exchange: &Exchange<'_>) -> Verdict {
     let scheduled = VersionHistoryItem { event_id: EventId(named.event_id), version: FailoverVersion(named.version) };
     let Some(record) = scene.here().records.values().find(|record| record.id.to_string() == named.namespace_id) else {
         return Ok(());
     };
-    let mut runs = scene.here().states().filter(|run| run.run.run.to_string() == named.run_id);
-    let is_here = runs.any(|run| !run.execution.is_zombie() && run.histories.current().versions.contains(scheduled));
+    let run = exchange.before.filter(|run| run.run.run.to_string() == named.run_id);
+    let is_here =
+        run.is_some_and(|run| !run.execution.is_zombie() && run.histories.current().versions.contains(scheduled));
     let is_recent = told.close_time.is_none_or(|end| scene.stage.now < Timestamp::from(end) + Duration::from_hours(72));
     let may_come = scheduled.version != record.failover_version && !is_here && is_recent;
-    same("whether it is to call again", matches!(reply, Err(Refusal::WorkflowNotReady(_))), may_come)
+    same("whether it is to call again", matches!(exchange.reply, Err(Refusal::WorkflowNotReady(_))), may_come)
 }
 
 /// What a run has to send, each with its attempts so far.

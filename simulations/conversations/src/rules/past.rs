@@ -190,6 +190,10 @@ fn of_step(verb: &str, rest: &str) -> &'static [Trouble] {
         ("spoil" | "break", ("frames", _) | (_, "damaged")) | ("ends-apart" | "skip" | "errand", _) => {
             &[Trouble::Forgery]
         }
+        // The frontend gives every start a request id.
+        _ if rest.contains("request_id=-") && ["_eager_", "attach_"].iter().any(|it| rest.contains(it)) => {
+            &[Trouble::Forgery]
+        }
         ("doubt", _) => &[Trouble::Restart],
         ("namespace", ("hear" | "decided" | "resume", _)) => &[Trouble::Hearsay],
         ("set", _) => &[Trouble::Setting],

@@ -193,7 +193,7 @@ fn check_level(scene: Scene<'_>) -> Verdict {
     )
 }
 
-fn attempts(run: &MutableState) -> Vec<impl std::fmt::Debug + PartialEq> {
+pub(super) fn attempts(run: &MutableState) -> Vec<impl std::fmt::Debug + PartialEq> {
     let all = run.activities.table.iter().map(|(_, it)| {
         let start = it.started.as_ref().map(|start| (start.time, start.identity.clone()));
         (it.attempt, it.scheduled_time, start, it.heartbeat.clone(), it.control.clone(), it.attributes.clone())

@@ -31,7 +31,7 @@ impl Rule for Quarantines {
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let (at, here) = (scene.at, scene.here());
         match *moment {
-            Moment::Step("skip", place) if scene.is_well() => {
+            Moment::Step("skip", place) if here.shard.is_ready() && can_write(scene) => {
                 let all: BTreeSet<TaskId> = here.shard.quarantined().map(|task| task.task).collect();
                 let place = place.parse().ok().and_then(|place: usize| place.checked_sub(1));
                 self.skipped = place.and_then(|place| all.into_iter().nth(place)).map(|task| (at, task));
@@ -47,12 +47,18 @@ impl Rule for Quarantines {
                 if !self.hurried.contains(&at) && !scene.past.touched(&["writes"]) {
                     check_tries(scene)?;
                 }
+                let mut tasks = BTreeSet::new();
+                require(here.shard.quarantined().all(|it| tasks.insert((it.from, it.source))), "a task is there once")?;
                 check_released(scene)?;
             }
             _ => {}
         }
         Ok(())
     }
+}
+
+fn can_write(scene: Scene<'_>) -> bool {
+    scene.here().valves.get("writes").is_none_or(|valve| valve.held.is_none() && valve.fault.is_none())
 }
 
 /// The first task of a run is tried after one second, two, four and so on.

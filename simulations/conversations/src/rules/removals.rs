@@ -79,7 +79,9 @@ impl Removals {
             }
         }
         let is_connected = |cluster| scene.stage.peers(scene.at).contains(&number_of(cluster));
-        let may_come_late = writers.iter().any(|writer| *writer != writers[0])
+        let has_moved = writers.iter().any(|writer| *writer != writers[0]);
+        require(tombstone.is_some() || !has_moved, "a cluster that sends its part again begins no run")?;
+        let may_come_late = has_moved
             || here.shard.seeding().any(|(_, from)| is_connected(from.cluster))
             || here.shard.quarantined().any(|task| task.run.workflow == old.run.workflow)
             || scene.past.touched(&["branches", "fetches", "workflows", "writes"]);

@@ -184,6 +184,11 @@ impl Standalone {
         same("why it is to stop", told.as_ref(), Some(reason))?;
         // An activity that no worker has is over at once.
         let waited = before.activities.table.iter().any(|(_, it)| it.started.is_none());
+        let details = failure.and_then(|it| match it.failure_info? {
+            FailureInfo::CanceledFailureInfo(it) => it.details,
+            _ => None,
+        });
+        same("whether its failure says why", details.is_some(), waited)?;
         same("its status", after.execution.status(), if waited { Status::Canceled } else { Status::Running })
     }
 

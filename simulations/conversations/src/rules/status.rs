@@ -8,6 +8,7 @@ use replicator::{
     io::{Frame, Output},
     shard::{Exposure, Standing},
     task::{Category, HistoryTask, ReplicationTask, TaskKind, TimerTask},
+    time::Timestamp,
 };
 use simulations::checkers::verdict::{Verdict, require, same};
 
@@ -143,6 +144,7 @@ fn check<'a>(scene: Scene<'_>, standing: &Standing, rows: impl Iterator<Item = &
     let is_linked = scene.stage.peers(scene.at).contains(&number_of(standing.peer));
     same("whether the peer is there", [standing.is_open, standing.heard.is_some_and(|it| it.is_open)], [is_linked; 2])?;
     require(standing.held_back.is_none() || scene.past.had(&[Trouble::Valve]), "nothing holds the stream back")?;
+    require(standing.held_back.is_none_or(|(_, since)| Timestamp::ZERO < since), "it says since when")?;
     require(!standing.has_gap || scene.past.had(&[Trouble::Setting, Trouble::Restore]), "tasks are kept for a peer")?;
     require(
         standing.stored.is_none() || scene.past.had(&[Trouble::Setting, Trouble::Restart, Trouble::Valve]),

@@ -24,6 +24,8 @@ pub(super) struct Waiting {
     taken: BTreeMap<(usize, WorkflowKey), TaskClaim>,
     /// The workflows whose worker has asked for more time. It still has their updates.
     busy: BTreeSet<(usize, WorkflowKey)>,
+    /// Whether a handover has held writes back.
+    was_held: bool,
 }
 
 impl Rule for Waiting {
@@ -43,6 +45,10 @@ impl Rule for Waiting {
                 }
                 _ => Ok(()),
             },
+            Moment::Changed => {
+                self.was_held |= scene.here().records.values().any(|it| it.replication_state.pause().is_some());
+                Ok(())
+            }
             Moment::Settled if scene.is_well() => scene
                 .past
                 .asked
@@ -77,7 +83,12 @@ impl Waiting {
         };
         // A task may have waited for a partner to confirm it. Then it lacks the updates that came meanwhile.
         let is_late = scene.here().records.values().any(|record| record.partner.is_some());
-        if is_busy || is_late || earlier.as_ref() == Some(&task.claim) || scene.past.had(&[Trouble::Valve]) {
+        if is_busy
+            || is_late
+            || self.was_held
+            || earlier.as_ref() == Some(&task.claim)
+            || scene.past.had(&[Trouble::Valve])
+        {
             return Ok(());
         }
         for asked in scene.past.asked.values().filter(|it| it.at == scene.at && it.request.workflow == request.workflow)
@@ -131,6 +142,10 @@ impl Waiting {
         let Some(run) = here.run(workflow, named(&asked.request)).filter(|run| run.is_open()) else {
             return Err("its run is over".into());
         };
+        let is_failing = asked.time == scene.stage.now
+            && asked.commits == 0
+            && run.workflow_task.pending.as_ref().is_some_and(|task| FAILING <= task.attempt);
+        require(!is_failing || !matches!(call, Call::Query { .. }), "no query waits for a task that keeps failing")?;
         let known = match call {
             Call::PollUpdate(poll) => {
                 poll.update_ref.as_ref().and_then(|it| run.updates.get(&it.update_id)).map(|it| (it, poll.wait_policy))
@@ -157,12 +172,11 @@ impl Waiting {
                 let is_stored =
                     run.workflow_task.pending.is_some() || run.execution.backoff_pending || run.pause().is_some();
                 // The stage drops an offer when a worker polls, even if a handover then turns that worker away.
-                let is_turned_away = record.is_some_and(|record| record.replication_state.pause().is_some());
                 require(
                     is_offered
                         || is_taken
                         || is_stored
-                        || is_turned_away
+                        || self.was_held
                         || scene.stage.settings.routing != Default::default(),
                     "a worker will hear of it",
                 )
@@ -181,3 +195,6 @@ fn update_of(call: &Call) -> Option<&Update> {
 fn id_of(update: &Update) -> &str {
     update.meta.as_ref().map_or("", |meta| &meta.update_id)
 }
+
+/// From this attempt on, a workflow task counts as failing.
+const FAILING: i32 = 3;

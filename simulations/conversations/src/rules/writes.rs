@@ -3,19 +3,27 @@
 use std::collections::BTreeSet;
 
 use prost::Message;
-use replicator::{io::Transaction, workflow::MutableState};
+use proto::temporal::api::{enums::v1::WorkflowTaskFailedCause as Cause, history::v1::history_event::Attributes as E};
+use replicator::{
+    io::Transaction,
+    workflow::{MutableState, activity::Activity},
+};
 use simulations::{
     checkers::verdict::{Verdict, require, same},
     world::is_decided_here,
 };
 
-use super::{Moment, Rule, Scene, Trouble};
+use super::{Moment, Rule, Scene, Trouble, peers::attempts};
 
 pub(super) struct Writes;
 
 impl Rule for Writes {
     fn promise(&self) -> &'static str {
         "a write changes something, within the limits"
+    }
+
+    fn bears_forgery(&self) -> bool {
+        true
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -28,9 +36,8 @@ impl Rule for Writes {
             let Some(old) = old else { continue };
             check_counted(scene, old, run)?;
             if is_decided_here(scene.at, transaction, &run.run) && old.next_event_id() < run.next_event_id() {
-                let is_behind = |(_, activity): (_, &replicator::workflow::activity::Activity)| {
-                    run.last_write_version() < activity.version
-                };
+                check_failed(scene, old, run)?;
+                let is_behind = |(_, activity): (_, &Activity)| run.last_write_version() < activity.version;
                 let is_ended_by_peer = run.execution.close().is_some_and(|close| close.lost);
                 let is_flushed = !old.local.buffered.is_empty();
                 require(
@@ -66,13 +73,37 @@ fn check_counted(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Ve
     // The active cluster also writes a run for what it has only in memory.
     let may_be_same = scene.is_active(run.run.workflow.namespace) || scene.past.had(&[Trouble::Valve, Trouble::Change]);
     require(same_again != *old || may_be_same, "a standby writes a run only if it has changed")?;
-    // What a cluster notes for itself is no transition.
-    let local = &mut same_again.local;
-    let is_paid = local.owed != old.local.owed && old.histories == run.histories;
-    (local.owed, local.fates, local.reset_run) = (old.local.owed.clone(), old.local.fates.clone(), old.local.reset_run);
-    local.outstanding.reapply = old.local.outstanding.reapply;
-    let is_noted = is_paid && old.local.owed.lost == run.local.owed.lost || old.local.reset_run != run.local.reset_run;
-    require(counted == 0 || !is_noted || same_again != *old, "a note is no transition")
+    // What a cluster notes for itself is no transition: inputs that it owes no more, a reset, a call, a retry that is due.
+    let offers = |run: &MutableState| Vec::from_iter(run.activities.table.iter().map(|(_, it)| it.task));
+    let is_noted = old.local.owed.paid() != run.local.owed.paid()
+        || old.local.reset_run != run.local.reset_run
+        || old.ties != run.ties && !scene.past.had(&[Trouble::Cut])
+        || offers(old) != offers(run) && scene.is_active(run.run.workflow.namespace);
+    let public = |it: &MutableState| {
+        let tables = (it.histories.clone(), it.callbacks.clone(), it.operations.clone(), it.workflow_task.clone());
+        (
+            it.digest(),
+            tables,
+            it.execution.phase.clone(),
+            it.local.buffered.len(),
+            it.local.owed.lost,
+            it.local.is_deleted,
+        )
+    };
+    let is_same = || public(old) == public(run) && attempts(old) == attempts(run);
+    require(counted == 0 || !is_noted || scene.past.had(&[Trouble::Valve]) || !is_same(), "a note is no transition")
+}
+
+/// Only a failover, a handover or a conflict takes a workflow task away from its worker.
+fn check_failed(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+    let is_taken = scene.events(run, old.next_event_id()).any(|event| {
+        matches!(&event.attributes, Some(E::WorkflowTaskFailedEventAttributes(it)) if it.cause() == Cause::FailoverCloseCommand && it.identity.starts_with("history"))
+    });
+    let Some(record) = scene.here().records.get(&run.run.workflow.namespace) else { return Ok(()) };
+    let is_held = record.replication_state.pause().is_some_and(|pause| scene.stage.now < pause.until);
+    let has_moved = old.last_write_version() != record.failover_version || !scene.is_active(record.id);
+    let may_be_late = scene.past.had(&[Trouble::Valve, Trouble::Cut, Trouble::Restore]);
+    require(!is_taken || is_held || has_moved || may_be_late, "a task fails for a failover only if there is one")
 }
 
 const MOST_BUFFERED: usize = 100;

@@ -202,6 +202,9 @@ impl Stage {
         {
             panic!("{mistake:#}");
         }
+        if let Frame::Tasks(frame) = &*frame {
+            frame.replication_tasks.iter().for_each(|task| self.witness(to, &Moment::Heard(task)));
+        }
         let role = if key.role == StreamRole::Source { StreamRole::Target } else { StreamRole::Source };
         let key = StreamKey { cluster: id_of(at), shard: SHARD, role };
         self.clusters[to].shard.handle_stream(self.now, key, StreamEvent::Frame(frame));

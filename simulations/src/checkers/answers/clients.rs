@@ -105,7 +105,11 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             if before.local.buffered.is_empty() && !paths.iter().any(is_of_version) {
                 same("its override", told.versioning_override.as_ref(), had)?;
             }
-            if is_same && told.versioning_override.as_ref() == had {
+            // A failover ends a workflow task that was started.
+            if is_same
+                && told.versioning_override.as_ref() == had
+                && before.last_write_version() == after.last_write_version()
+            {
                 same("its events", exchange.events(after).count(), exchange.events(before).count())?;
             }
             require(
@@ -125,6 +129,11 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 _ => is_failing || exchange.is_refused_for("unexpected workflow task failure"),
             };
             require(has_reason, "a run that workers can decide takes an update")
+        }
+        (Call::UpdateWithStart(_, wanted), Err(Failure::OfStart(failure))) => {
+            let id = wanted.request.as_ref().and_then(|it| it.meta.as_ref()).map_or("", |meta| &meta.update_id);
+            let is_taken = matches!(**failure, Failure::AlreadyStarted { .. });
+            require(!is_taken || before.updates.get(id).is_none(), "an update that a run has is answered")
         }
         (Call::View, Ok(Response::View(view))) => {
             let close = after.execution.close();
@@ -167,6 +176,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             let is_own = errand
                 .from
                 .as_ref()
+                .filter(|from| from.namespace_id == before.run.workflow.namespace.to_string())
                 .and_then(|from| from.execution.as_ref())
                 .is_some_and(|it| it.workflow_id == before.run.workflow.workflow.as_str());
             let is_for_all = matches!(

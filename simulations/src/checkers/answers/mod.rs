@@ -131,7 +131,17 @@ impl<'a> Exchange<'a> {
         let (Some(after), limits) = (self.after, self.setting.limits) else { return Ok(()) };
         // What the call would have written is not known.
         let most = if let Call::CompleteWorkflowTask(_, all) = self.call { 2 * all.commands.len() as i64 } else { 0 };
-        let is_long = limits.history_count.most < after.next_event_id().0 + most + 3;
+        let mut is_long = limits.history_count.most < after.next_event_id().0 + most + 3;
+        if let (Call::Signal(_), Some(before)) = (self.call, self.before.filter(|_| self.is_alone)) {
+            // A signal counts with the task that follows it.
+            let task = before.workflow_task.pending.as_ref();
+            let count = before.next_event_id().0 + i64::from(task.is_none() && !before.execution.backoff_pending);
+            let is_plain = task.is_none_or(|task| task.is_recorded && task.started.is_none());
+            is_long &= !is_plain || limits.history_count.most < count;
+        }
+        let closes = matches!(self.call, Call::CompleteWorkflowTask(_, all) if all.commands.last().is_some_and(commands::closes));
+        let has_seen_all = self.before.is_some_and(|before| before.local.buffered.is_empty());
+        require(!closes || !has_seen_all, "a run may close beyond its limits")?;
         require(
             !runs(after) && (is_long || limits.history_size.most < after.local.history_size),
             "the run was too large",

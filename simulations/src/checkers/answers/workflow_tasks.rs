@@ -50,6 +50,8 @@ pub(super) fn check_given(exchange: &Exchange<'_>) -> Verdict {
         return Ok(());
     };
     same("its attempt", task.claim.attempt, scheduled.attempt)?;
+    let before = state.histories.current().versions.version_of(task.claim.scheduled.previous());
+    require(task.claim.attempt == 1 || before == Some(task.claim.version), "a failover ends a streak of failures")?;
     let Some((E::WorkflowTaskStartedEventAttributes(start), _)) = replay.event(task.claim.started.0) else {
         return Err("its task has not started".into());
     };

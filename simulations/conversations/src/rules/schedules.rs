@@ -1,0 +1,92 @@
+//! A schedule is created once, takes what callers say, wakes for its next action, and knows which of its workflows run.
+
+use std::collections::BTreeSet;
+
+use proto::temporal::api::workflowservice::v1::UpdateScheduleRequest;
+use replicator::{
+    io::Call,
+    schedule::PREFIX,
+    workflow::{MutableState, schedules},
+};
+use simulations::checkers::{
+    Exchange,
+    verdict::{Verdict, require, same},
+};
+
+use super::{Moment, Rule, Scene, Trouble, peers::is_level};
+
+pub(super) struct Schedules;
+
+impl Rule for Schedules {
+    fn promise(&self) -> &'static str {
+        "a schedule does what it is told"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Answered(exchange) => check_call(exchange),
+            Moment::Settled => {
+                let is_schedule = |run: &&MutableState| run.run.workflow.workflow.as_str().starts_with(PREFIX);
+                scene.decided().filter(is_schedule).filter(|run| run.is_open()).try_for_each(|run| check(scene, run))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_call(exchange: &Exchange<'_>) -> Verdict {
+    let Some((before, now)) = exchange.before.filter(|before| before.is_open()).zip(exchange.current) else {
+        return Ok(());
+    };
+    let is_told = |request: &String| now.run != before.run || now.signals.requests.get(request).is_some();
+    match exchange.call {
+        Call::CreateSchedule(it) if exchange.is_alone => same(
+            "whether it is the same request",
+            exchange.reply.is_ok(),
+            it.request_id == before.execution.start.request_id,
+        ),
+        Call::PatchSchedule(it) if exchange.reply.is_ok() => require(is_told(&it.request_id), "it has the patch"),
+        Call::UpdateSchedule(it) if exchange.reply.is_ok() => {
+            require(is_told(&it.request_id), "it has the update")?;
+            let is_new = exchange.is_alone && before.signals.requests.get(&it.request_id).is_none();
+            if is_new { check_update(it, before, now) } else { Ok(()) }
+        }
+        _ => Ok(()),
+    }
+}
+
+/// An update that names a memo or search attributes replaces those that callers gave.
+fn check_update(wanted: &UpdateScheduleRequest, before: &MutableState, after: &MutableState) -> Verdict {
+    let given = |names: &mut dyn Iterator<Item = &String>| {
+        BTreeSet::from_iter(
+            names.filter(|name| !name.starts_with("Temporal") && !name.starts_with("meridian-")).cloned(),
+        )
+    };
+    let memo = wanted.memo.as_ref().map_or(&before.execution.memo, |memo| &memo.fields);
+    same("its memo", given(&mut after.execution.memo.keys()), given(&mut memo.keys()))?;
+    let attributes =
+        wanted.search_attributes.as_ref().map_or(&before.execution.search_attributes, |it| &it.indexed_fields);
+    same("its search attributes", given(&mut after.execution.search_attributes.keys()), given(&mut attributes.keys()))
+}
+
+fn check(scene: Scene<'_>, run: &MutableState) -> Verdict {
+    let (_, state) = schedules::read(&run.execution.memo).ok_or("it has forgotten what it is")?;
+    require(
+        0 < state.version || scene.stage.clusters.iter().any(|it| it.records.values().any(|it| !it.is_global)),
+        "it has decided",
+    )?;
+    require(run.workflow_task.pending.is_none(), "it needs no worker")?;
+    let is_busy = scene.here().states().any(|run| run.ties.wanting().next().is_some());
+    if is_busy
+        || !is_level(scene, 0)
+        || !scene.past.deleted.is_empty()
+        || scene.past.had(&[Trouble::Cut, Trouble::Restore])
+    {
+        return Ok(());
+    }
+    let is_its = |other: &&MutableState| other.scheduled_by().as_deref() == Some(run.run.workflow.workflow.as_str());
+    let open = scene.here().states().filter(|other| other.is_open()).filter(is_its);
+    let known = state.info.iter().flat_map(|info| &info.running_workflows).map(|it| it.workflow_id.as_str());
+    let open: BTreeSet<_> = open.map(|other| other.run.workflow.workflow.as_str()).collect();
+    same("a workflow that it takes for running", known.into_iter().find(|id| !open.contains(id)), None)
+}
