@@ -12,7 +12,7 @@ use simulations::checkers::{
     verdict::{Verdict, require, same},
 };
 
-use super::{Moment, Rule, Scene};
+use super::{Moment, Rule, Scene, Trouble};
 
 #[derive(Default)]
 pub(super) struct Calls {
@@ -32,7 +32,7 @@ impl Rule for Calls {
                 check_kind(scene, id, request)?;
                 let (key, now) = ((scene.at, id.clone()), scene.stage.now);
                 let last = self.lost.remove(&key);
-                let is_plain = !scene.past.had(&[super::Trouble::Change]) && !scene.past.touched(&OTHER_VALVES);
+                let is_plain = !scene.past.had(&[Trouble::Change]) && !scene.past.touched(&OTHER_VALVES);
                 if let Some((time, tries)) = last.filter(|_| is_plain) {
                     same("its rest", now.since(time), (SHORTEST * 2u32.pow(tries.min(10))).min(LONGEST))?;
                 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicator::{
     ids::NamespaceId,
     io::{Call, HandoverProgress, Output, Report},
-    namespace::{Namespace, Pause},
+    namespace::Namespace,
     version::ClusterName,
     workflow::MutableState,
 };
@@ -45,7 +45,7 @@ impl Rule for HandedOver {
                 let to = here
                     .records
                     .get(id)
-                    .and_then(|record| pause(scene, record)?.to.as_ref())
+                    .and_then(|record| scene.pause(record.id)?.to.as_ref())
                     .ok_or("no handover is under way")?;
                 let mut runs = here.states().filter(|run| run.run.workflow.namespace == *id);
                 require(runs.all(|run| has(scene, to, run)), "the new side has everything")?;
@@ -85,7 +85,7 @@ impl Rule for HandedOver {
                 let active = here.records.get(&FIRST).and_then(|record| number(record.active.as_str()));
                 self.before.extend(active.filter(|active| *active != at).map(|active| (at, active)));
                 self.drained.retain(|(of, id)| {
-                    *of != at || here.records.get(id).is_some_and(|record| pause(scene, record).is_some())
+                    *of != at || here.records.get(id).is_some_and(|record| scene.pause(record.id).is_some())
                 });
                 let is_there = |record: &Namespace, to: &ClusterName| {
                     let theirs =
@@ -98,7 +98,8 @@ impl Rule for HandedOver {
                 let is_late = scene.past.had(&[Trouble::Valve, Trouble::Cut, Trouble::Restart, Trouble::Setting])
                     && !is_level(scene, 100);
                 for record in here.records.values().filter(|_| !is_late && is_level(scene, 25)) {
-                    let to = pause(scene, record).and_then(|pause| pause.to.as_ref()).filter(|to| is_there(record, to));
+                    let to =
+                        scene.pause(record.id).and_then(|pause| pause.to.as_ref()).filter(|to| is_there(record, to));
                     require(
                         to.is_none() || self.drained.contains(&(at, record.id)),
                         "it says when the new side has everything",
@@ -108,7 +109,8 @@ impl Rule for HandedOver {
                         !is_watched || self.watched.get(&at).is_none_or(|to| !is_there(record, to)),
                         "it says when the new side is near",
                     )?;
-                    if record.partner.as_ref().is_some_and(|to| is_there(record, to)) && pause(scene, record).is_none()
+                    if record.partner.as_ref().is_some_and(|to| is_there(record, to))
+                        && scene.pause(record.id).is_none()
                     {
                         let mut waiting =
                             scene.past.asked.values().filter(|it| {
@@ -126,11 +128,6 @@ impl Rule for HandedOver {
         }
         Ok(())
     }
-}
-
-fn pause<'a>(scene: Scene<'_>, record: &'a Namespace) -> Option<&'a Pause> {
-    let is_active = record.is_active_in(scene.here().federation.topology.current());
-    record.replication_state.pause().filter(|pause| is_active && scene.stage.now < pause.until)
 }
 
 /// Whether another cluster has all events of a run.
@@ -151,7 +148,7 @@ fn check_answer(scene: Scene<'_>, Asked { request, time: asked, commits, .. }: &
     let Some(record) = here.records.get(&request.workflow.namespace).filter(|_| is_write) else { return Ok(()) };
     let is_later = scene.past.is_calm(*asked, &[Trouble::Change, Trouble::Valve], 0);
     require(
-        pause(scene, record).is_none() || !is_later || record.partner.is_some() || scene.past.had(&[Trouble::Valve]),
+        scene.pause(record.id).is_none() || !is_later || record.partner.is_some() || scene.past.had(&[Trouble::Valve]),
         "a write waits while the namespace is handed over",
     )?;
     let Some((partner, run)) = record.partner.as_ref().zip(here.run(&request.workflow, request.run)) else {

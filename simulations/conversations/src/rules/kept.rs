@@ -47,11 +47,9 @@ impl Rule for Kept {
                 _ => Ok(()),
             },
             Moment::Committed(transaction, before) => {
-                let written =
-                    transaction.runs.iter().filter(|write| is_decided_here(scene.at, transaction, &write.run));
-                for run in written.filter_map(|write| scene.here().state(&write.run)) {
-                    let first =
-                        before.iter().find(|old| old.run == run.run).map_or(EventId::FIRST, |old| old.next_event_id());
+                let written = scene.written(transaction, before);
+                for (old, run) in written.filter(|(_, run)| is_decided_here(scene.at, transaction, &run.run)) {
+                    let first = old.map_or(EventId::FIRST, MutableState::next_event_id);
                     scene.events(run, first).try_for_each(|event| check_event(scene, run, event))?;
                 }
                 Ok(())

@@ -41,7 +41,7 @@ use proto::temporal::{api::history::v1::HistoryEvent, server::api::replication::
 use replicator::{
     ids::{EventId, NamespaceId},
     io::{Delivery, OutboundId, Output, Request, RequestId, Transaction},
-    namespace::Namespace,
+    namespace::{Namespace, Pause},
     shard::Confirmation,
     workflow::MutableState,
 };
@@ -182,6 +182,12 @@ impl<'a> Scene<'a> {
         here.records.get(&namespace).is_some_and(|record| record.is_active_in(here.federation.topology.current()))
     }
 
+    /// The pause in which the cluster holds back the writes of a namespace at this moment.
+    fn pause(self, namespace: NamespaceId) -> Option<&'a Pause> {
+        let pause = self.here().records.get(&namespace)?.replication_state.pause();
+        pause.filter(|pause| self.is_active(namespace) && self.stage.now < pause.until)
+    }
+
     /// The runs that a transaction has written and not removed: as they were, unless they are new, and as they are.
     fn written(
         self,
@@ -194,10 +200,8 @@ impl<'a> Scene<'a> {
 
     /// The record of a namespace, if the cluster decides for it at this moment.
     fn deciding(self, namespace: NamespaceId) -> Option<&'a Namespace> {
-        let (here, now) = (self.here(), self.stage.now);
-        let is_held = |record: &Namespace| record.replication_state.pause().is_some_and(|pause| now < pause.until);
-        let record = here.records.get(&namespace).filter(|record| !record.is_removed() && !is_held(record));
-        record.filter(|record| record.is_active_in(here.federation.topology.current()) && self.is_well())
+        let record = self.here().records.get(&namespace).filter(|record| !record.is_removed());
+        record.filter(|_| self.is_active(namespace) && self.pause(namespace).is_none() && self.is_well())
     }
 
     /// The runs that the cluster decides for at this moment.

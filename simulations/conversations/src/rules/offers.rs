@@ -44,9 +44,8 @@ impl Rule for Offers {
             Moment::Restarted | Moment::Step("forget-offers", _) => self.made.retain(|(of, ..), _| *of != at),
             Moment::Said(Output::Notify(told)) => self.untold.retain(|(of, it)| (*of, it) != (at, told)),
             Moment::Committed(transaction, before) if scene.is_well() => {
-                for run in transaction.runs.iter().filter_map(|write| scene.here().state(&write.run)) {
-                    let first =
-                        before.iter().find(|old| old.run == run.run).map_or(EventId::FIRST, |old| old.next_event_id());
+                for (old, run) in scene.written(transaction, before) {
+                    let first = old.map_or(EventId::FIRST, MutableState::next_event_id);
                     let is_elsewhere = !is_decided_here(at, transaction, &run.run)
                         && run.histories.all().len() == 1
                         && scene.here().records.get(&run.run.workflow.namespace).is_some_and(|it| it.is_replicated());

@@ -12,6 +12,7 @@ use replicator::{
     ids::{EventId, RunId},
     io::{Output, Report},
     ndc::clock::RunClock,
+    version::VersionHistory,
     workflow::MutableState,
 };
 use simulations::{
@@ -48,7 +49,7 @@ impl Rule for Once {
                     let is_own = is_decided_here(scene.at, transaction, &run.run) || !run.local.buffered.is_empty();
                     if is_own && is_ordinary(run) {
                         check_run(scene, old, run)?;
-                        let given = |run| inputs(scene, run).filter_map(Origin::named_by).count();
+                        let given = |run| all_events(scene, run).filter_map(Origin::named_by).count();
                         self.given[0] += given(run).saturating_sub(old.map_or(0, given));
                     }
                 }
@@ -77,7 +78,7 @@ impl Rule for Once {
 
 /// The events of a run that are not on its current branch, each with its version.
 fn losers(run: &MutableState) -> BTreeSet<(i64, i64)> {
-    let events = |history: &replicator::version::VersionHistory| {
+    let events = |history: &VersionHistory| {
         let ids = 1..=history.last().event_id.0;
         BTreeSet::from_iter(ids.filter_map(|id| Some((id, history.version_of(EventId(id))?.0))))
     };
@@ -85,7 +86,8 @@ fn losers(run: &MutableState) -> BTreeSet<(i64, i64)> {
     &all - &events(&run.histories.current().versions)
 }
 
-fn inputs<'a>(scene: Scene<'a>, run: &'a MutableState) -> impl Iterator<Item = &'a HistoryEvent> {
+/// The events of a run, with those that wait behind a workflow task.
+fn all_events<'a>(scene: Scene<'a>, run: &'a MutableState) -> impl Iterator<Item = &'a HistoryEvent> {
     scene.events(run, EventId::FIRST).chain(&run.local.buffered)
 }
 
@@ -95,7 +97,7 @@ fn is_stop(event: &HistoryEvent) -> bool {
 
 fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -> Verdict {
     let (mut requests, mut origins) = (BTreeSet::new(), BTreeSet::new());
-    for event in inputs(scene, run) {
+    for event in all_events(scene, run) {
         require(Origin::named_by(event).is_none_or(|origin| origins.insert(origin)), "a run gets an input once")?;
         match &event.attributes {
             Some(E::WorkflowExecutionSignaledEventAttributes(it)) if !it.request_id.is_empty() => {
@@ -111,7 +113,7 @@ fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -
     let Some(old) = old.filter(|_| scene.past.deleted.is_empty() && !scene.past.had(&[Trouble::Restore])) else {
         return Ok(());
     };
-    inputs(scene, old).filter_map(Origin::named_by).for_each(|origin| _ = origins.remove(&origin));
+    all_events(scene, old).filter_map(Origin::named_by).for_each(|origin| _ = origins.remove(&origin));
     origins.into_iter().try_for_each(|origin| check_given(scene, run, origin))
 }
 
@@ -125,7 +127,7 @@ fn check_given(scene: Scene<'_>, run: &MutableState, origin: Origin) -> Verdict 
     let mut earlier =
         here.states().filter(|other| other.run.workflow == *workflow && other.run != run.run).filter(has_won);
     require(
-        !earlier.any(|other| inputs(scene, other).any(|event| Origin::named_by(event) == Some(origin))),
+        !earlier.any(|other| all_events(scene, other).any(|event| Origin::named_by(event) == Some(origin))),
         "no earlier run has had it",
     )?;
     let before = |run: &&MutableState| {
@@ -134,7 +136,7 @@ fn check_given(scene: Scene<'_>, run: &MutableState, origin: Origin) -> Verdict 
     };
     let chain = Vec::from_iter(std::iter::successors(Some(run), before).map(|run| run.run.run.to_string()));
     let Some(source) = here.run(workflow, Some(origin.run)) else { return Ok(()) };
-    let stops = inputs(scene, run).filter(|event| Origin::named_by(event) == Some(origin)).any(is_stop);
+    let stops = all_events(scene, run).filter(|event| Origin::named_by(event) == Some(origin)).any(is_stop);
     let is_later = RunClock::of_start(source) < RunClock::of_start(run) && run.lineage.resets().is_empty();
     require(!stops || !is_later, "a request to stop is not meant for a run that began later")?;
     let mut branches = source.histories.all().iter().filter(|history| history.versions.contains(origin.item()));

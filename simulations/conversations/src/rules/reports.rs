@@ -78,8 +78,7 @@ impl Rule for Reports {
                 }
                 let released = transaction.completed.iter().filter(|(kind, _)| *kind == Category::Quarantine);
                 self.happened.extend(released.map(|_| format!("{at} releases a task")));
-                for run in transaction.runs.iter().filter_map(|write| scene.here().state(&write.run)) {
-                    let old = before.iter().find(|old| old.run == run.run).map(AsRef::as_ref);
+                for (old, run) in scene.written(transaction, before) {
                     if old.is_some_and(|old| old.histories.current().branch != run.histories.current().branch) {
                         self.happened.push(format!("{at} switches the branch of {}", run.run.run));
                     }

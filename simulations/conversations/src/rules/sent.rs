@@ -99,10 +99,8 @@ impl Sent {
     fn check_urgent(&self, scene: Scene<'_>) -> Verdict {
         let is_awaited = |(at, to, id): &&(usize, ClusterId, TaskId)| {
             let namespace = self.rows[&(*at, *id)].run.workflow.namespace;
-            let pause = scene.here().records.get(&namespace).and_then(|record| record.replication_state.pause());
-            let heir = pause.filter(|pause| scene.stage.now < pause.until).and_then(|pause| pause.to.as_ref());
-            let heir = heir.and_then(|heir| number(heir.as_str())).filter(|heir| *heir == number_of(*to));
-            *at == scene.at && scene.is_active(namespace) && heir.is_some_and(|it| scene.stage.peers(*at).contains(&it))
+            let new_side = scene.pause(namespace).and_then(|pause| number(pause.to.as_ref()?.as_str()));
+            *at == scene.at && new_side == Some(number_of(*to)) && scene.stage.peers(*at).contains(&number_of(*to))
         };
         same("a task that the new side waits for", self.unsent.iter().find(is_awaited), None)
     }

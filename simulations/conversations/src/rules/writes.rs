@@ -100,7 +100,7 @@ fn check_failed(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Ver
         matches!(&event.attributes, Some(E::WorkflowTaskFailedEventAttributes(it)) if it.cause() == Cause::FailoverCloseCommand && it.identity.starts_with("history"))
     });
     let Some(record) = scene.here().records.get(&run.run.workflow.namespace) else { return Ok(()) };
-    let is_held = record.replication_state.pause().is_some_and(|pause| scene.stage.now < pause.until);
+    let is_held = scene.pause(record.id).is_some();
     let has_moved = old.last_write_version() != record.failover_version || !scene.is_active(record.id);
     let may_be_late = scene.past.had(&[Trouble::Valve, Trouble::Cut, Trouble::Restore]);
     require(!is_taken || is_held || has_moved || may_be_late, "a task fails for a failover only if there is one")
