@@ -84,8 +84,9 @@ fn id_of_a_closed_workflow() {
                 });
                 let again = side.start_with(&name, fields).await;
                 if !again.is_null() {
-                    // Off the queue, for the next round.
-                    side.workflow_task().await;
+                    // An unanswered task would time out, and come back in a later round.
+                    let task = side.workflow_task().await;
+                    side.complete(&task, json!([])).await;
                 }
                 side.history(&name).await;
             }

@@ -62,7 +62,7 @@ fn signal_between_failures() {
 #[test]
 fn task_times_out() {
     compare("task timeout", async |side| {
-        side.start_with("slow", json!({"workflowTaskTimeout": "1s"})).await;
+        side.start_with("slow", json!({"workflowTaskTimeout": "3s"})).await;
         let late = side.workflow_task().await;
         let task = side.workflow_task().await;
         side.complete(&late, json!([command::complete()])).await;
