@@ -28,30 +28,47 @@ static SCRIPTS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Run the script on both and compare all its steps.
 ///
+/// On a busy machine the real server can be too slow for a script's timeouts. So after a difference, a new one gets the script
+/// once more. Meridian has no second try.
+///
 /// # Panics
 ///
 /// When a step differs that is not known to, or does not differ although it is known to.
 #[track_caller]
 pub(crate) fn compare(script: &str, run: impl AsyncFn(&mut Side)) {
-    compare_on(&SERVERS, script, run);
+    let [ours, mut theirs] = play_on_both(&SERVERS, script, &run);
+    if !differences(script, &ours, &theirs).is_empty() {
+        theirs = play(&Server::temporal(&format!("temporal for {script}"), &[]), script, &run);
+    }
+    insist_on_same(script, &ours, &theirs);
 }
 
-/// The same on servers of one's own, Meridian's first.
+/// The same on servers of one's own, Meridian's first. Neither has a second try.
 #[track_caller]
 pub(crate) fn compare_on(servers: &[Server; 2], script: &str, run: impl AsyncFn(&mut Side)) {
+    let [ours, theirs] = play_on_both(servers, script, &run);
+    insist_on_same(script, &ours, &theirs);
+}
+
+fn play_on_both(servers: &[Server; 2], script: &str, run: &impl AsyncFn(&mut Side)) -> [Vec<Step>; 2] {
     assert!(SCRIPTS.lock().expect("no panic here").insert(script.to_owned()), "two scripts are called {script}");
-    let [ours, theirs] = [0, 1].map(|server| {
-        let address = servers[server].address(0);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(async {
-            let mut side = Side::connect(address, script).await;
-            run(&mut side).await;
-            normal::steps(side.seen)
-        })
-    });
-    write_down(&format!("{script}.ours"), &ours);
-    write_down(&format!("{script}.theirs"), &theirs);
-    let differences = differences(script, &ours, &theirs);
+    servers.each_ref().map(|server| play(server, script, run))
+}
+
+fn play(server: &Server, script: &str, run: &impl AsyncFn(&mut Side)) -> Vec<Step> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let mut side = Side::connect(server.address(0), script).await;
+        run(&mut side).await;
+        normal::steps(side.seen)
+    })
+}
+
+#[track_caller]
+fn insist_on_same(script: &str, ours: &[Step], theirs: &[Step]) {
+    write_down(&format!("{script}.ours"), ours);
+    write_down(&format!("{script}.theirs"), theirs);
+    let differences = differences(script, ours, theirs);
     assert!(differences.is_empty(), "{script}: Meridian (-) and Temporal (+) differ\n{differences}");
 }
 
@@ -66,7 +83,9 @@ fn write_down(name: &str, steps: &[Step]) {
 fn differences(script: &str, ours: &[Step], theirs: &[Step]) -> String {
     let mut text = String::new();
     for (ours, theirs) in ours.iter().zip(theirs) {
-        assert_eq!(ours.name, theirs.name, "{script}: the sides took different ways");
+        if ours.name != theirs.name {
+            return format!("{text}  the sides took different ways: - {}, + {}\n", ours.name, theirs.name);
+        }
         let same = same(&ours.outcome, &theirs.outcome);
         match (same, known::reason(script, &ours.name)) {
             (true, None) | (false, Some(_)) => {}
@@ -78,7 +97,9 @@ fn differences(script: &str, ours: &[Step], theirs: &[Step]) -> String {
             }
         }
     }
-    assert_eq!(ours.len(), theirs.len(), "{script}: the sides took different ways\n{text}");
+    if ours.len() != theirs.len() {
+        let _ = writeln!(text, "  the sides took different ways: - {} steps, + {}", ours.len(), theirs.len());
+    }
     text
 }
 
