@@ -32,6 +32,10 @@ typescript_sdk() {
     (cd "$typescript" && npm ci --no-audit --no-fund --loglevel=error)
 }
 
+typescript_workflows() {
+    node "$typescript/bundle.js" >"$provision/workflows.js"
+}
+
 go_sdk() {
     if ! command -v go >/dev/null; then
         echo "tests/provision.sh: Go is missing (version 1.21 or newer: https://go.dev/dl)" >&2
@@ -93,6 +97,7 @@ mariadb
 faketime
 once python python_sdk "$python"
 once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"
+once workflows typescript_workflows "$typescript"/*.js "$typescript/package-lock.json"
 once go go_sdk sdk/go/*
 java
 for server in cassandra opensearch s3; do

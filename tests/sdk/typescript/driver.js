@@ -14,7 +14,7 @@ const {
   WorkflowUpdateFailedError,
 } = require('@temporalio/client');
 const failures = require('@temporalio/common');
-const { Worker, NativeConnection, Runtime, DefaultLogger, bundleWorkflowCode } = require('@temporalio/worker');
+const { Worker, NativeConnection, Runtime, DefaultLogger } = require('@temporalio/worker');
 const { WorkflowRunOperationHandler, startWorkflow } = require('@temporalio/nexus');
 const nexus = require('nexus-rpc');
 const { activities, gate } = require('./activities');
@@ -45,7 +45,7 @@ const tls = tlsOf(process.env);
 const apiKey = process.env.TEMPORAL_API_KEY;
 const clientOf = memo(async (address) => new Client({ connection: await Connection.connect({ address, tls, apiKey }) }));
 const nativeOf = memo((address) => NativeConnection.connect({ address, tls, apiKey }));
-const bundle = memo((workflowsPath) => bundleWorkflowCode({ workflowsPath, logger: new DefaultLogger('ERROR') }));
+const workflowBundle = { codePath: require.resolve('../../.provision/workflows.js') };
 const workers = new Map();
 
 async function handleOf(address, id) {
@@ -58,7 +58,7 @@ const operations = {
     const worker = await Worker.create({
       connection: await nativeOf(address),
       taskQueue: queue,
-      workflowBundle: await bundle(require.resolve('./workflows')),
+      workflowBundle,
       activities,
       maxCachedWorkflows: cache,
       shutdownForceTime: '5s',
@@ -81,7 +81,7 @@ const operations = {
       connection: await nativeOf(address),
       namespace: 'bank',
       taskQueue: queue,
-      workflowBundle: await bundle(require.resolve('./workflows')),
+      workflowBundle,
       nexusServices: [bank],
       shutdownForceTime: '5s',
     });
@@ -93,7 +93,7 @@ const operations = {
     const worker = await Worker.create({
       connection: await nativeOf(address),
       taskQueue: queue,
-      workflowBundle: await bundle(require.resolve('./workflows')),
+      workflowBundle,
       activities: { build: async () => name },
       workerDeploymentOptions: {
         version: { deploymentName: 'shop', buildId: name },
@@ -222,7 +222,6 @@ const operations = {
   /** Replay the history of a workflow; fails if the workflow would have done anything else. */
   async replay({ address, id }) {
     const history = await (await handleOf(address, id)).fetchHistory();
-    const workflowBundle = await bundle(require.resolve('./workflows'));
     await Worker.runReplayHistory({ workflowBundle, replayName: id }, history, id);
   },
 
