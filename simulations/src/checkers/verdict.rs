@@ -1,6 +1,6 @@
 //! The words in which checkers state their rules.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug, Write};
 
 /// Fine, or what is wrong.
 pub type Verdict = Result<(), String>;
@@ -21,4 +21,20 @@ pub fn require(holds: bool, rule: &str) -> Verdict {
 /// When it is not.
 pub fn same<T: Debug + PartialEq>(what: &str, found: T, expected: T) -> Verdict {
     if found == expected { Ok(()) } else { Err(format!("{what}: {found:?}, and should be {expected:?}")) }
+}
+
+/// The name of an enum's variant. What it holds may be megabytes, and is not printed.
+pub(super) fn variant(value: &impl Debug) -> String {
+    struct FirstWord(String);
+
+    impl Write for FirstWord {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            self.0.extend(text.chars().take_while(char::is_ascii_alphanumeric));
+            Err(fmt::Error)
+        }
+    }
+
+    let mut word = FirstWord(String::new());
+    _ = write!(word, "{value:?}");
+    word.0
 }

@@ -1,6 +1,6 @@
 //! Requests to Nexus handlers and callbacks go out when they are due, and a run makes of each answer what the API says.
 
-use std::time::Duration;
+use std::{cell::LazyCell, time::Duration};
 
 use proto::{
     meridian::nexus::v1::{Attempts, Completion, Outcome, Reference},
@@ -9,6 +9,7 @@ use proto::{
         enums::v1::{CallbackState, EventType as Kind, NexusOperationCancellationState as Cancelling},
         failure::v1::{Failure, failure::FailureInfo},
         history::v1::{HistoryEvent, history_event::Attributes as E},
+        workflowservice::v1::DescribeWorkflowExecutionResponse as Description,
     },
 };
 use replicator::{
@@ -134,11 +135,12 @@ fn wanted(run: &MutableState) -> impl Iterator<Item = (Purpose, Attempts)> {
 
 fn check_sent(scene: Scene<'_>, run: &MutableState) -> Verdict {
     let (here, now) = (scene.here(), scene.stage.now);
+    let told = LazyCell::new(|| here.records.get(&run.run.workflow.namespace).map(|record| describe(run, record, now)));
     for (purpose, attempts) in wanted(run) {
         let is_due = attempts.next.is_none_or(|next| Timestamp::from(next) <= now);
         let is_out = here.outbound.keys().any(|id| (&id.run, id.purpose) == (&run.run, purpose));
         require(is_out || !is_due || CROWD <= here.outbound.len(), "a request that is due is under way")?;
-        check_described(scene, run, purpose, &attempts)?;
+        told.iter().try_for_each(|told| check_described(told, now, purpose, &attempts))?;
     }
     // The last run of a chain tells its callbacks. Another run goes on with those of a run that was reset or lost.
     let Some(close) = run.execution.close() else { return Ok(()) };
@@ -150,11 +152,7 @@ fn check_sent(scene: Scene<'_>, run: &MutableState) -> Verdict {
 }
 
 /// Operators see the attempts of a request.
-fn check_described(scene: Scene<'_>, run: &MutableState, purpose: Purpose, attempts: &Attempts) -> Verdict {
-    let (now, Some(record)) = (scene.stage.now, scene.here().records.get(&run.run.workflow.namespace)) else {
-        return Ok(());
-    };
-    let told = describe(run, record, now);
+fn check_described(told: &Description, now: Timestamp, purpose: Purpose, attempts: &Attempts) -> Verdict {
     let operation = |id: EventId| told.pending_nexus_operations.iter().find(|it| it.scheduled_event_id == id.0);
     let shown = match purpose {
         Purpose::Start(id) => {

@@ -21,7 +21,7 @@ use replicator::{
 use super::{
     Checker, Finding, Seen, is_ordinary,
     replay::history,
-    verdict::{Verdict, require, same},
+    verdict::{Verdict, require, same, variant},
 };
 use crate::store::Store;
 
@@ -70,8 +70,7 @@ impl Checker for Answers {
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         let Seen::Answered { exchange } = seen else { return Ok(()) };
         exchange.check().map_err(|text| {
-            let call = format!("{:?}", exchange.call);
-            let name = call.split(['(', ' ']).next().unwrap_or_default();
+            let name = variant(exchange.call);
             let text = format!("{name}, answered {:?}: {text}", exchange.reply.as_ref().map(drop));
             exchange.after.map_or_else(|| Finding::of_all(text.clone()), |after| Finding::of(&after.run, text.clone()))
         })

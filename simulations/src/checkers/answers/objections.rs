@@ -19,6 +19,7 @@ use replicator::{
 use super::{
     commands::closes,
     forms::{are_plain, are_times, is_activity, is_cron, is_name, is_operation, is_policy, is_queue, is_short},
+    variant,
 };
 
 /// The reasons against a completion. Each is how the refusal would begin.
@@ -141,7 +142,7 @@ impl<'a> Reader<'a> {
 
     fn read(&mut self, command: &'a Command) {
         let is_of_kind =
-            |attributes: &&C| format!("{attributes:?}").starts_with(&format!("{:?}Command", command.command_type()));
+            |attributes: &&C| variant(attributes).starts_with(&format!("{:?}Command", command.command_type()));
         let Some(attributes) = command.attributes.as_ref().filter(is_of_kind) else { return self.unless(false, BAD) };
         if closes(command) {
             self.unless(self.unseen == 0, "UnhandledCommand");
