@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use conversations::script::ALL;
+use conversations::{drawn, script::ALL};
 use simulations::{plan::Plan, run, scenario::Scenario, swarm, world::Outcome};
 
 /// Something to run.
@@ -10,7 +10,7 @@ use simulations::{plan::Plan, run, scenario::Scenario, swarm, world::Outcome};
 pub(crate) enum Case {
     /// A seed that once failed, and the promise that it broke.
     Corpus(u64, String),
-    /// A seed: its world, and its conversation.
+    /// A seed: its world, a written conversation, and a drawn one.
     Seed(u64),
     /// The world of a seed alone.
     #[cfg_attr(not(feature = "defects"), allow(dead_code, reason = "only `simulate power` plays these"))]
@@ -37,9 +37,8 @@ impl Case {
             Self::Corpus(seed, _) | Self::World(seed) => run::seed(*seed, keeps_lines),
             Self::Seed(seed) => {
                 let outcome = run::seed(*seed, keeps_lines);
-                let conversation =
-                    outcome.violation.is_none().then(|| conversations::of_seed(&ALL, *seed, keeps_lines));
-                conversation.filter(|played| played.violation.is_some()).unwrap_or(outcome)
+                let conversation = outcome.violation.is_none().then(|| broken_conversation(*seed, keeps_lines));
+                conversation.flatten().unwrap_or(outcome)
             }
             Self::Plan(_, plan) => run::run(plan, keeps_lines, None),
         }
@@ -72,4 +71,10 @@ impl Case {
             Self::Plan(file, _) => format!("--plan {}", file.display()),
         }
     }
+}
+
+/// The first conversation of a seed that breaks a promise.
+pub(crate) fn broken_conversation(seed: u64, keeps_lines: bool) -> Option<Outcome> {
+    let broken = |played: Outcome| played.violation.is_some().then_some(played);
+    broken(conversations::of_seed(&ALL, seed, keeps_lines)).or_else(|| broken(drawn::of_seed(seed, keeps_lines)))
 }

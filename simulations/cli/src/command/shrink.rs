@@ -12,7 +12,7 @@ use super::replay::{which, write};
 use crate::{
     Verdict,
     args::Shrink,
-    case::Case,
+    case::{Case, broken_conversation},
     progress::{Goal, Progress},
     report::text,
 };
@@ -30,6 +30,14 @@ pub(crate) fn shrink(args: &Shrink, out: &mut impl Write) -> anyhow::Result<Verd
     });
     progress.clear();
     let Some(shrunk) = shrunk else {
+        if let Case::Seed(seed) = case
+            && let Some(outcome) = broken_conversation(seed, true)
+            && let Some(violation) = &outcome.violation
+        {
+            writeln!(out, "A conversation of {name} breaks a promise. It has no plan to shrink.\n")?;
+            text::broken(&name, violation, &outcome, out)?;
+            return Ok(Verdict::Broken);
+        }
         writeln!(out, "{name} kept every promise: there is nothing to shrink")?;
         return Ok(Verdict::Kept);
     };
