@@ -320,7 +320,9 @@ fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Res
             }
             return Err(Need::Run(before));
         };
-        let is_by_current = state.execution.close().and_then(|close| close.next_run) == later;
+        // The earlier run names the one that it began. A reset of that one has another id.
+        let begun = run.state.lineage.writer(run.state.run.run, EventId::FIRST);
+        let is_by_current = state.execution.close().and_then(|close| close.next_run) == Some(begun);
         // A run closes in the transaction that begins the next one, so both have the same version.
         predecessors.push((before, if is_by_current { By::Current } else { By::Other(start.version) }));
         later = Some(before);
