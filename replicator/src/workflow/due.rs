@@ -57,8 +57,8 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     }
     if let TimerTask::Retention = timer {
         let is_recent = entry.state.execution.close().is_some_and(|close| now < close.time + STANDBY_PATIENCE);
-        let owes = is_active && entry.state.ties.wanting().next().is_some()
-            || (is_active || is_recent) && entry.state.callbacks.are_fresh()
+        let has_news = entry.state.ties.wanting().next().is_some() || entry.state.callbacks.are_fresh();
+        let owes = (is_active || is_recent) && has_news
             || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
         return match &mut entry.state.execution.phase {
             // Its parent has not heard of its end yet, or a child that is to end with it, or the receiver of a callback.
@@ -221,5 +221,6 @@ fn close_timed_out(transition: &mut Transition<'_>, retry_state: RetryState, new
 
 /// A run that has to call another workflow is kept for so much longer at a time.
 const AGAIN: Duration = Duration::from_secs(60);
-/// A standby does not hear of failed attempts of a callback. It keeps the run for so long after its end instead.
+/// A standby does not hear whether a parent or a child was told, or that a callback has failed. It keeps the run for so long
+/// after its end instead.
 const STANDBY_PATIENCE: Duration = Duration::from_secs(120);
