@@ -127,11 +127,22 @@ impl Quarantine {
         (held.due, held.backoff, held.tries) = (now, SHORTEST, 0);
         if held.tasks.is_empty() {
             self.runs.remove(&run);
+            self.hurry_next_run(now, &run.workflow, key);
         }
         if self.sources.remove(&place(&task, key)) {
             self.discount((task.cluster, task.shard), run.workflow.namespace);
         }
         Some((run, task))
+    }
+
+    /// The last task of a run may have begun the next run. Try that one now, or each run of a chain would wait twice as long.
+    fn hurry_next_run(&mut self, now: Timestamp, workflow: &WorkflowKey, after: TaskKey) {
+        let first = RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) };
+        let runs = self.runs.range_mut(first..).take_while(|(run, _)| run.workflow == *workflow);
+        let later = runs.filter_map(|(_, held)| Some((*held.tasks.range(after..).next()?.0, held)));
+        if let Some((_, next)) = later.min_by_key(|(key, _)| *key) {
+            next.due = now;
+        }
     }
 
     fn discount(&mut self, stream: (ClusterId, ShardId), namespace: NamespaceId) {
