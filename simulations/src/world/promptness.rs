@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use replicator::{
+    ids::RunKey,
     io::Report,
     namespace::handover::Outcome,
     task::{TaskKind, TimerTask},
@@ -63,8 +64,14 @@ impl World {
             // The archive refuses even here.
             let mut timers =
                 tasks.filter(|task| matches!(task.kind, TaskKind::Timer(timer) if timer != TimerTask::Archive));
-            let late = timers
-                .find(|task| task.run.workflow.namespace == tenant.id && SOON < self.now.since(task.key.fire_time))?;
+            // A reset brings back timers whose time has passed.
+            let reset = |run: &RunKey| Some(self.clusters[tenant.active].states.get(run)?.lineage.begin(run.run)?.time);
+            let late = timers.find(|task| {
+                let is_past = |time| SOON < self.now.since(time);
+                task.run.workflow.namespace == tenant.id
+                    && is_past(task.key.fire_time)
+                    && reset(&task.run).is_none_or(is_past)
+            })?;
             Some(Finding::of(&late.run, format!("{:?} is overdue in {}", late.kind, name(tenant.active))))
         })
     }

@@ -52,7 +52,9 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
         );
     };
     let is_new = |new: &&MutableState| new.run.run.to_string() == told.run_id && new.local.record.0 == 1;
-    let Some(new) = exchange.current.filter(is_new).filter(|new| new.run != base.run) else { return Ok(()) };
+    // An earlier try may have made it, in one write with other calls.
+    let is_made_now = |new: &&MutableState| new.run != base.run && before.local.reset_run != Some(new.run.run);
+    let Some(new) = exchange.current.filter(is_new).filter(is_made_now) else { return Ok(()) };
     if base.local.reset_run != Some(new.run.run) {
         return require(
             new.reset_request_id == wanted.request_id && !exchange.is_alone || before.local.record == base.local.record,
