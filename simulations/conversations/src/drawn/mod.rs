@@ -160,11 +160,16 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
     }
 }
 
-/// Whether a step has forged something, or has kept a cluster from reading.
+/// Whether a step has forged something, or has kept a cluster from reading. Or a restored cluster may get tasks of a run that
+/// is deleted.
 fn may_complain(speakers: &Speakers) -> bool {
     let reads = ["branches", "fetches", "runs", "workflows"];
-    had(speakers, &[Trouble::Forgery])
-        || speakers.stage.rules.as_ref().is_some_and(|it| it.borrow().past.touched(&reads))
+    speakers.stage.rules.as_ref().is_some_and(|rules| {
+        let past = &rules.borrow().past;
+        past.had(&[Trouble::Forgery])
+            || past.touched(&reads)
+            || past.had(&[Trouble::Restore]) && !past.deleted.is_empty()
+    })
 }
 
 fn had(speakers: &Speakers, kinds: &[Trouble]) -> bool {

@@ -9,7 +9,7 @@ use std::{
 use replicator::{
     ids::{RunId, WorkflowKey},
     io::{Call, Failure, Reply, Request, RequestId},
-    task::{HistoryTask, TaskKind},
+    task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
     workflow::MutableState,
 };
@@ -37,7 +37,7 @@ pub(crate) enum Trouble {
     Hearsay,
     /// A limit is another than usual.
     Setting,
-    /// A run is written.
+    /// A run is written, or a task comes into quarantine or leaves it.
     Write,
     /// A step makes up a message, damages the store, or leaves clusters apart for good.
     Forgery,
@@ -50,7 +50,7 @@ pub(crate) struct Past {
     last: BTreeMap<Trouble, Timestamp>,
     pub(super) asked: BTreeMap<RequestId, Asked>,
     /// The workflows of which a caller has deleted a run.
-    pub(super) deleted: BTreeSet<WorkflowKey>,
+    pub(crate) deleted: BTreeSet<WorkflowKey>,
     /// The clusters whose store was restored.
     pub(super) restored: BTreeSet<usize>,
     /// The kinds of outputs that a step has held up or broken.
@@ -120,11 +120,12 @@ impl Past {
                     other.writes += 2;
                     is || !other.request.call.may_wait()
                 });
+                let is_clash = self.asked.values().any(|other| clash(&other.request, request));
                 let writes = if is_crowded || here.shard.is_writing() { 2 } else { 0 };
                 let before = here.run(&request.workflow, named(request)).cloned();
                 self.asked
                     .insert(*id, Asked { at, request: (*request).clone(), time: now, before, writes, commits: 0 });
-                None
+                is_clash.then_some(Trouble::Forgery)
             }
             Moment::Committed(transaction, _) => transaction
                 .runs
@@ -146,7 +147,8 @@ impl Past {
                 })
                 .or_else(|| {
                     let is_quarantined = |task: &HistoryTask| matches!(task.kind, TaskKind::Quarantined(_));
-                    transaction.tasks.iter().any(is_quarantined).then_some(Trouble::Write)
+                    let releases = transaction.completed.iter().any(|(kind, _)| *kind == Category::Quarantine);
+                    (releases || transaction.tasks.iter().any(is_quarantined)).then_some(Trouble::Write)
                 }),
             Moment::Changed => Some(Trouble::Change),
             Moment::Restored => {
@@ -180,6 +182,12 @@ pub(super) fn named(request: &Request) -> Option<RunId> {
             | Call::StartOperation(_)
     );
     request.run.filter(|_| !is_start)
+}
+
+/// Whether two starts have one request id and differ. Nobody can tell which of them a run belongs to.
+fn clash(one: &Request, other: &Request) -> bool {
+    matches!((&one.call, &other.call), (Call::Start(it), Call::Start(again))
+        if one.workflow == other.workflow && it.request_id == again.request_id && it != again)
 }
 
 fn of_step(verb: &str, rest: &str) -> &'static [Trouble] {

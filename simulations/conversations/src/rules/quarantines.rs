@@ -44,7 +44,9 @@ impl Rule for Quarantines {
                 if let Some((_, skipped)) = self.skipped.take_if(|(of, _)| *of == at) {
                     require(here.shard.quarantined().all(|it| it.task != skipped), "a task that is skipped is gone")?;
                 }
-                if !self.hurried.contains(&at) && !scene.past.touched(&["writes"]) {
+                // A restored peer repeats earlier tasks. One of them may become the first of its run.
+                let is_in_order = !scene.past.touched(&["writes"]) && !scene.past.had(&[Trouble::Restore]);
+                if !self.hurried.contains(&at) && is_in_order {
                     check_tries(scene)?;
                 }
                 let mut tasks = BTreeSet::new();

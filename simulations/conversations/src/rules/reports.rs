@@ -99,7 +99,7 @@ impl Rule for Reports {
                         self.happened.push(format!("{at} gives inputs to {:?}", Some(run.run.run)));
                     }
                     let record = scene.here().records.get(&run.run.workflow.namespace);
-                    let is_local = record.is_some_and(|record| !record.is_global);
+                    let is_local = record.is_some_and(|record| !record.is_replicated() && scene.is_active(record.id));
                     if (is_local || is_decided_here(at, transaction, &run.run)) && run.lineage.resets().is_empty() {
                         self.note_growth(scene, old, run);
                     }
