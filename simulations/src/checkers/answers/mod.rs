@@ -139,7 +139,11 @@ impl<'a> Exchange<'a> {
             is_long &= !is_plain || limits.history_count.most < count;
         }
         let closes = matches!(self.call, Call::CompleteWorkflowTask(_, all) if all.commands.last().is_some_and(commands::closes));
-        let has_seen_all = self.before.is_some_and(|before| before.local.buffered.is_empty());
+        // An answer to a task that is over closes nothing.
+        let has_seen_all = self.before.is_some_and(|before| {
+            before.local.buffered.is_empty()
+                && before.workflow_task.pending.as_ref().is_some_and(|it| it.started.is_some())
+        });
         require(!closes || !has_seen_all, "a run may close beyond its limits")?;
         require(
             !runs(after) && (is_long || limits.history_size.most < after.local.history_size),
