@@ -160,15 +160,12 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
     }
 }
 
-/// Whether a step has forged something, or has kept a cluster from reading. Or a restored cluster may get tasks of a run that
-/// is deleted.
+/// Whether a step has forged something, has kept a cluster from reading, or has removed a run that a peer still asked for.
 fn may_complain(speakers: &Speakers) -> bool {
     let reads = ["branches", "fetches", "runs", "workflows"];
     speakers.stage.rules.as_ref().is_some_and(|rules| {
         let past = &rules.borrow().past;
-        past.had(&[Trouble::Forgery])
-            || past.touched(&reads)
-            || past.had(&[Trouble::Restore]) && !past.deleted.is_empty()
+        past.had(&[Trouble::Forgery, Trouble::Gone]) || past.touched(&reads)
     })
 }
 

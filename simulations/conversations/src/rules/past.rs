@@ -8,7 +8,7 @@ use std::{
 
 use replicator::{
     ids::{RunId, WorkflowKey},
-    io::{Call, Failure, Reply, Request, RequestId},
+    io::{Call, Failure, Load, Output, Reply, Request, RequestId},
     task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
     workflow::MutableState,
@@ -19,7 +19,7 @@ use simulations::{
 };
 
 use super::Moment;
-use crate::stage::Stage;
+use crate::stage::{Stage, number_of};
 
 /// What may excuse a cluster for a while.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
@@ -43,6 +43,8 @@ pub(crate) enum Trouble {
     Forgery,
     /// A stream stays open though it has lost a message, or a shard no longer serves it.
     Loss,
+    /// A cluster asks a peer for events of a run that the peer has removed.
+    Gone,
 }
 
 #[derive(Default)]
@@ -50,7 +52,9 @@ pub(crate) struct Past {
     last: BTreeMap<Trouble, Timestamp>,
     pub(super) asked: BTreeMap<RequestId, Asked>,
     /// The workflows of which a caller has deleted a run.
-    pub(crate) deleted: BTreeSet<WorkflowKey>,
+    pub(super) deleted: BTreeSet<WorkflowKey>,
+    /// The runs that each cluster has removed.
+    removed: BTreeSet<(usize, RunId)>,
     /// The clusters whose store was restored.
     pub(super) restored: BTreeSet<usize>,
     /// The kinds of outputs that a step has held up or broken.
@@ -105,7 +109,13 @@ impl Past {
         let is_stuck =
             stage.clusters.iter().flat_map(|it| it.valves.values()).any(|it| it.held.is_some() || it.fault.is_some());
         let is_cut = (0..stage.clusters.len()).any(|one| stage.peers(one).len() + 1 < stage.clusters.len());
+        if let Moment::Committed(transaction, _) = moment {
+            self.removed.extend(transaction.removed().map(|run| (at, run.run)));
+        }
         let trouble = match moment {
+            Moment::Said(Output::Load(_, Load::PeerHistory { from, run, .. })) => {
+                self.removed.contains(&(number_of(*from), run.run)).then_some(Trouble::Gone)
+            }
             Moment::Step(verb, rest) => {
                 self.last.extend(of_step(verb, rest).iter().map(|kind| (*kind, now)));
                 let turns_valve = matches!(*verb, "hold" | "pass" | "break" | "spoil");

@@ -72,7 +72,9 @@ fn check_counted(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Ve
     (same_again.local.record, same_again.local.state_transitions) = (old.local.record, old.local.state_transitions);
     // The active cluster also writes a run for what it has only in memory.
     let may_be_same = scene.is_active(run.run.workflow.namespace) || scene.past.had(&[Trouble::Valve, Trouble::Change]);
-    require(same_again != *old || may_be_same, "a standby writes a run only if it has changed")?;
+    // A restarted peer repeats several states of an activity, and the last one is that which the standby had.
+    let is_repeated = scene.past.had(&[Trouble::Restart]) && !run.activities.table.is_empty();
+    require(same_again != *old || may_be_same || is_repeated, "a standby writes a run only if it has changed")?;
     // What a cluster notes for itself is no transition: inputs that it owes no more, a reset, a call, a retry that is due.
     let offers = |run: &MutableState| Vec::from_iter(run.activities.table.iter().map(|(_, it)| it.task));
     let is_noted = old.local.owed.paid() != run.local.owed.paid()
