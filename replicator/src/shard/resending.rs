@@ -209,10 +209,13 @@ impl Shard {
         is_written
     }
 
-    /// A run was removed. Peers that are getting a full resend of its namespace may be past the removed runs.
+    /// A run was removed. Peers that are getting a full resend of its namespace may be past its place among the removed runs.
     pub(super) fn send_late_removal(&mut self, run: &RunKey) {
         let namespace = run.workflow.namespace;
-        let is_past = |walk: &Walk| walk.namespace == namespace && walk.removed.is_none();
+        let is_past = |walk: &Walk| {
+            let has_begun = |removed: &Removed| removed.is_writing || removed.after.is_some();
+            walk.namespace == namespace && walk.removed.as_ref().is_none_or(has_begun)
+        };
         let walks = self.seeders.0.iter().filter(|(_, seeder)| seeder.walk.as_ref().is_some_and(is_past));
         let is_way = |key: &StreamKey| self.topology.is_way_of(&run.workflow, key.cluster, key.cluster, key.shard);
         let keys: Vec<StreamKey> = walks.map(|(key, _)| *key).filter(is_way).collect();
