@@ -59,9 +59,10 @@ impl Rule for Kept {
     }
 }
 
-/// Whether a run that is over knew a signal already. Then the current run has no event of it.
+/// Whether a signal or a request to stop names a run that is over. It may be known already, and then causes no event.
 fn is_repeated(exchange: &Exchange<'_>) -> bool {
-    matches!(exchange.call, Call::Signal(_)) && exchange.before.is_some_and(|run| !run.is_open())
+    matches!(exchange.call, Call::Signal(_) | Call::RequestCancel(_))
+        && exchange.before.is_some_and(|run| !run.is_open())
 }
 
 /// A call, and the events that it has caused.

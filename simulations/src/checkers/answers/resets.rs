@@ -46,8 +46,9 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
             shared(before).last().is_some_and(|last| last.event_type() == EventType::WorkflowTaskStarted);
         let is_plain = wanted.post_reset_operations.is_empty() && !exchange.is_refused_for("not known");
         let is_inside = wanted.workflow_task_finish_event_id < before.next_event_id().0;
+        // Another call may have made another run the current one.
         return require(
-            !(exchange.is_invalid() && is_plain && is_behind_start && is_inside),
+            !(exchange.is_alone && exchange.is_invalid() && is_plain && is_behind_start && is_inside),
             "a run is reset to the end of a workflow task",
         );
     };
