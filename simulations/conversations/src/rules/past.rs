@@ -196,8 +196,17 @@ pub(super) fn named(request: &Request) -> Option<RunId> {
 
 /// Whether two starts have one request id and differ. Nobody can tell which of them a run belongs to.
 fn clash(one: &Request, other: &Request) -> bool {
-    matches!((&one.call, &other.call), (Call::Start(it), Call::Start(again))
-        if one.workflow == other.workflow && it.request_id == again.request_id && it != again)
+    start_id(&one.call).is_some_and(|id| start_id(&other.call) == Some(id))
+        && one.workflow == other.workflow
+        && one.call != other.call
+}
+
+fn start_id(call: &Call) -> Option<&str> {
+    match call {
+        Call::Start(it) | Call::UpdateWithStart(it, _) => Some(&it.request_id),
+        Call::SignalWithStart(it) => Some(&it.request_id),
+        _ => None,
+    }
 }
 
 fn of_step(verb: &str, rest: &str) -> &'static [Trouble] {
