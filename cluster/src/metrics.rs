@@ -222,10 +222,13 @@ impl Metrics {
                 Report::Released { from, task, run } => {
                     info!(%shard, cluster = name(from), %task, ?run, "a peer's task that was kept is done with");
                 }
-                Report::Gap { from } => {
+                Report::Gap { from: peer, is_new: true } | Report::GapTold { to: peer, is_new: true } => {
+                    info!(%shard, cluster = name(peer), "a peer is new, and the two begin with a full resend");
+                }
+                Report::Gap { from, .. } => {
                     warn!(%shard, cluster = name(from), "a peer no longer has what it did not tell; it is asked for all");
                 }
-                Report::GapTold { to } => {
+                Report::GapTold { to, .. } => {
                     warn!(%shard, cluster = name(to), "a peer was away for too long and will be told everything anew");
                 }
                 Report::Forsaken { namespace, from } => {

@@ -51,6 +51,11 @@ impl Acknowledged {
         self.0.insert(key, (life, below));
     }
 
+    /// Whether any task of a stream was ever acknowledged.
+    pub(super) fn has_any(&self, key: StreamKey) -> bool {
+        self.0.contains_key(&key)
+    }
+
     /// Whether a task was acknowledged before.
     pub(super) fn has(&self, key: StreamKey, life: Option<Life>, task: TaskId) -> bool {
         self.0.get(&key).is_some_and(|(known, below)| Some(*known) == life && task < *below)

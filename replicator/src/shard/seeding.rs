@@ -76,7 +76,7 @@ impl Shard {
         }
         self.gaps.push((key, high));
         self.chores.record = Some(now);
-        self.report(Report::Gap { from: key.cluster });
+        self.report(Report::Gap { from: key.cluster, is_new: !self.acknowledged.has_any(key) });
         self.want_seeds(now);
     }
 

@@ -245,6 +245,7 @@ impl Shard {
     /// Tasks that the peer lacks were deleted: tell it so, and go on with what is written from now on.
     fn send_gap(&mut self, key: StreamKey, end: TaskId) {
         let Some(source) = self.sources.get_mut(&key) else { return };
+        let is_new = source.acked == TaskId(0);
         source.skip_gap(TaskId(end.0 - 1));
         let messages = wire::WorkflowReplicationMessages {
             exclusive_high_watermark: end.0,
@@ -252,7 +253,7 @@ impl Shard {
             ..wire::WorkflowReplicationMessages::default()
         };
         self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
-        self.report(Report::GapTold { to: key.cluster });
+        self.report(Report::GapTold { to: key.cluster, is_new });
     }
 
     /// Tell a peer which namespaces it has again.

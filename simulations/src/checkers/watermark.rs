@@ -142,7 +142,7 @@ impl Checker for Watermark {
                 self.gaps.extend((0..self.shards.len()).map(|to| (*cluster, to)));
                 Ok(())
             }
-            Seen::Reported { cluster, report: Report::GapTold { to } } => {
+            Seen::Reported { cluster, report: Report::GapTold { to, .. } } => {
                 let to = usize::try_from(to.0 - 1).expect("a known cluster");
                 self.gaps.insert((*cluster, to));
                 Ok(())

@@ -2,7 +2,7 @@
 
 use std::vec::Vec;
 
-use super::world::{A, B, C, World, activity, go_on, name, stream};
+use super::world::{A, B, C, World, activity, go_on, name, stream, topology};
 use crate::{
     io::{Report, StreamEvent, StreamRole},
     shard::reapplications::PATIENCE,
@@ -433,7 +433,8 @@ fn a_peer_that_was_away_for_too_long_is_told_everything_when_it_is_back() {
     reconnect(&mut world, B);
     exchange(&mut world);
     world.agree();
-    assert_eq!(told_of(&world, B, |report| matches!(report, Report::Gap { .. })), 1);
+    assert_eq!(told_of(&world, B, |report| matches!(report, Report::Gap { is_new: false, .. })), 1);
+    assert_eq!(told_of(&world, A, |report| matches!(report, Report::GapTold { is_new: false, .. })), 1);
     assert_eq!(told_of(&world, C, |report| matches!(report, Report::Gap { .. })), 0, "who is there is told in order");
     assert_eq!((seeding(&world), world.complaints()), (Vec::new(), Vec::new()));
     // Afterwards, only tasks that it lacks are kept for it.
@@ -441,6 +442,30 @@ fn a_peer_that_was_away_for_too_long_is_told_everything_when_it_is_back() {
     exchange(&mut world);
     world.tick(5_000);
     assert_eq!(kept(&world, A), 0);
+}
+
+/// `a` has deleted what `b` has, before it knows of `c`. That is no reason to warn anybody.
+#[test]
+fn a_cluster_that_is_added_to_running_ones_is_new_and_was_not_away() {
+    let mut world = World::new(3);
+    world.is_wired = true;
+    world.namespace.clusters.retain(|cluster| cluster.as_str() != name(C));
+    world.hear(&[A, B, C]);
+    cut(&mut world, C);
+    world.clusters[A].shard.handle_topology(world.now, topology(A, 2));
+    between(&mut world, A, B);
+    write_runs(&mut world, A);
+    exchange(&mut world);
+    world.tick(5_000);
+    assert_eq!(kept(&world, A), 0);
+
+    world.clusters[A].shard.handle_topology(world.now, topology(A, 3));
+    reconnect(&mut world, C);
+    join_c(&mut world);
+    exchange(&mut world);
+    world.agree();
+    assert_eq!(told_of(&world, A, |report| matches!(report, Report::GapTold { is_new: true, .. })), 1);
+    assert_eq!(told_of(&world, C, |report| matches!(report, Report::Gap { is_new: true, .. })), 1);
 }
 
 /// `a` began a run, and `b` continued it as new. When `a` is back, tasks come in the order of their ids, so later runs
