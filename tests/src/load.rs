@@ -1,5 +1,8 @@
 //! A load of workflows that outlives servers: clients send a request until it is acknowledged, with the same request id, as
 //! SDKs do, and what was acknowledged is compared with what is there afterwards.
+//!
+//! It runs at full speed while a test waits for acknowledgements, and for a few more: that is when the test does harm.
+//! Otherwise it trickles, and leaves the processor to others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +11,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use serde_json::{Value, json};
@@ -18,11 +21,17 @@ use tonic::Code;
 use crate::{
     raw::{Client, Refusal, payloads},
     request::{self, command, merged},
-    wait::{self, PAUSE},
+    wait,
 };
 
 /// Workflows that are driven at a time, and workers of each kind.
 const CONCURRENCY: usize = 4;
+
+/// How long a driver rests between two workflows while the load trickles.
+const REST: Duration = Duration::from_secs(1);
+
+/// For so many acknowledgements the load stays at full speed after a test has had enough.
+const AFTERWARDS: usize = 8;
 
 /// Signals that every workflow gets.
 const SIGNALS: usize = 2;
@@ -44,6 +53,8 @@ pub struct Load {
     ledger: Mutex<Ledger>,
     /// Acknowledgements so far; kills are spread over them.
     acknowledged: AtomicUsize,
+    /// Up to so many acknowledgements the load runs at full speed.
+    wanted: AtomicUsize,
     /// No further workflows, please.
     over: AtomicBool,
 }
@@ -53,13 +64,13 @@ impl Load {
     #[must_use]
     pub fn on(addresses: &[String]) -> Running {
         let load = Arc::new(Self::default());
-        let mut tasks = JoinSet::new();
+        let (mut drivers, mut workers) = (JoinSet::new(), JoinSet::new());
         let client = Stubborn::new(addresses.to_vec());
         for number in 0..CONCURRENCY {
-            tasks.spawn(drive(number, client.starting_at(number), Arc::clone(&load)));
-            tasks.spawn(work(client.starting_at(number + 1), Arc::clone(&load)));
+            drivers.spawn(drive(number, client.starting_at(number), Arc::clone(&load)));
+            workers.spawn(work(client.starting_at(number + 1), Arc::clone(&load)));
         }
-        Running { load, tasks }
+        Running { load, drivers, workers }
     }
 
     fn acknowledge<T>(&self, note: impl FnOnce(&mut Ledger) -> T) {
@@ -69,6 +80,15 @@ impl Load {
 
     fn is_over(&self) -> bool {
         self.over.load(Ordering::Relaxed)
+    }
+
+    /// Rest, unless a test wants more or the load is over.
+    async fn rest(&self) {
+        let began = Instant::now();
+        let has_enough = || self.wanted.load(Ordering::Relaxed) <= self.acknowledged.load(Ordering::Relaxed);
+        while has_enough() && !self.is_over() && began.elapsed() < REST {
+            tokio::time::sleep(REST / 20).await;
+        }
     }
 }
 
@@ -99,10 +119,11 @@ impl Stubborn {
     ///
     /// What the server answered instead.
     pub async fn call(&mut self, rpc: &str, request: Value) -> Result<Value, Refusal> {
+        let began = Instant::now();
         loop {
             match self.attempt(rpc, request.clone()).await {
                 Some(outcome) => return outcome,
-                None => tokio::time::sleep(PAUSE).await,
+                None => tokio::time::sleep(wait::pause(began)).await,
             }
         }
     }
@@ -136,7 +157,8 @@ fn is_broken_off(refusal: &Refusal) -> bool {
 #[derive(Debug)]
 pub struct Running {
     load: Arc<Load>,
-    tasks: JoinSet<()>,
+    drivers: JoinSet<()>,
+    workers: JoinSet<()>,
 }
 
 impl Running {
@@ -147,13 +169,19 @@ impl Running {
     }
 
     /// Wait until so many more things are acknowledged.
+    ///
+    /// # Panics
+    ///
+    /// When they are not by the deadline.
     pub async fn more(&self, count: usize) {
         let enough = self.acknowledged() + count;
-        wait::until_async("acknowledgements", async || {
-            let seen = self.acknowledged();
-            if enough <= seen { Ok(()) } else { Err(seen) }
-        })
-        .await;
+        self.load.wanted.store(enough + AFTERWARDS, Ordering::Relaxed);
+        // Without growing pauses: the load has to be at full speed when this returns.
+        let began = Instant::now();
+        while self.acknowledged() < enough {
+            assert!(began.elapsed() < wait::DEADLINE, "waited in vain for {count} acknowledgements");
+            tokio::time::sleep(wait::PAUSE).await;
+        }
     }
 
     /// End it, when everything that was started is finished. Answers what was acknowledged.
@@ -163,12 +191,14 @@ impl Running {
     /// When it is not, or the load met something that it should not.
     pub async fn end(mut self) -> Ledger {
         self.load.over.store(true, Ordering::Relaxed);
-        while let Some(ended) = self.tasks.join_next().await {
-            ended.expect("the load does not panic");
-        }
-        let ledger = mem::take(&mut *self.load.ledger.lock().expect("no panic here"));
-        assert!(ledger.completed.len() == ledger.started.len(), "{ledger:?}");
-        ledger
+        self.drivers.join_all().await;
+        wait::until_async("all workflows to complete", async || {
+            self.workers.try_join_next().transpose().expect("no worker panics");
+            let mut ledger = self.load.ledger.lock().expect("no panic here");
+            let open = Vec::from_iter(ledger.started.keys().filter(|id| !ledger.completed.contains(*id)).cloned());
+            if open.is_empty() { Ok(mem::take(&mut *ledger)) } else { Err(open) }
+        })
+        .await
     }
 }
 
@@ -195,16 +225,13 @@ async fn drive(driver: usize, mut client: Stubborn, load: Arc<Load>) {
             }
             load.acknowledge(|ledger| ledger.signalled.insert(name));
         }
+        load.rest().await;
     }
 }
 
-/// Complete workflows that have all their signals, until every one that was started is.
+/// Complete workflows that have all their signals.
 async fn work(mut client: Stubborn, load: Arc<Load>) {
     loop {
-        let finished = |ledger: &Ledger| ledger.completed.len() == ledger.started.len();
-        if load.is_over() && finished(&load.ledger.lock().expect("no panic here")) {
-            return;
-        }
         let poll = json!({"namespace": "default", "taskQueue": {"name": "queue"}, "identity": "worker"});
         let Ok(task) = client.call("PollWorkflowTaskQueue", poll).await else { continue };
         let Some(id) = task["workflowExecution"]["workflowId"].as_str() else { continue };

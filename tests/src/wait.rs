@@ -9,8 +9,15 @@ use std::{
 /// How long anything may take before the test gives up. Generous: only a broken server meets it.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Pause between two looks at a condition that nothing announces.
+/// The shortest pause between two looks at a condition that nothing announces.
 pub const PAUSE: Duration = Duration::from_millis(5);
+
+/// The pause before the next look of a wait that began at `started`. It grows, because a look may cost a process or a call,
+/// and other tests need the processor.
+#[must_use]
+pub fn pause(started: Instant) -> Duration {
+    (started.elapsed() / 5).clamp(PAUSE, Duration::from_millis(100))
+}
 
 /// Look until there is an answer.
 ///
@@ -24,7 +31,7 @@ pub fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) ->
         match look() {
             Ok(found) => return found,
             Err(seen) if DEADLINE < started.elapsed() => panic!("waited in vain for {what}; last: {seen:?}"),
-            Err(_) => thread::sleep(PAUSE),
+            Err(_) => thread::sleep(pause(started)),
         }
     }
 }
@@ -49,7 +56,7 @@ pub async fn until_async<T, E: Debug>(what: &str, mut look: impl AsyncFnMut() ->
         match look().await {
             Ok(found) => return found,
             Err(seen) if DEADLINE < started.elapsed() => panic!("waited in vain for {what}; last: {seen:?}"),
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(pause(started)).await,
         }
     }
 }

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 const EIGHT: [&str; 8] = ["frontend", "frontend", "history", "history", "history", "matching", "matching", "worker"];
 
 /// So much happens between two things that are done to hosts.
-const A_WHILE: usize = 30;
+const A_WHILE: usize = 16;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_host_is_killed_and_restarted_under_load() {

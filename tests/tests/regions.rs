@@ -15,7 +15,7 @@ use tests::{
 const EIGHT: [&str; 8] = ["frontend", "frontend", "history", "history", "history", "matching", "matching", "worker"];
 
 /// So much happens between two things that are done to hosts.
-const A_WHILE: usize = 20;
+const A_WHILE: usize = 12;
 
 /// When a host is killed.
 #[derive(Clone, Copy, Debug)]

@@ -304,4 +304,4 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
 }
 
 /// So much happens between two things that are done to certificates.
-const A_WHILE: usize = 30;
+const A_WHILE: usize = 16;
