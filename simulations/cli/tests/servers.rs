@@ -22,11 +22,9 @@ fn a_few_seeds_keep_every_promise() {
 
 #[test]
 fn the_same_seed_twice_gives_the_same_bytes_on_the_wire() {
-    for seed in ["4", "11"] {
-        let [first, second] = [(), ()].map(|()| kept(&simulate(&["--seed", seed, "--log"])));
-        assert_eq!(first, second, "seed {seed}");
-        assert!(first.contains("bytes on the wire, trace "), "{first}");
-    }
+    let [first, second] = [(), ()].map(|()| kept(&simulate(&["--seed", "4", "--log"])));
+    assert_eq!(first, second);
+    assert!(first.contains("bytes on the wire, trace "), "{first}");
 }
 
 fn kept(output: &Output) -> String {

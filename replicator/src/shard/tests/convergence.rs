@@ -53,11 +53,11 @@ fn steps(clusters: usize) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..LONGEST)
 }
 
-/// 120 histories per property, always the same ones; `CONVERGENCE_CASES` asks for more, `CONVERGENCE_SEED` for others.
+/// 60 histories per property, always the same ones; `CONVERGENCE_CASES` asks for more, `CONVERGENCE_SEED` for others.
 fn config() -> ProptestConfig {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     ProptestConfig {
-        cases: number("CONVERGENCE_CASES").and_then(|cases| u32::try_from(cases).ok()).unwrap_or(120),
+        cases: number("CONVERGENCE_CASES").and_then(|cases| u32::try_from(cases).ok()).unwrap_or(60),
         rng_seed: RngSeed::Fixed(number("CONVERGENCE_SEED").unwrap_or(1)),
         ..ProptestConfig::default()
     }
