@@ -32,10 +32,16 @@ impl Stock {
         Self(all.iter().map(Part::of).filter(|part| !part.steps.is_empty() && !is_costly(part)).collect())
     }
 
-    /// Seeds take the conversations in turn, and each is followed by another one or shuffled with it. Some of those that fit
-    /// into others get a spell of trouble, or clusters that are apart.
-    pub(super) fn draw(&self, seed: u64, random: &mut Random) -> Vec<String> {
-        let first = &self.0[(seed % self.0.len() as u64) as usize];
+    /// The conversations with which those of a seed begin. Much of the core is reached by one alone, so every round of seeds
+    /// has them all.
+    pub(super) fn openings(&self, seed: u64) -> impl Iterator<Item = usize> {
+        ((seed % ROUND) as usize..self.0.len()).step_by(ROUND as usize)
+    }
+
+    /// The opening is followed by another conversation, or shuffled with it. Some of those that fit into others get a spell of
+    /// trouble, or clusters that are apart.
+    pub(super) fn draw(&self, opening: usize, random: &mut Random) -> Vec<String> {
+        let first = &self.0[opening];
         let is_related = random.chance(500_000);
         let fits = |other: &&Part| other.fits && other.subject == first.subject;
         let mut others: Vec<_> = self.0.iter().filter(fits).collect();
@@ -168,10 +174,21 @@ const FOR_WORKFLOWS: usize = 5;
 const SUBJECTS: [&str; 4] = ["activity start", "operation start", "schedule create", "batch start"];
 
 /// What may come at any place.
-const EXTRAS: [&str; 10] =
-    ["wait 1s", "wait 3s", "wait 11s", "offers", "listed", "take", "describe", "decide", "poll", "signal extra"];
+const EXTRAS: [&str; 11] = [
+    "wait 1s",
+    "wait 3s",
+    "wait 11s",
+    "offers",
+    "listed",
+    "again",
+    "take",
+    "describe",
+    "decide",
+    "poll",
+    "signal extra",
+];
 /// So many of them do not need a workflow.
-const FOR_ANY_SUBJECT: usize = 6;
+const FOR_ANY_SUBJECT: usize = 7;
 
 /// Where a step is said while the clusters are apart. Without a place, that is `b`.
 const PLACES: [&[&str]; 4] = [&["at a "], &[""], &["at a ", ""], &["", "at a "]];
@@ -187,5 +204,6 @@ const TAKEN_BACK: [&str; 2] =
 const OF_ONE_CLUSTER: [&str; 8] =
     ["ends-apart", "restart", "doubt", "back-up", "restore", "release", "disconnect", "remove-cluster"];
 
+const ROUND: u64 = 1_000;
 const LONGEST_WAIT: Duration = Duration::from_secs(70);
 const MOST_ROUNDS: usize = 140;

@@ -36,18 +36,20 @@ const COMPLAINTS: [&str; 3] = ["has another state", "quarantines", "cannot send"
 
 static STOCK: LazyLock<Stock> = LazyLock::new(|| Stock::of(&ALL));
 
-/// Play the conversation that a seed draws. If it breaks a promise, the finding has the fewest steps that do.
+/// Play the conversations that a seed draws. If one breaks a promise, the finding has the fewest steps that do.
 #[must_use]
 pub fn of_seed(seed: u64, keeps_lines: bool) -> Outcome {
     let mut random = Random::of(seed, "drawn conversation", 0);
-    let steps = STOCK.draw(seed, &mut random);
-    let turns: Vec<_> = steps.into_iter().map(|says| Turn { says, fault: Some(random.number()) }).collect();
     let mut trace = Trace::new(BEGIN, keeps_lines);
-    let judged = judge(&turns);
-    for (says, sees) in judged.iter().flatten() {
-        trace.note(BEGIN, Place::World, "step", None, format_args!("{says}: {sees}"));
-    }
-    let wrong = judged.err().map(|wrong| shrink(turns, wrong, judge).to_string());
+    let wrong = STOCK.openings(seed).find_map(|opening| {
+        let steps = STOCK.draw(opening, &mut random);
+        let turns: Vec<_> = steps.into_iter().map(|says| Turn { says, fault: Some(random.number()) }).collect();
+        let judged = judge(&turns);
+        for (says, sees) in judged.iter().flatten() {
+            trace.note(BEGIN, Place::World, "step", None, format_args!("{says}: {sees}"));
+        }
+        judged.err().map(|wrong| shrink(turns, wrong, judge).to_string())
+    });
     let finding = wrong.or_else(|| handover::play(&mut random).err()).map(Finding::of_all);
     Outcome {
         violation: finding.map(|finding| Violation { at: Duration::ZERO, promise: PROMISE, finding }),
@@ -121,6 +123,9 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
                 return Err(format!("a cluster complains: {complaint}"));
             }
             let seen = lines.join("\n");
+            if seen.contains("an answer that nobody waits for") && !said.iter().any(|step| step.contains("hang-up")) {
+                return Err("a caller is answered twice".into());
+            }
             has_admitted |= seen.contains("Admitted") || says.contains("hang-up");
             // Much is local to a cluster, such as the attempts of a request to a handler. A restart sends those in another order.
             is_comparable &= !fault.is_some_and(|fault| fault.starts_with("move")) && !says.contains("handler");
@@ -143,9 +148,11 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
         {
             agree(&mut speakers.stage).map_err(|apart| format!("clusters differ: {apart}"))?;
         }
-        if calm.is_none() {
-            said.push("rest".into());
-            say(&mut speakers, "rest");
+        // Unless the steps name clusters, the standby has only followed.
+        let rests: &[&str] = if bears < Bears::Restarts { &["at a rest", "at b rest"] } else { &["rest"] };
+        for rest in rests.iter().filter(|_| calm.is_none()) {
+            said.push((*rest).into());
+            say(&mut speakers, rest);
         }
         Ok(())
     };
@@ -207,9 +214,19 @@ mod tests {
 
     #[test]
     fn drawn_conversations_keep_their_promises() {
-        let broken =
-            (0..60).filter_map(|seed| Some(format!("seed {seed}: {}", of_seed(seed, false).violation?.finding.text)));
+        let broken = (0..1_000)
+            .step_by(33)
+            .filter_map(|seed| Some(format!("seed {seed}: {}", of_seed(seed, false).violation?.finding.text)));
         assert_eq!(broken.collect::<Vec<_>>(), [""; 0]);
+    }
+
+    #[test]
+    fn any_thousand_seeds_in_a_row_begin_with_every_written_conversation() {
+        for first in [0, 777, u64::MAX - 1_000] {
+            let mut openings = Vec::from_iter((first..first + 1_000).flat_map(|seed| STOCK.openings(seed)));
+            openings.sort_unstable();
+            assert!(1_000 < openings.len() && openings.iter().copied().eq(0..openings.len()), "from {first}");
+        }
     }
 
     #[test]
