@@ -6,10 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicator::{
     ids::{EventId, RunKey, WorkflowKey},
     io::Report,
-    workflow::{MutableState, execution::Phase},
+    workflow::{MutableState, execution::Phase, summary::Summary},
 };
 
-use super::{AtRest, Checker, Finding, Seen};
+use super::{
+    AtRest, Checker, Finding, Seen,
+    verdict::{Verdict, same},
+};
 use crate::{store::Store, trace::name};
 
 /// Needs no model: clusters are each other's.
@@ -68,6 +71,8 @@ struct Picture {
     current: String,
     phase: &'static str,
     digest: u64,
+    /// What `meridian replication verify` compares.
+    summary: Summary,
     is_current: bool,
 }
 
@@ -95,6 +100,7 @@ impl Picture {
         let parts = [
             ("the events of a branch that lost differ", was_deleted || self.branches == other.branches),
             ("its state differs", self.digest == other.digest),
+            ("operators are told that it differs", was_deleted || self.summary == other.summary),
             ("whether its id names it differs", was_deleted || self.is_current == other.is_current),
         ];
         parts.into_iter().find(|(_, is_equal)| !is_equal).map(|(part, _)| part.to_owned())
@@ -104,7 +110,9 @@ impl Picture {
 fn picture(store: &Store, run: &RunKey) -> Result<Picture, Finding> {
     let broken = |text: &str| Finding::of(run, text.into());
     let stored = store.run(run).ok_or_else(|| broken("it is not on every cluster"))?;
+    let summary = Summary::of(stored.state.clone()).map_err(|_| broken("it has no summary"))?;
     let state = MutableState::decode(stored).map_err(|_| broken("it cannot be read"))?;
+    check_summary(&summary, &state).map_err(|text| broken(&text))?;
     let branches = state.histories.all().iter().map(|history| {
         let end = history.versions.last().event_id.next();
         (history.versions.to_string(), store.history(&history.branch, EventId::FIRST, end))
@@ -118,8 +126,19 @@ fn picture(store: &Store, run: &RunKey) -> Result<Picture, Finding> {
             Phase::Closed(_) => "closed",
         },
         digest: state.digest(),
+        summary,
         is_current: store.current(&run.workflow) == Some(run.run),
     })
+}
+
+/// A summary says what its run is, and tells its branches apart.
+fn check_summary(summary: &Summary, state: &MutableState) -> Verdict {
+    let current = summary.branches.get(summary.current).map(|(versions, _)| versions.clone());
+    same("its summary's current branch", current, Some(state.histories.current().versions.to_string()))?;
+    same("its summary's digest", summary.state, state.digest())?;
+    same("its summary's status", summary.status, state.execution.status().into())?;
+    let contents = BTreeSet::from_iter(summary.branches.iter().map(|(_, contents)| contents));
+    same("its summary's different branches", contents.len(), state.histories.all().len())
 }
 
 /// Whether a task waits for something that faults keep from it, and that will come. At rest nothing waits.
