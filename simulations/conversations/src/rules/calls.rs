@@ -1,11 +1,16 @@
 //! A run calls another workflow as its event says. A call that gets no answer is repeated, after twice as long each time.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use proto::{meridian::errand::v1::errand::What, temporal::api::enums::v1::EventType as Kind};
 use replicator::{
-    io::{Call, CallId, Output, Request},
+    ids::EventId,
+    io::{Call, CallId, Load, Output, Request},
     time::Timestamp,
+    workflow::ties::Tie,
 };
 use simulations::checkers::{
     is_ordinary,
@@ -18,6 +23,8 @@ use super::{Moment, Rule, Scene, Trouble};
 pub(super) struct Calls {
     /// When each call was made that a valve has lost, and how often before.
     lost: BTreeMap<(usize, CallId), (Timestamp, u32)>,
+    /// The calls that each cluster has made since it took its shard.
+    made: BTreeSet<(usize, CallId)>,
 }
 
 impl Rule for Calls {
@@ -30,6 +37,7 @@ impl Rule for Calls {
             Moment::Restarted | Moment::Changed | Moment::Step("doubt", _) => self.lost.clear(),
             Moment::Said(Output::Call(id, request)) => {
                 check_kind(scene, id, request)?;
+                self.made.insert((scene.at, id.clone()));
                 let (key, now) = ((scene.at, id.clone()), scene.stage.now);
                 let last = self.lost.remove(&key);
                 let is_plain = !scene.past.had(&[Trouble::Change]) && !scene.past.touched(&OTHER_VALVES);
@@ -40,7 +48,38 @@ impl Rule for Calls {
                     self.lost.insert(key, (now, last.map_or(0, |(_, tries)| tries + 1)));
                 }
             }
+            Moment::Said(Output::Load(_, Load::AcquireShard { .. })) if !scene.here().shard.is_ready() => {
+                self.made.retain(|(at, _)| *at != scene.at);
+            }
+            Moment::Settled => self.check_made(scene)?,
             _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Calls {
+    /// Every call that a run wants was made, as far as the run and the shard have room.
+    fn check_made(&self, scene: Scene<'_>) -> Verdict {
+        let here = scene.here();
+        let is_stuck = |channel| here.valves.get(channel).is_some_and(|it| it.held.is_some() || it.fault.is_some());
+        let may_rest =
+            scene.past.touched(&OTHER_VALVES) && !scene.is_calm(&[Trouble::Valve], scene.past.longest_rest());
+        if !here.shard.is_ready()
+            || scene.past.had(&[Trouble::Change, Trouble::Restore])
+            || may_rest && !is_stuck("calls")
+            || OTHER_VALVES.into_iter().any(is_stuck)
+        {
+            return Ok(());
+        }
+        let held = here.valves.get("calls").and_then(|valve| valve.held.as_ref()).map_or(0, Vec::len);
+        require(held <= MOST || scene.past.had(&[Trouble::Restart]), "only so many calls are under way")?;
+        for run in here.states().filter(|run| scene.is_active(run.run.workflow.namespace) && held < MOST) {
+            let id =
+                |(event, tie): (&EventId, &Tie)| CallId { run: run.run.clone(), event: *event, is_left: tie.is_left };
+            let wanted = Vec::from_iter(run.ties.wanting().map(id));
+            let made = wanted.iter().filter(|id| self.made.contains(&(scene.at, (*id).clone()))).count();
+            require(wanted.len().min(MOST_OF_RUN) <= made, "a run makes the calls that it wants")?;
         }
         Ok(())
     }
@@ -61,5 +100,7 @@ fn check_kind(scene: Scene<'_>, id: &CallId, request: &Request) -> Verdict {
 
 /// These delay a call that is due.
 const OTHER_VALVES: [&str; 4] = ["queues", "range", "workflows", "writes"];
+const MOST: usize = 200;
+const MOST_OF_RUN: usize = 20;
 const SHORTEST: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_secs(10);

@@ -15,6 +15,7 @@ use replicator::{
 use simulations::checkers::verdict::{Verdict, require, same};
 
 use super::{Moment, Rule, Scene, Trouble};
+use crate::stage::Cluster;
 
 #[derive(Default)]
 pub(super) struct Heard {
@@ -34,10 +35,6 @@ pub(super) struct Heard {
 impl Rule for Heard {
     fn promise(&self) -> &'static str {
         "operators hear what a cluster cannot follow"
-    }
-
-    fn bears_forgery(&self) -> bool {
-        true
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -62,6 +59,12 @@ impl Rule for Heard {
                 }
                 _ => {}
             },
+            Moment::Said(Output::RefreshNamespace { namespace, .. }) => {
+                let version = |cluster: &Cluster| cluster.records.get(namespace).map(|record| record.failover_version);
+                let is_behind = scene.stage.clusters.iter().any(|other| version(scene.here()) < version(other));
+                let may_err = scene.past.had(&[Trouble::Damage, Trouble::Hearsay, Trouble::Restore]);
+                require(is_behind || may_err || version(scene.here()).is_none(), "it asks only for a newer record")?;
+            }
             // A task that has waited for missing events is applied without its digest.
             Moment::Said(Output::Load(_, Load::PeerHistory { .. })) => self.has_fetched = true,
             Moment::Restarted | Moment::Step("doubt" | "cut", _) => self.unknown.clear(),

@@ -6,12 +6,14 @@ mod past;
 
 mod backlogs;
 mod calls;
+mod changes;
 mod checked;
 mod complete;
 mod conflicts;
 mod due;
 mod family;
 mod fields;
+mod frames;
 mod handed_over;
 mod heard;
 mod heirs;
@@ -27,9 +29,11 @@ mod recoveries;
 mod removals;
 mod reports;
 mod resends;
+mod resets;
 mod rest;
 mod schedules;
 mod sent;
+mod settings;
 mod standalone;
 mod status;
 mod waiting;
@@ -93,53 +97,60 @@ trait Rule {
     fn promise(&self) -> &'static str;
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict;
-
-    /// Whether it holds even after a step has forged or damaged something.
-    fn bears_forgery(&self) -> bool {
-        false
-    }
 }
 
 /// All of them.
 pub(crate) struct Rules {
     pub(crate) past: Past,
-    all: Vec<Box<dyn Rule>>,
+    groups: [Group; 3],
 }
+
+/// Rules, with the trouble after which they no longer hold.
+type Group = (Option<Trouble>, Vec<Box<dyn Rule>>);
 
 impl Rules {
     pub(crate) fn new() -> Self {
-        let all: Vec<Box<dyn Rule>> = vec![
-            Box::new(backlogs::Backlogs::default()),
-            Box::new(calls::Calls::default()),
-            Box::new(checked::Checked::new()),
-            Box::new(complete::Complete),
-            Box::new(conflicts::Conflicts),
-            Box::new(due::Due),
-            Box::new(family::Family),
-            Box::new(handed_over::HandedOver::default()),
+        let always: Vec<Box<dyn Rule>> = vec![
             Box::new(heard::Heard::default()),
+            Box::new(quarantines::Quarantines::default()),
+            Box::new(removals::Removals::default()),
+            Box::new(reports::Reports::default()),
+            Box::new(resends::Resends::default()),
+            Box::new(status::Status::default()),
+            Box::new(writes::Writes),
+        ];
+        let of_one_cluster: Vec<Box<dyn Rule>> = vec![
+            Box::new(calls::Calls::default()),
+            Box::new(changes::Changes),
+            Box::new(checked::Checked::new()),
+            Box::new(due::Due),
+            Box::new(frames::Frames::default()),
             Box::new(heirs::Heirs),
             Box::new(kept::Kept),
             Box::new(namespaces::Namespaces),
             Box::new(offers::Offers::default()),
             Box::new(once::Once::default()),
             Box::new(operations::Operations::default()),
-            Box::new(partners::Partners::default()),
-            Box::new(peers::Peers::default()),
-            Box::new(quarantines::Quarantines::default()),
-            Box::new(recoveries::Recoveries),
-            Box::new(removals::Removals::default()),
-            Box::new(reports::Reports::default()),
-            Box::new(resends::Resends::default()),
-            Box::new(rest::Rest::default()),
+            Box::new(resets::Resets::default()),
             Box::new(schedules::Schedules),
             Box::new(sent::Sent::default()),
+            Box::new(settings::Settings),
             Box::new(standalone::Standalone::default()),
-            Box::new(status::Status::default()),
             Box::new(waiting::Waiting::default()),
-            Box::new(writes::Writes),
         ];
-        Self { past: Past::default(), all }
+        let among_peers: Vec<Box<dyn Rule>> = vec![
+            Box::new(backlogs::Backlogs::default()),
+            Box::new(complete::Complete),
+            Box::new(conflicts::Conflicts),
+            Box::new(family::Family),
+            Box::new(handed_over::HandedOver::default()),
+            Box::new(partners::Partners::default()),
+            Box::new(peers::Peers::default()),
+            Box::new(recoveries::Recoveries),
+            Box::new(rest::Rest::default()),
+        ];
+        let groups = [(None, always), (Some(Trouble::Damage), of_one_cluster), (Some(Trouble::Forgery), among_peers)];
+        Self { past: Past::default(), groups }
     }
 
     /// Fails with the promise that is broken, and how.
@@ -155,8 +166,9 @@ impl Rules {
     }
 
     fn show(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> Verdict {
-        let (scene, is_forged) = (Scene { stage, past: &self.past, at }, self.past.had(&[Trouble::Forgery]));
-        let mut rules = self.all.iter_mut().filter(|rule| !is_forged || rule.bears_forgery());
+        let scene = Scene { stage, past: &self.past, at };
+        let holding = self.groups.iter_mut().filter(|(end, _)| !scene.past.had(end.as_slice()));
+        let mut rules = holding.flat_map(|(_, rules)| rules);
         rules.try_for_each(|rule| rule.see(scene, moment).map_err(|text| format!("{}: {text}", rule.promise())))
     }
 }
@@ -173,7 +185,9 @@ impl<'a> Scene<'a> {
 
     /// Whether the shard has had time to make up for what valves did to it.
     fn is_well(self) -> bool {
-        self.here().shard.is_ready() && !self.here().shard.is_recovering() && self.is_calm(&[Trouble::Valve], 500)
+        // Streams hold a shard up only after a namespace has changed.
+        let valves = if self.past.had(&[Trouble::Change]) { Trouble::Valve } else { Trouble::InnerValve };
+        self.here().shard.is_ready() && !self.here().shard.is_recovering() && self.is_calm(&[valves], 500)
     }
 
     /// Whether the cluster knows a namespace to be active in it.

@@ -73,6 +73,11 @@ impl Rule for Operations {
                     pending.is_some_and(|it| it.scheduled.request_id == named.request_id),
                 )?;
                 exchange.reply.iter().try_for_each(|_| {
+                    // The handler was quicker than its answer to the start.
+                    if pending.is_some_and(|it| it.token().is_none()) {
+                        let start = news(scene, after, named.event_id, Kind::NexusOperationStarted)?;
+                        same("the links of its start", &start.links, &told.links)?;
+                    }
                     check_end(scene, after, named.event_id, &told.outcome.clone().unwrap_or_default(), &[])
                 })
             }

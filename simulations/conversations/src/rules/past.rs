@@ -26,6 +26,8 @@ use crate::stage::{Stage, number_of};
 pub(crate) enum Trouble {
     /// A valve holds something up or breaks it.
     Valve,
+    /// The same, and it is not one on a stream between clusters.
+    InnerValve,
     /// Two clusters do not hear each other.
     Cut,
     /// A shard is taken anew.
@@ -41,6 +43,8 @@ pub(crate) enum Trouble {
     Write,
     /// A step makes up a message, damages the store, or leaves clusters apart for good.
     Forgery,
+    /// A forgery after which a cluster may hold nonsense, or knows other things than the stage.
+    Damage,
     /// A stream stays open though it has lost a message, or a shard no longer serves it.
     Loss,
     /// A cluster asks a peer for events of a run that the peer has removed.
@@ -106,8 +110,10 @@ impl Past {
         if !matches!(moment, Moment::Settled) {
             self.looked.clear();
         }
-        let is_stuck =
-            stage.clusters.iter().flat_map(|it| it.valves.values()).any(|it| it.held.is_some() || it.fault.is_some());
+        let valves = stage.clusters.iter().flat_map(|it| &it.valves);
+        let mut stuck = valves.filter(|(_, it)| it.held.is_some() || it.fault.is_some()).peekable();
+        let is_stuck = stuck.peek().is_some();
+        let is_inner = stuck.any(|(channel, _)| !["acks", "backlog", "frames", "runs"].contains(channel));
         let is_cut = (0..stage.clusters.len()).any(|one| stage.peers(one).len() + 1 < stage.clusters.len());
         if let Moment::Committed(transaction, _) = moment {
             self.removed.extend(transaction.removed().map(|run| (at, run.run)));
@@ -135,6 +141,7 @@ impl Past {
                 let before = here.run(&request.workflow, named(request)).cloned();
                 self.asked
                     .insert(*id, Asked { at, request: (*request).clone(), time: now, before, writes, commits: 0 });
+                self.last.extend(is_clash.then_some((Trouble::Damage, now)));
                 is_clash.then_some(Trouble::Forgery)
             }
             Moment::Committed(transaction, _) => transaction
@@ -175,7 +182,12 @@ impl Past {
             _ => None,
         };
         self.first_valve = self.first_valve.or(is_stuck.then_some(now));
-        let all = [trouble, is_stuck.then_some(Trouble::Valve), is_cut.then_some(Trouble::Cut)];
+        let all = [
+            trouble,
+            is_stuck.then_some(Trouble::Valve),
+            is_inner.then_some(Trouble::InnerValve),
+            is_cut.then_some(Trouble::Cut),
+        ];
         self.last.extend(all.into_iter().flatten().map(|kind| (kind, now)));
         true
     }
@@ -211,15 +223,15 @@ fn start_id(call: &Call) -> Option<&str> {
 
 fn of_step(verb: &str, rest: &str) -> &'static [Trouble] {
     match (verb, rest.split_once(' ').unwrap_or((rest, ""))) {
-        ("spoil" | "break", ("frames", "") | ("acks", _)) | ("release" | "disconnect" | "remove-cluster", _) => {
-            &[Trouble::Forgery, Trouble::Loss]
+        ("spoil" | "break", ("frames" | "acks", "")) => &[Trouble::Forgery, Trouble::Loss],
+        ("spoil" | "break", ("acks", _)) | ("release" | "disconnect" | "remove-cluster", _) => {
+            &[Trouble::Forgery, Trouble::Damage, Trouble::Loss]
         }
-        ("spoil" | "break", ("frames", _) | (_, "damaged")) | ("ends-apart" | "skip" | "errand", _) => {
-            &[Trouble::Forgery]
-        }
+        ("spoil" | "break", ("frames", _) | (_, "damaged")) => &[Trouble::Forgery, Trouble::Damage],
+        ("ends-apart" | "skip" | "errand", _) => &[Trouble::Forgery],
         // The frontend gives every start a request id.
         _ if rest.contains("request_id=-") && ["_eager_", "attach_"].iter().any(|it| rest.contains(it)) => {
-            &[Trouble::Forgery]
+            &[Trouble::Forgery, Trouble::Damage]
         }
         ("doubt", _) => &[Trouble::Restart],
         ("namespace", ("hear" | "decided" | "resume", _)) => &[Trouble::Hearsay],

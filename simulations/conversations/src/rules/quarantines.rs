@@ -24,10 +24,6 @@ impl Rule for Quarantines {
         "a task leaves quarantine when it can"
     }
 
-    fn bears_forgery(&self) -> bool {
-        true
-    }
-
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let (at, here) = (scene.at, scene.here());
         match *moment {
@@ -40,6 +36,7 @@ impl Rule for Quarantines {
             Moment::Said(Output::Report(report)) if matches!(**report, Report::Released { .. }) => {
                 self.hurried.insert(at);
             }
+            Moment::Said(Output::Report(report)) if !scene.past.touched(&["writes"]) => check_patience(scene, report)?,
             Moment::Settled if here.shard.is_ready() => {
                 if let Some((_, skipped)) = self.skipped.take_if(|(of, _)| *of == at) {
                     require(here.shard.quarantined().all(|it| it.task != skipped), "a task that is skipped is gone")?;
@@ -56,6 +53,26 @@ impl Rule for Quarantines {
             _ => {}
         }
         Ok(())
+    }
+}
+
+/// What a task in quarantine could change waits for it, though not for ever.
+fn check_patience(scene: Scene<'_>, report: &Report) -> Verdict {
+    let now = scene.stage.now;
+    let mut held = scene.here().shard.quarantined().filter(|task| task.since < now);
+    match report {
+        Report::Recovered { namespace } => require(
+            scene.is_calm(&[Trouble::Restore], 10_000) || !held.any(|task| task.run.workflow.namespace == *namespace),
+            "a restored cluster waits ten seconds for its quarantine",
+        ),
+        Report::Reapplied { from, .. } => {
+            let first = held.filter(|task| task.run.workflow == from.workflow).map(|task| task.since).min();
+            require(
+                first.is_none_or(|since| since + Duration::from_secs(60) <= now),
+                "inputs wait a minute for the quarantine of their workflow",
+            )
+        }
+        _ => Ok(()),
     }
 }
 

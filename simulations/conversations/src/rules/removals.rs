@@ -32,10 +32,6 @@ impl Rule for Removals {
         "what is removed stays removed, and leaves little behind"
     }
 
-    fn bears_forgery(&self) -> bool {
-        true
-    }
-
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let (at, now) = (scene.at, scene.stage.now);
         self.met.extend(scene.stage.peers(at).into_iter().flat_map(|peer| [((at, peer), now), ((peer, at), now)]));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use proto::temporal::api::history::v1::history_event::Attributes as E;
 use replicator::{
     divergence::Origin,
     ids::EventId,
@@ -31,17 +32,16 @@ impl Rule for Reports {
         "a shard reports what happens"
     }
 
-    fn bears_forgery(&self) -> bool {
-        true
-    }
-
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let at = scene.at;
         match *moment {
             Moment::Said(Output::Report(report)) => self.reported.extend(match &**report {
                 Report::Conflict { run, .. } => Some(format!("{at} switches the branch of {}", run.run)),
                 Report::GapTold { .. } => Some(format!("{at} tells of a gap")),
-                Report::Refused { task, .. } => Some(format!("{at} quarantines {task:?}")),
+                Report::Refused { task, run, .. } => {
+                    Some(format!("{at} quarantines {task:?} of {:?}", run.as_ref().map(|it| it.run)))
+                }
+                Report::Outgrown { run, .. } => Some(format!("{at} ends {}", run.run)),
                 Report::Released { .. } => Some(format!("{at} releases a task")),
                 Report::Grown { run, .. }
                     if scene.here().state(run).is_some_and(|run| !run.lineage.resets().is_empty()) =>
@@ -73,7 +73,8 @@ impl Rule for Reports {
             Moment::Committed(transaction, before) => {
                 for task in &transaction.tasks {
                     if let TaskKind::Quarantined(it) = &task.kind {
-                        self.happened.push(format!("{at} quarantines {:?}", it.source));
+                        let run = Some(task.run.run).filter(|run| *run.as_bytes() != [0; 16]);
+                        self.happened.push(format!("{at} quarantines {:?} of {run:?}", it.source));
                     }
                 }
                 let released = transaction.completed.iter().filter(|(kind, _)| *kind == Category::Quarantine);
@@ -100,7 +101,7 @@ impl Rule for Reports {
                     }
                     let record = scene.here().records.get(&run.run.workflow.namespace);
                     let is_local = record.is_some_and(|record| !record.is_replicated() && scene.is_active(record.id));
-                    if (is_local || is_decided_here(at, transaction, &run.run)) && run.lineage.resets().is_empty() {
+                    if is_local || is_decided_here(at, transaction, &run.run) {
                         self.note_growth(scene, old, run);
                     }
                 }
@@ -129,6 +130,16 @@ type Gauge = fn(&MutableState) -> i64;
 
 impl Reports {
     fn note_growth(&mut self, scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) {
+        let end = run.execution.close().filter(|_| old.is_none_or(MutableState::is_open));
+        let end = end.and_then(|close| scene.event(run, close.event.0)?.attributes.as_ref());
+        if matches!(end, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
+            if it.identity == "history-service" && it.reason.starts_with("Workflow history "))
+        {
+            self.happened.push(format!("{} ends {}", scene.at, run.run.run));
+        }
+        if !run.lineage.resets().is_empty() {
+            return;
+        }
         let limits = &scene.stage.settings.limits.usual;
         let measures: [(_, _, Gauge); 2] = [
             (Measure::Size, limits.history_size.warning, |run| run.local.history_size),

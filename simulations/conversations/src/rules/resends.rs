@@ -33,10 +33,6 @@ impl Rule for Resends {
         "a cluster waits for what it may lack"
     }
 
-    fn bears_forgery(&self) -> bool {
-        true
-    }
-
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let (at, here) = (scene.at, scene.here());
         match *moment {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::temporal::api::workflowservice::v1::UpdateScheduleRequest;
 use replicator::{
-    io::Call,
+    io::{Call, Failure},
     schedule::PREFIX,
     workflow::{MutableState, schedules},
 };
@@ -39,6 +39,15 @@ fn check_call(exchange: &Exchange<'_>) -> Verdict {
         return Ok(());
     };
     let is_told = |request: &String| now.run != before.run || now.signals.requests.get(request).is_some();
+    if let Call::UpdateSchedule(it) = exchange.call
+        && exchange.is_alone
+        && before.signals.requests.get(&it.request_id).is_none()
+    {
+        let last = schedules::read(&before.execution.memo).map_or(0, |(_, state)| state.conflict_token);
+        let is_stale = !it.conflict_token.is_empty() && *it.conflict_token != last.to_be_bytes();
+        let is_refused = matches!(exchange.reply, Err(Failure::FailedPrecondition(why)) if why.contains("token"));
+        same("whether its token is refused", is_refused, is_stale)?;
+    }
     match exchange.call {
         Call::CreateSchedule(it) if exchange.is_alone => same(
             "whether it is the same request",

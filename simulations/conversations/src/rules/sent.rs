@@ -1,6 +1,9 @@
 //! What a cluster sends of a run is what it has stored, with all that peers of any release read. It leaves no task out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use prost::Message;
 use proto::temporal::server::api::{
@@ -12,8 +15,9 @@ use proto::temporal::server::api::{
 };
 use replicator::{
     ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId},
-    io::{Frame, Output, Transaction},
-    task::{HistoryStretch, HistoryTask, ReplicationTask, TaskKind},
+    io::{Frame, HandoverProgress, Output, Transaction},
+    task::{HistoryStretch, HistoryTask, ReplicationTask, TaskKind, WrittenBatch},
+    version::VersionHistory,
     workflow::{MutableState, activity::Activity},
 };
 use simulations::{
@@ -41,12 +45,20 @@ impl Rule for Sent {
         match *moment {
             Moment::Committed(transaction, before) => {
                 transaction.tasks.iter().for_each(|task| self.note(scene, task));
+                check_resent(scene, transaction)?;
                 scene.written(transaction, before).try_for_each(|(old, run)| check_rows(scene, transaction, old, run))
             }
             Moment::Said(Output::Frame(key, frame)) => match &**frame {
                 Frame::Tasks(frame) => self.check_frame(scene, key.cluster, frame),
                 Frame::Ack(_) => Ok(()),
             },
+            Moment::Said(Output::Handover(_, HandoverProgress::Near)) if scene.is_calm(&[Trouble::Write], 40) => {
+                let lacks = |peer: &usize| self.unsent.iter().any(|(at, to, _)| (*at, *to) == (scene.at, id_of(*peer)));
+                require(
+                    !scene.stage.peers(scene.at).iter().all(lacks),
+                    "a peer is near only when it was sent everything",
+                )
+            }
             Moment::Restored => {
                 self.unsent.retain(|(at, ..)| *at != scene.at);
                 Ok(())
@@ -118,7 +130,20 @@ fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableS
         match &task.kind {
             TaskKind::Replication(ReplicationTask::History(it)) if it.to.is_none() => stretches.push(it),
             TaskKind::Replication(ReplicationTask::SyncActivity { scheduled, attributes, to: None, .. }) => {
-                let Some(activity) = run.activities.table.get(scheduled) else { continue };
+                // After a failover, a cluster repeats what others may lack.
+                let old = old.filter(|_| !scene.past.had(&[Trouble::Change, Trouble::Valve]));
+                let Some(activity) = run.activities.table.get(scheduled) else {
+                    let over = |run: &MutableState| run.callbacks.table.len() - run.callbacks.due().count();
+                    require(
+                        old.is_none_or(|old| old.callbacks != run.callbacks && 0 < over(run)),
+                        "a callback has ended",
+                    )?;
+                    continue;
+                };
+                require(
+                    old.is_none_or(|old| old.activities.table.get(scheduled) != Some(activity)),
+                    "an attempt has changed",
+                )?;
                 let told = SyncActivityTaskAttributes::decode(attributes.clone()).map_err(|it| it.to_string())?;
                 check_attempt(activity, &told)?;
                 attempts.insert(*scheduled, told);
@@ -140,6 +165,39 @@ fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableS
         !is_taken_over || begun.all(|(scheduled, _)| attempts.contains_key(scheduled)),
         "its first write under a version tells all attempts",
     )
+}
+
+/// A full resend has each event of each branch once, and ends the current one with a digest if a peer can compare that.
+fn check_resent(scene: Scene<'_>, transaction: &Transaction) -> Verdict {
+    let mut resent: BTreeMap<_, Vec<&WrittenBatch>> = BTreeMap::new();
+    for task in &transaction.tasks {
+        if let TaskKind::Replication(ReplicationTask::History(it)) = &task.kind
+            && it.to.is_some()
+            && transaction.runs.iter().all(|write| write.run != task.run)
+        {
+            resent.entry((&task.run, it.to)).or_default().push(&it.batch);
+        }
+    }
+    for ((run, _), batches) in resent {
+        let Some(run) = scene.here().state(run) else { continue };
+        let of = |versions: &VersionHistory, ids: Range<i64>| {
+            Vec::from_iter(ids.map(|id| (id, versions.version_of(EventId(id)))))
+        };
+        let sent = Vec::from_iter(batches.iter().flat_map(|it| of(&it.versions, it.first.0..it.next.0)));
+        let branches = run.histories.all().iter().map(|it| &it.versions);
+        let all = BTreeSet::from_iter(branches.flat_map(|it| of(it, 1..it.last().event_id.0 + 1)));
+        // A peer may have asked twice.
+        let rounds = batches.iter().filter(|it| it.first == EventId::FIRST && it.branch == batches[0].branch).count();
+        same("the events of a full resend", (sent.len(), BTreeSet::from_iter(sent)), (rounds * all.len(), all))?;
+        let activities = &run.activities.table;
+        let is_comparable = activities.is_empty()
+            || run.histories.all().len() == 1 && activities.iter().all(|(_, it)| it.changed_at.is_none());
+        for batch in batches {
+            let is_last = batch.versions == run.histories.current().versions;
+            same("the digest of a full resend", batch.digest, (is_last && is_comparable).then(|| run.digest()))?;
+        }
+    }
+    Ok(())
 }
 
 fn check_stretch(scene: Scene<'_>, run: &MutableState, stretch: &HistoryStretch) -> Verdict {

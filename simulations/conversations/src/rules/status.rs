@@ -13,12 +13,14 @@ use replicator::{
 use simulations::checkers::verdict::{Verdict, require, same};
 
 use super::{Moment, Rule, Scene, Trouble, is_worked_on, peers::is_level};
-use crate::stage::{Cluster, number_of};
+use crate::stage::{Cluster, id_of, number_of};
 
 #[derive(Default)]
 pub(super) struct Status {
     /// A step is emptying the cache of a cluster. It had so many workflows, with those that were dropped earlier.
     emptied: Option<(usize, u64)>,
+    /// The cluster that has just been told that another one is removed.
+    has_removed: Option<usize>,
     /// The clusters whose cache may hold nothing.
     cramped: BTreeSet<usize>,
     /// How many tasks each cluster has sent to each other one.
@@ -32,10 +34,6 @@ impl Rule for Status {
         "what a shard says of itself is true"
     }
 
-    fn bears_forgery(&self) -> bool {
-        true
-    }
-
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let (here, cache) = (scene.here(), scene.here().shard.cache());
         match moment {
@@ -47,6 +45,8 @@ impl Rule for Status {
                 self.cramped.remove(&scene.at);
                 self.emptied = Some((scene.at, cache.workflows as u64 + cache.evicted));
             }
+            Moment::Step("remove-cluster", _) if here.shard.is_ready() => self.has_removed = Some(scene.at),
+            Moment::Settled if self.has_removed.take_if(|at| *at == scene.at).is_some() => check_removed(scene)?,
             Moment::Step("set", "cache 0") if cache.workflows == 0 => drop(self.cramped.insert(scene.at)),
             Moment::Step("set" | "evict", _) | Moment::Restarted => drop(self.cramped.remove(&scene.at)),
             Moment::Said(Output::Frame(key, frame)) => match &**frame {
@@ -190,6 +190,15 @@ fn check<'a>(scene: Scene<'_>, standing: &Standing, rows: impl Iterator<Item = &
     lag.map_or(Ok(()), |lag| {
         same("the lag", (lag.is_open, lag.tasks), (is_linked, Some(rows.len()))).and(same("its age", lag.since, oldest))
     })
+}
+
+/// A cluster that is removed is no peer. The others stay.
+fn check_removed(scene: Scene<'_>) -> Verdict {
+    let (here, topology) = (scene.here(), &scene.here().federation.topology);
+    let open = here.shard.lags().filter(|lag| lag.is_open).map(|lag| number_of(lag.stream.cluster));
+    let known = scene.stage.peers(scene.at).into_iter().filter(|peer| topology.name_of(id_of(*peer)).is_some());
+    same("its connected peers", Vec::from_iter(open), known.collect())?;
+    require(here.shard.lags().all(|lag| topology.name_of(lag.stream.cluster).is_some()), "it waits only for its peers")
 }
 
 /// Every cluster has everything.

@@ -55,6 +55,7 @@ impl Rule for Waiting {
                 .values()
                 .filter(|asked| asked.at == scene.at)
                 .try_for_each(|asked| self.check(scene, asked)),
+            Moment::Settled => check_gate(scene),
             _ => Ok(()),
         }
     }
@@ -183,6 +184,22 @@ impl Waiting {
             }
         }
     }
+}
+
+/// While only streams are held up, a caller waits only in a promoted cluster, and only for a peer that is connected.
+fn check_gate(scene: Scene<'_>) -> Verdict {
+    let here = scene.here();
+    let stores = ["branches", "fetches", "queues", "range", "workflows", "writes"];
+    if scene.past.touched(&stores) || !here.shard.is_ready() || here.shard.is_recovering() {
+        return Ok(());
+    }
+    let asked = scene.past.asked.values().filter(|it| it.at == scene.at && !it.request.call.may_wait());
+    let records = asked.filter_map(|it| here.records.get(&it.request.workflow.namespace));
+    let mut plain = records.filter(|it| it.partner.is_none() && it.replication_state.pause().is_none());
+    require(
+        plain.all(|record| scene.is_active(record.id) && !scene.stage.peers(scene.at).is_empty()),
+        "a caller waits only for a peer that can be heard",
+    )
 }
 
 fn update_of(call: &Call) -> Option<&Update> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use prost::Message;
 use proto::temporal::api::{enums::v1::WorkflowTaskFailedCause as Cause, history::v1::history_event::Attributes as E};
 use replicator::{
-    io::Transaction,
+    io::{Output, Transaction},
     workflow::{MutableState, activity::Activity},
 };
 use simulations::{
@@ -22,11 +22,10 @@ impl Rule for Writes {
         "a write changes something, within the limits"
     }
 
-    fn bears_forgery(&self) -> bool {
-        true
-    }
-
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        if let Moment::Said(output) = *moment {
+            return check_record(scene, output);
+        }
         let Moment::Committed(transaction, before) = *moment else { return Ok(()) };
         // Where other hosts may take the shard, an empty write proves that none has.
         let is_empty = *transaction == Transaction::of(transaction.id, transaction.shard, transaction.range);
@@ -48,6 +47,17 @@ impl Rule for Writes {
         }
         Ok(())
     }
+}
+
+/// Writes may commit in any order. So a shard's record waits for the one before it.
+fn check_record(scene: Scene<'_>, output: &Output) -> Verdict {
+    let range = |output: &Output| match output {
+        Output::Commit(write) => write.shard_state.as_ref().map(|_| write.range),
+        _ => None,
+    };
+    let Some(own) = range(output) else { return Ok(()) };
+    let mut held = scene.here().valves.get("writes").into_iter().flat_map(|valve| valve.held.iter().flatten());
+    require(held.all(|earlier| range(earlier) != Some(own)), "one record is written at a time")
 }
 
 fn check_limits(run: &MutableState) -> Verdict {

@@ -1,5 +1,6 @@
 //! Clusters of one shard each. Stores and links take no time, unless a step holds them up.
 
+mod nudges;
 mod outputs;
 mod records;
 
@@ -218,7 +219,9 @@ impl Stage {
             if self.now == end {
                 return;
             }
-            self.now = self.clusters.iter().filter_map(|cluster| cluster.shard.poll_timeout()).fold(end, Ord::min);
+            let next = self.clusters.iter().filter_map(|cluster| cluster.shard.poll_timeout()).fold(end, Ord::min);
+            self.nudge_before(next);
+            self.now = next;
         }
         panic!("the shards never rest");
     }

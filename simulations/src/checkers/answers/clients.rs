@@ -68,12 +68,8 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
         }
         (Call::ResetSticky, Ok(_)) => require(after.local.sticky.is_none() || !runs(after), "it has no sticky queue"),
         (Call::Pause(wanted), _) => {
-            exchange.succeeds(
-                runs(before)
-                    && before
-                        .pause()
-                        .is_none_or(|pause| pause.request_id == wanted.request_id && !pause.request_id.is_empty()),
-            )?;
+            let is_repeated = |request: &String| *request == wanted.request_id && !request.is_empty();
+            exchange.succeeds(runs(before) && paused_by(exchange, before).is_none_or(is_repeated))?;
             if !runs(before) {
                 return Ok(());
             }
@@ -179,13 +175,12 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 .filter(|from| from.namespace_id == before.run.workflow.namespace.to_string())
                 .and_then(|from| from.execution.as_ref())
                 .is_some_and(|it| it.workflow_id == before.run.workflow.workflow.as_str());
-            let is_for_all = matches!(
-                &errand.what,
-                Some(What::Signal(Signal { child_only: false, .. }) | What::Cancel(Cancel { child_only: false, .. }))
-            );
-            require(is_own || !is_for_all, "a run takes what another workflow wants of it")
+            require(is_own || is_meant(errand, before) != Some(true), "a run takes what another workflow wants of it")
         }
-        (Call::Errand(errand), Ok(_)) if runs(before) => check_errand(exchange, errand, after),
+        (Call::Errand(errand), Ok(_)) if runs(before) => {
+            require(is_meant(errand, before) != Some(false), "what is only for a child reaches no other run")?;
+            check_errand(exchange, errand, after)
+        }
         _ => Ok(()),
     }
 }
@@ -193,6 +188,17 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
 fn is_of_chain(exchange: &Exchange<'_>, first_run: &str) -> Verdict {
     let is_meant = exchange.current.is_some_and(|current| current.execution.start.first_run.to_string() == first_run);
     require(is_meant || exchange.reply.is_err(), "only a run of the chain is meant")
+}
+
+/// Whether a signal or a request to cancel is for this run, if that can be told.
+fn is_meant(errand: &Errand, run: &MutableState) -> Option<bool> {
+    let (Some(What::Signal(Signal { child_only, .. }) | What::Cancel(Cancel { child_only, .. })), Some(from)) =
+        (&errand.what, &errand.from)
+    else {
+        return None;
+    };
+    let parent = &run.execution.start.attributes.parent_workflow_execution;
+    (!child_only || run.scheduled_by().is_none()).then(|| !child_only || parent.is_some() && *parent == from.execution)
 }
 
 fn check_errand<'a>(exchange: &Exchange<'a>, errand: &Errand, after: &'a MutableState) -> Verdict {
@@ -223,10 +229,18 @@ fn is_cancelled<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> Verdict
 }
 
 fn is_paused<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> bool {
+    paused_by(exchange, state).is_some()
+}
+
+/// The id of the request that has paused a run.
+fn paused_by<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> Option<&'a String> {
     let last = exchange.events(state).rfind(|event| {
         matches!(event, E::WorkflowExecutionPausedEventAttributes(_) | E::WorkflowExecutionUnpausedEventAttributes(_))
     });
-    matches!(last, Some(E::WorkflowExecutionPausedEventAttributes(_)))
+    match last {
+        Some(E::WorkflowExecutionPausedEventAttributes(paused)) => Some(&paused.request_id),
+        _ => None,
+    }
 }
 
 /// Calls that wait for a worker or for a read. Other things happen meanwhile.
@@ -264,6 +278,10 @@ fn check_update<'a>(
         Stage::Admitted | Stage::Unspecified => UpdateStage::Admitted,
     };
     require(awaited <= told.stage, "it has come far enough")?;
+    if let (Call::UpdateWithStart(start, _), Some(found)) = (exchange.call, &told.start) {
+        same("whether it names the first run", !found.first_execution_run_id.is_empty(), found.started)?;
+        require(!found.started || after.execution.start.request_id == start.request_id, "it has started the run")?;
+    }
     same("whether it has an outcome", told.outcome.is_some(), told.stage == UpdateStage::Completed)?;
     require(
         told.is_rejected == id.ends_with(BAD_UPDATE) || !exchange.setting.has_programs,

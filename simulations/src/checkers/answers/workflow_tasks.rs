@@ -9,6 +9,7 @@ use proto::temporal::api::{
     workflowservice::v1::RespondWorkflowTaskCompletedRequest,
 };
 use replicator::{
+    ids::EventId,
     io::{Call, Failure, Response, StartedActivity, TaskClaim},
     workflow::MutableState,
 };
@@ -151,6 +152,7 @@ fn check_completion<'a>(
     };
     require(!is_careless && against.sure.is_empty(), &format!("a mistake is refused: {:?}", against.sure))?;
     check_eager(exchange, completion, activities, after)?;
+    check_cancels(completion, before, after)?;
     let goes_on = runs(after) && after.execution.options.pause.is_none();
     if goes_on && after.execution.versioning.is_none() {
         let asked = completion.sticky_attributes.as_ref().and_then(|it| it.worker_task_queue.as_ref());
@@ -244,6 +246,21 @@ fn check_refusal(
     // Later attempts are left to time out, so that a worker does not fail at full speed.
     let fails = claim.attempt == 1 || why.starts_with("UnhandledCommand") || !runs(after);
     same("whether the task ends", !has(after, claim), fails)
+}
+
+/// An activity that is asked to stop ends at once, unless a worker has it.
+fn check_cancels(
+    completion: &RespondWorkflowTaskCompletedRequest,
+    before: &MutableState,
+    after: &MutableState,
+) -> Verdict {
+    for command in completion.commands.iter().filter(|_| runs(after)) {
+        let Some(C::RequestCancelActivityTaskCommandAttributes(wanted)) = &command.attributes else { continue };
+        let [old, new] = [before, after].map(|run| run.activities.table.get(&EventId(wanted.scheduled_event_id)));
+        let is_at_work = old.is_some_and(|old| old.started.is_some() && !old.is_closing);
+        same("whether an activity that is asked to stop goes on", new.is_some(), is_at_work)?;
+    }
+    Ok(())
 }
 
 /// A worker takes those activities for itself that it asks for.

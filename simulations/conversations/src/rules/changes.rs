@@ -1,0 +1,169 @@
+//! What a write may make of a run, beside what its events say: where its next workflow task waits, how large it gets, what
+//! it keeps on another branch, and for how long it is kept.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use proto::temporal::api::{enums::v1::EventType as Kind, history::v1::history_event::Attributes as E};
+use replicator::{
+    ids::NamespaceId,
+    io::Transaction,
+    task::Category,
+    workflow::{MutableState, reapplied::LOST, workflow_task::WorkflowTask},
+};
+use simulations::{
+    checkers::{
+        is_ordinary,
+        verdict::{Verdict, require, same},
+    },
+    world::is_decided_here,
+};
+
+use super::{Moment, Rule, Scene, Trouble, is_worked_on};
+
+pub(super) struct Changes;
+
+impl Rule for Changes {
+    fn promise(&self) -> &'static str {
+        "a run changes only as it may"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let Moment::Committed(transaction, before) = *moment else { return Ok(()) };
+        // Otherwise one write may hold several changes.
+        let is_one_change = !scene.past.had(&[Trouble::Valve]);
+        for old in before {
+            let new = scene.here().state(&old.run).map(AsRef::as_ref);
+            if is_one_change {
+                check_retention(scene, transaction, old, new)?;
+            }
+            let Some(new) = new else { continue };
+            check_end(scene, old, new)?;
+            if old.histories.current().branch != new.histories.current().branch {
+                check_switched(old, new)?;
+            } else if is_one_change && is_ordinary(new) && new.is_open() {
+                check_buffered(scene, old, new)?;
+                if is_decided_here(scene.at, transaction, &new.run) {
+                    check_task(scene, old, new)?;
+                    check_size(scene, transaction, old, new)?;
+                    check_targets(scene, old, new)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A run has lost a conflict only if its last event says so.
+fn check_end(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+    let Some(close) = run.execution.close().filter(|_| old.is_open()) else { return Ok(()) };
+    let end = scene.event(run, close.event.0).and_then(|event| event.attributes.as_ref());
+    let says_so = matches!(end, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
+        if it.identity == "history-service" && it.reason == LOST);
+    same("whether it has lost", close.lost, says_so)
+}
+
+/// No event tells of these.
+fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
+    let own =
+        |run: &MutableState| (run.reset_request_id.clone(), run.execution.start.request_id.clone(), run.local.born);
+    same("what it keeps on another branch", own(run), own(old))?;
+    require(old.local.reset_run.is_none() || run.local.reset_run.is_some(), "it still names its reset")?;
+    require(old.local.gave_way.is_none() || run.local.gave_way.is_some(), "it still says that it gave way")?;
+    require(
+        old.local.fates.keys().all(|origin| run.local.fates.get(origin).is_some()),
+        "it still knows what became of its inputs",
+    )
+}
+
+/// Nothing waits behind a task that a worker took before a failover. That worker cannot end it here.
+fn check_buffered(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+    let version = scene.here().records.get(&run.run.workflow.namespace).map(|record| record.failover_version);
+    let has_grown = old.local.buffered.len() < run.local.buffered.len() && is_worked_on(run);
+    let task = run.workflow_task.pending.as_ref().filter(|_| has_grown);
+    require(
+        task.is_none_or(|task| version <= Some(task.version)),
+        "a failover ends a task before anything waits for it",
+    )
+}
+
+/// A first attempt goes to the worker that has the run in its cache. If it fails there, any worker gets a first attempt.
+fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+    let is_asked_to_stop = old.execution.cancel_requested.is_none() && run.execution.cancel_requested.is_some();
+    require(
+        !is_asked_to_stop || run.workflow_task.pending.is_some() || run.is_paused(),
+        "it hears of a request to stop",
+    )?;
+    let Some(task) = run.workflow_task.pending.as_ref().filter(|task| old.next_event_id() <= task.scheduled) else {
+        return Ok(());
+    };
+    let is_end = |kind| matches!(kind, Kind::WorkflowTaskFailed | Kind::WorkflowTaskTimedOut);
+    let has_failed = scene.events(run, old.next_event_id()).any(|event| is_end(event.event_type()));
+    if has_failed && old.workflow_task.pending.as_ref().is_some_and(|task| task.sticky) {
+        return same("the task after a sticky one", (task.attempt, task.sticky), (1, false));
+    }
+    let is_plain = task.started.is_none() && task.attempt == 1 && old.local.sticky == run.local.sticky;
+    require(!is_plain || task.sticky == run.local.sticky.is_some(), "a task is sticky if its run is")
+}
+
+/// A timer ends a run that it would make too large.
+fn check_size(scene: Scene<'_>, transaction: &Transaction, old: &MutableState, run: &MutableState) -> Verdict {
+    let limits = &scene.stage.settings.limits.usual;
+    if !is_of_timer(transaction) || !scene.past.asked.is_empty() || scene.past.had(&[Trouble::Change]) {
+        return Ok(());
+    }
+    let is_new = |task: &&WorkflowTask| task.is_recorded && old.next_event_id() <= task.scheduled;
+    // The timeout of a task is written whatever it lets out of the buffer.
+    let task = run.workflow_task.pending.as_ref().filter(is_new).filter(|_| old.local.buffered.is_empty());
+    require(task.is_none_or(|task| task.scheduled.0 <= limits.history_count.most), "it has few enough events")?;
+    require(task.is_none() || old.local.history_size <= limits.history_size.most, "it has few enough bytes")
+}
+
+/// A run calls only into namespaces that are in the same clusters as its own.
+fn check_targets(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+    let members = |id| scene.here().records.get(&id).map(|record| BTreeSet::from_iter(record.members()));
+    let mut targets = scene.events(run, old.next_event_id()).filter_map(|event| match &event.attributes {
+        Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(it)) => Some(&it.namespace_id),
+        Some(E::SignalExternalWorkflowExecutionInitiatedEventAttributes(it)) => Some(&it.namespace_id),
+        Some(E::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(it)) => Some(&it.namespace_id),
+        _ => None,
+    });
+    targets.try_for_each(|id| {
+        same(
+            "the clusters of its target",
+            NamespaceId::parse(id).ok().and_then(members),
+            members(run.run.workflow.namespace),
+        )
+    })
+}
+
+/// Retention waits a minute at a time while a run has to tell others of its end. On a standby it waits for two minutes.
+fn check_retention(
+    scene: Scene<'_>,
+    transaction: &Transaction,
+    old: &MutableState,
+    run: Option<&MutableState>,
+) -> Verdict {
+    let now = scene.stage.now;
+    let Some(close) = old.execution.close().filter(|close| close.delete_after == now && is_of_timer(transaction))
+    else {
+        return Ok(());
+    };
+    let record = scene.here().records.get(&old.run.workflow.namespace);
+    let Some(record) = record.filter(|it| !it.is_removed() && old.newest_version() <= it.failover_version) else {
+        return Ok(());
+    };
+    let may_tell = scene.is_active(record.id) || now < close.time + Duration::from_secs(120);
+    let has_news = old.ties.wanting().next().is_some() || old.callbacks.are_fresh();
+    let waits = may_tell && has_news || old.local.outstanding.archive.is_some();
+    match run.and_then(|run| run.execution.close()).map(|close| close.delete_after) {
+        None => require(!waits || old.local.is_deleted, "it is kept while it has something to do"),
+        Some(later) if now < later && run.is_some_and(|run| run.histories == old.histories) => {
+            same("until when it is kept", Some(later), waits.then_some(now + Duration::from_secs(60)))
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+fn is_of_timer(transaction: &Transaction) -> bool {
+    transaction.completed.iter().any(|(kind, _)| *kind == Category::Timer)
+}

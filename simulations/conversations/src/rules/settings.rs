@@ -1,0 +1,115 @@
+//! What operators have set holds: workflow rules pause the activities that they name, and no others. An activity whose queue
+//! has a rate goes through that queue.
+
+use std::cmp::Ordering;
+
+use proto::{
+    meridian::routing::v1::{
+        Test,
+        test::{Fact, Relation},
+    },
+    temporal::api::enums::v1::TaskQueueType,
+};
+use replicator::{
+    io::Response,
+    routing::Routing,
+    workflow::{MutableState, activity::Activity},
+};
+use simulations::checkers::{
+    is_ordinary,
+    verdict::{Verdict, require, same},
+};
+
+use super::{Moment, Rule, Scene, Trouble};
+use crate::stage::FIRST;
+
+pub(super) struct Settings;
+
+impl Rule for Settings {
+    fn promise(&self) -> &'static str {
+        "what operators have set holds"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let record = &scene.stage.settings.routing;
+        // A setting may have changed while a write was held up.
+        if *record == Default::default() || scene.past.had(&[Trouble::Valve]) {
+            return Ok(());
+        }
+        match *moment {
+            Moment::Committed(transaction, before) if !scene.past.had(&[Trouble::Cut]) => {
+                // The stage has settings only for its first namespace.
+                let is_ruled = |run: &MutableState| is_ordinary(run) && run.run.workflow.namespace == FIRST;
+                let runs = scene.written(transaction, before).filter(|(_, run)| is_ruled(run));
+                runs.filter(|(_, run)| scene.is_active(run.run.workflow.namespace))
+                    .try_for_each(|(old, run)| old.map_or(Ok(()), |old| check_rules(scene, old, run)))
+            }
+            Moment::Answered(exchange) => {
+                let (Ok(Response::WorkflowTaskCompleted { activities, .. }), Some(run)) =
+                    (exchange.reply, exchange.after)
+                else {
+                    return Ok(());
+                };
+                let routing = Routing::new(record.clone());
+                let eager = activities
+                    .iter()
+                    .filter(|_| run.run.workflow.namespace == FIRST)
+                    .filter_map(|task| run.activities.table.get(&task.scheduled));
+                let configs = eager.filter_map(|it| routing.config(TaskQueueType::Activity, it.task_queue()));
+                let mut rates = configs.flat_map(|it| [&it.queue_rate_limit, &it.fairness_keys_rate_limit_default]);
+                require(rates.all(|it| it.as_ref().is_none_or(|it| it.rate_limit.is_none())), "a rate is kept")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_rules(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+    let routing = Routing::new(scene.stage.settings.routing.clone());
+    for (scheduled, activity) in run.activities.table.iter() {
+        let was = old.activities.table.get(scheduled);
+        let has_started = activity.started.is_some() && was.is_none_or(|was| was.started.is_none());
+        let rule_id = |activity: &Activity| activity.control.pause.as_ref().map(|pause| pause.rule_id.clone());
+        let paused_by = rule_id(activity).filter(|id| !id.is_empty() && was.and_then(rule_id).is_none());
+        let has_failed = was.is_some_and(|was| was.started.is_some() && was.control == activity.control)
+            && activity.started.is_none()
+            && activity.control.pause.is_none();
+        if has_started || has_failed || paused_by.is_some() {
+            let mut rules = routing.rules(scene.stage.now);
+            let first = rules.find(|entry| entry.test.as_ref().is_some_and(|test| holds(test, run, activity)));
+            let id = first.and_then(|entry| Some(entry.rule.as_ref()?.spec.as_ref()?.id.clone()));
+            same("the rule that has paused it", paused_by, id)?;
+        }
+    }
+    Ok(())
+}
+
+fn holds(test: &Test, run: &MutableState, activity: &Activity) -> bool {
+    let ended = activity.last_attempt_complete_time;
+    let number = match test.fact() {
+        Fact::StartTime => Some(run.began().0),
+        Fact::ExecutionStatus => Some(run.status() as i64),
+        Fact::Attempt => Some(i64::from(activity.attempt - activity.control.passed)),
+        Fact::BackoffSeconds => Some(ended.map_or(0, |end| activity.scheduled_time.since(end).as_secs() as i64)),
+        _ => None,
+    };
+    let text = match test.fact() {
+        Fact::WorkflowId => Some(run.run.workflow.workflow.as_str()),
+        Fact::WorkflowType => Some(run.execution.start.workflow_type()),
+        Fact::ActivityId => Some(&*activity.attributes.activity_id),
+        Fact::ActivityType => Some(activity.attributes.activity_type.as_ref().map_or("", |it| &it.name)),
+        Fact::ActivityState => Some("Scheduled"),
+        Fact::TaskQueue => Some(activity.task_queue()),
+        Fact::LastFailure => Some(activity.last_failure.as_ref().map_or("", |it| &it.message)),
+        _ => None,
+    };
+    let order = number.map(|it| it.cmp(&test.number)).or(text.map(|it| it.cmp(&test.text)));
+    let is_true = match test.relation() {
+        Relation::Equal => order == Some(Ordering::Equal),
+        Relation::Less => order == Some(Ordering::Less),
+        Relation::Greater => order == Some(Ordering::Greater),
+        Relation::StartsWith => text.is_some_and(|it| it.starts_with(&test.text)),
+        Relation::Unspecified => order.is_none() && test.relation == 0,
+    };
+    test.is_negated ^ (is_true && test.all.iter().all(|part| holds(part, run, activity)))
+}

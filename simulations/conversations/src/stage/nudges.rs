@@ -1,0 +1,41 @@
+//! A shard that sleeps has nothing left to do. So an input without news has no effect, even just before the shard wakes.
+//!
+//! Most of a shard's inputs make it look at everything. In a busy world that hides a timer that is set too late, and a step
+//! that was left out.
+
+use std::time::Duration;
+
+use replicator::time::Timestamp;
+use simulations::trace::name;
+
+use super::Stage;
+use crate::rules::Trouble;
+
+impl Stage {
+    /// Nudge every shard in the last nanosecond of a sleep. One that reacts ends the conversation.
+    pub(super) fn nudge_before(&mut self, end: Timestamp) {
+        let (Some(rules), now) = (&self.rules, Timestamp(end.0 - 1)) else { return };
+        if now <= self.now {
+            return;
+        }
+        let has_slept = self.now + LONGER_THAN_A_BEAT < now && !rules.borrow().past.had(&[Trouble::Forgery]);
+        for (at, here) in self.clusters.iter_mut().enumerate() {
+            let due = here.shard.poll_timeout();
+            here.shard.handle_timeout(now);
+            let output = here.shard.poll_output();
+            assert!(output.is_none(), "{PROMISE}: {} is woken early, and says {output:?}", name(at));
+            for record in here.records.values().filter(|_| has_slept) {
+                here.shard.handle_namespace(now, record.clone());
+                let output = here.shard.poll_output();
+                assert!(output.is_none(), "{PROMISE}: {} is told what it knows, and says {output:?}", name(at));
+            }
+            let sooner = here.shard.poll_timeout().filter(|time| due.is_none_or(|due| *time < due));
+            assert!(sooner.is_none(), "{PROMISE}: {} is nudged, and wants to wake sooner", name(at));
+        }
+    }
+}
+
+const PROMISE: &str = "a shard that sleeps has nothing to do";
+
+/// What was written waits for the next beat, unless something else is sent earlier.
+const LONGER_THAN_A_BEAT: Duration = Duration::from_millis(100);
