@@ -70,11 +70,11 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     let (trials, sound) = worlds.sound(jobs, seed, out)?;
     out.flush()?;
     let mut found: BTreeMap<_, _> = mutants.keys().map(|number| (*number, Finder::Nobody(Effect::Unreached))).collect();
-    let reached: Vec<u32> = mutants.keys().copied().filter(|number| sound.reached.contains(number)).collect();
-    for (number, trial) in all_at_once(&reached, &trials, jobs)? {
+    // These find most, and a mutant that survives a finder takes longest.
+    try_survivors(&mut found, &worlds.drawn(seed, out)?, jobs, &Finder::DrawnConversations)?;
+    for (number, trial) in all_at_once(&survivors(&found, &sound), &trials, jobs)? {
         found.insert(number, of_worlds(&trial, &sound));
     }
-    try_survivors(&mut found, &worlds.drawn(seed, out)?, jobs, &Finder::DrawnConversations)?;
     // Each written one once without faults, and once with.
     let talks = ["conversations".into(), format!("--seeds={}", 2 * conversations::script::ALL.len())];
     let talks = Trials::new(&worlds.program, talks.into(), &folder.join("conversations"), worlds.patience())?;
@@ -97,10 +97,14 @@ fn try_survivors(
 ) -> anyhow::Result<()> {
     let sound = trials.run(0)?;
     ensure!(sound.end == End::Well, "{finder:?} fail without any mutant\n{}", sound.printed);
-    let left = sound.reached.into_iter().filter(|number| matches!(found.get(number), Some(Finder::Nobody(_))));
-    let ended = all_at_once(&left.collect::<Vec<_>>(), trials, jobs)?;
+    let ended = all_at_once(&survivors(found, &sound), trials, jobs)?;
     found.extend(ended.iter().filter(|(_, trial)| trial.end != End::Well).map(|(number, _)| (*number, finder.clone())));
     Ok(())
+}
+
+/// The mutants that nobody has found yet, and whose places a finder has reached without them.
+fn survivors(found: &BTreeMap<u32, Finder>, sound: &Trial) -> Vec<u32> {
+    sound.reached.iter().copied().filter(|number| matches!(found.get(number), Some(Finder::Nobody(_)))).collect()
 }
 
 /// A sample that the seed draws, with some more for those that do not compile.
@@ -215,7 +219,7 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
     let percent = |part: usize| part * 100 / all;
     writeln!(
         out,
-        "\n{} mutants: drawn worlds find {worlds}, drawn conversations {drawn} more ({} % without written answers), \
+        "\n{} mutants: drawn conversations find {drawn}, drawn worlds {worlds} more ({} % without written answers), \
          written conversations {talks} more ({} % by the simulator), unit tests {tests} more ({} % in all)",
         mutants.len(),
         percent(worlds + drawn),
@@ -232,7 +236,6 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
         writeln!(out, "{count:>5}  {promise}")?;
     }
     for (title, is_meant) in [
-        ("Found by drawn conversations, and by no drawn world", Finder::DrawnConversations),
         ("Found by written conversations, and by nothing that is drawn", Finder::Conversations),
         ("Found by unit tests alone", Finder::Tests),
         ("No promise broken, though worlds took another course", Finder::Nobody(Effect::OtherCourse)),
