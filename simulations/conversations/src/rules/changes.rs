@@ -10,12 +10,9 @@ use replicator::{
     task::Category,
     workflow::{MutableState, reapplied::LOST, workflow_task::WorkflowTask},
 };
-use simulations::{
-    checkers::{
-        is_ordinary,
-        verdict::{Verdict, require, same},
-    },
-    world::is_decided_here,
+use simulations::checkers::{
+    is_ordinary,
+    verdict::{Verdict, require, same},
 };
 
 use super::{Moment, Rule, Scene, Trouble, is_worked_on};
@@ -42,7 +39,7 @@ impl Rule for Changes {
                 check_switched(old, new)?;
             } else if is_one_change && is_ordinary(new) && new.is_open() {
                 check_buffered(scene, old, new)?;
-                if is_decided_here(scene.at, transaction, &new.run) {
+                if scene.has_decided(transaction, &new.run) {
                     check_task(scene, old, new)?;
                     check_size(scene, transaction, old, new)?;
                     check_targets(scene, old, new)?;

@@ -1,10 +1,7 @@
 //! The checkers of worlds see decisions, offers and answers of conversations, too.
 
 use replicator::{io::Output, workflow::MutableState};
-use simulations::{
-    checkers::{Checkers, Seen, verdict::Verdict},
-    world::is_decided_here,
-};
+use simulations::checkers::{Checkers, Seen, verdict::Verdict};
 
 use super::{Moment, Rule, Scene};
 
@@ -35,7 +32,7 @@ impl Rule for Checked {
             Moment::Committed(transaction, before) => {
                 let runs = transaction.runs.iter().filter_map(|write| here.state(&write.run));
                 let runs: Vec<_> = runs.map(|run| MutableState::clone(run)).collect();
-                let mut decided = runs.iter().filter(|run| is_decided_here(cluster, transaction, &run.run));
+                let mut decided = runs.iter().filter(|run| scene.has_decided(transaction, &run.run));
                 self.0.see(&Seen::Committed { cluster, transaction, runs: &runs, store }).and_then(|()| {
                     let old = |run: &MutableState| before.iter().find(|old| old.run == run.run).map(AsRef::as_ref);
                     decided.try_for_each(|after| self.0.decided(old(after), after, store))

@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
 use proto::temporal::api::{common::v1::link::workflow_event::EventReference, enums::v1::EventType};
 use replicator::io::{Call, Frame, Outbound, Output, Request, Response};
-use simulations::{
-    checkers::verdict::{Verdict, same},
-    world::is_decided_here,
-};
+use simulations::checkers::verdict::{Verdict, same};
 
 use super::{Moment, Rule, Scene};
 use crate::notation::reflect;
@@ -32,10 +29,7 @@ impl Rule for Complete {
             Moment::Committed(transaction, _) => {
                 let is_of_workflow =
                     |run: &replicator::ids::RunKey| !run.workflow.workflow.as_str().starts_with("temporal-sys-");
-                if !transaction
-                    .runs
-                    .iter()
-                    .any(|it| is_of_workflow(&it.run) && is_decided_here(scene.at, transaction, &it.run))
+                if !transaction.runs.iter().any(|it| is_of_workflow(&it.run) && scene.has_decided(transaction, &it.run))
                 {
                     return Ok(());
                 }

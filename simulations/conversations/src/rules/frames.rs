@@ -15,7 +15,7 @@ pub(super) struct Frames {
     roomy: BTreeSet<(usize, usize)>,
     /// Whether something was written or acknowledged since everything last settled.
     has_news: bool,
-    /// The last task on each stream on which nothing was acknowledged yet. Other streams have `None`.
+    /// The last task on each stream whose peer has not said that yet. Other streams have `None`.
     last: BTreeMap<(usize, usize), Option<i64>>,
 }
 
@@ -31,7 +31,10 @@ impl Rule for Frames {
             Moment::Said(Output::Frame(key, frame)) => match &**frame {
                 Frame::Ack(_) => {
                     self.has_news = true;
-                    self.last.insert((number_of(key.cluster), scene.at), None);
+                    let valve = scene.here().valves.get("acks").and_then(|valve| valve.fault.as_deref());
+                    if valve != Some("meridian=-") {
+                        self.last.insert((number_of(key.cluster), scene.at), None);
+                    }
                 }
                 Frame::Tasks(it) if !it.replication_tasks.is_empty() => {
                     self.check(scene, (scene.at, number_of(key.cluster)), &it.replication_tasks)?;
@@ -56,7 +59,8 @@ impl Frames {
         let bytes: usize = tasks.iter().map(events).sum();
         let before_last = bytes - tasks.last().map_or(0, events);
         require(tasks.len() <= TASKS && before_last < BYTES, "a frame is closed when it is full")?;
-        let is_plain = !self.has_news && !scene.past.had(&[Trouble::Valve, Trouble::Change]);
+        let is_plain =
+            !self.has_news && !scene.past.had(&[Trouble::Change]) && !scene.past.touched(&["acks", "writes"]);
         require(!self.roomy.remove(&stream) || !is_plain, "a frame is not closed before it is full")?;
         self.roomy.extend((tasks.len() < TASKS && bytes < BYTES).then_some(stream));
         // A shard that is taken again repeats tasks on the same stream.

@@ -43,13 +43,16 @@ use std::sync::Arc;
 
 use proto::temporal::{api::history::v1::HistoryEvent, server::api::replication::v1::ReplicationTask};
 use replicator::{
-    ids::{EventId, NamespaceId},
+    ids::{EventId, NamespaceId, RunKey},
     io::{Delivery, OutboundId, Output, Request, RequestId, Transaction},
     namespace::{Namespace, Pause},
     shard::Confirmation,
     workflow::MutableState,
 };
-use simulations::checkers::{Exchange, verdict::Verdict};
+use simulations::{
+    checkers::{Exchange, verdict::Verdict},
+    world::is_decided_here,
+};
 
 pub(crate) use self::{
     namespaces::{Wanted, Wish},
@@ -111,6 +114,7 @@ type Group = (Option<Trouble>, Vec<Box<dyn Rule>>);
 impl Rules {
     pub(crate) fn new() -> Self {
         let always: Vec<Box<dyn Rule>> = vec![
+            Box::new(frames::Frames::default()),
             Box::new(heard::Heard::default()),
             Box::new(quarantines::Quarantines::default()),
             Box::new(removals::Removals::default()),
@@ -124,7 +128,6 @@ impl Rules {
             Box::new(changes::Changes),
             Box::new(checked::Checked::new()),
             Box::new(due::Due),
-            Box::new(frames::Frames::default()),
             Box::new(heirs::Heirs),
             Box::new(kept::Kept),
             Box::new(namespaces::Namespaces),
@@ -194,6 +197,13 @@ impl<'a> Scene<'a> {
     fn is_active(self, namespace: NamespaceId) -> bool {
         let here = self.here();
         here.records.get(&namespace).is_some_and(|record| record.is_active_in(here.federation.topology.current()))
+    }
+
+    /// Whether the events that a transaction has for a run were decided here, and not heard from a peer.
+    fn has_decided(self, transaction: &Transaction, run: &RunKey) -> bool {
+        let record = self.here().records.get(&run.workflow.namespace);
+        let is_alone = record.is_some_and(|it| !it.is_replicated() && self.is_active(it.id));
+        is_decided_here(self.at, transaction, run) || is_alone && !transaction.history.is_empty()
     }
 
     /// The pause in which the cluster holds back the writes of a namespace at this moment.

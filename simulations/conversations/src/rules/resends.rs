@@ -54,6 +54,11 @@ impl Rule for Resends {
                     .shard
                     .standings()
                     .any(|it| name(number_of(it.peer)) == to.as_str() && it.seeding.contains(&FIRST));
+                let is_read = here.valves.get("backlog").is_some_and(|it| it.held.iter().flatten().next().is_some());
+                require(
+                    !is_read || 2 < scene.stage.clusters.len(),
+                    "a cluster is not near while tasks are read for it",
+                )?;
                 require(other.is_some() && !is_resent, "a cluster is not near during its full resend")?;
             }
             Moment::Said(Output::Report(report)) => {

@@ -134,10 +134,7 @@ fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableS
                 let old = old.filter(|_| !scene.past.had(&[Trouble::Change, Trouble::Valve]));
                 let Some(activity) = run.activities.table.get(scheduled) else {
                     let over = |run: &MutableState| run.callbacks.table.len() - run.callbacks.due().count();
-                    require(
-                        old.is_none_or(|old| old.callbacks != run.callbacks && 0 < over(run)),
-                        "a callback has ended",
-                    )?;
+                    require(old.is_none_or(|old| over(old) < over(run)), "a callback has ended")?;
                     continue;
                 };
                 require(

@@ -37,7 +37,7 @@ impl Rule for Settings {
             return Ok(());
         }
         match *moment {
-            Moment::Committed(transaction, before) if !scene.past.had(&[Trouble::Cut]) => {
+            Moment::Committed(transaction, before) if !scene.past.had(&[Trouble::Cut, Trouble::Change]) => {
                 // The stage has settings only for its first namespace.
                 let is_ruled = |run: &MutableState| is_ordinary(run) && run.run.workflow.namespace == FIRST;
                 let runs = scene.written(transaction, before).filter(|(_, run)| is_ruled(run));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use prost::Message;
 use proto::temporal::api::{enums::v1::WorkflowTaskFailedCause as Cause, history::v1::history_event::Attributes as E};
 use replicator::{
-    io::{Output, Transaction},
+    io::{Call, Output, Transaction},
     workflow::{MutableState, activity::Activity},
 };
 use simulations::{
@@ -33,7 +33,7 @@ impl Rule for Writes {
         for (old, run) in scene.written(transaction, before) {
             check_limits(run)?;
             let Some(old) = old else { continue };
-            check_counted(scene, old, run)?;
+            check_counted(scene, transaction, old, run)?;
             if is_decided_here(scene.at, transaction, &run.run) && old.next_event_id() < run.next_event_id() {
                 check_failed(scene, old, run)?;
                 let is_behind = |(_, activity): (_, &Activity)| run.last_write_version() < activity.version;
@@ -73,7 +73,7 @@ fn check_limits(run: &MutableState) -> Verdict {
 }
 
 /// Callers see how often a run has changed.
-fn check_counted(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+fn check_counted(scene: Scene<'_>, transaction: &Transaction, old: &MutableState, run: &MutableState) -> Verdict {
     let counted = run.local.state_transitions - old.local.state_transitions;
     if old.histories.current().versions != run.histories.current().versions {
         return same("the transitions that new events count as", counted, 1);
@@ -81,10 +81,19 @@ fn check_counted(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Ve
     let mut same_again = run.clone();
     (same_again.local.record, same_again.local.state_transitions) = (old.local.record, old.local.state_transitions);
     // The active cluster also writes a run for what it has only in memory.
-    let may_be_same = scene.is_active(run.run.workflow.namespace) || scene.past.had(&[Trouble::Valve, Trouble::Change]);
+    let may_be_same =
+        scene.is_active(run.run.workflow.namespace) || scene.past.had(&[Trouble::InnerValve, Trouble::Change]);
     // A restarted peer repeats several states of an activity, and the last one is that which the standby had.
     let is_repeated = scene.past.had(&[Trouble::Restart]) && !run.activities.table.is_empty();
     require(same_again != *old || may_be_same || is_repeated, "a standby writes a run only if it has changed")?;
+    // A task for an update is kept in memory, with its timers.
+    let mut for_timers = same_again;
+    for_timers.local.outstanding = old.local.outstanding.clone();
+    let is_for_update = scene.past.asked.values().any(|asked| matches!(asked.request.call, Call::Update(_)))
+        && scene.past.asked.values().all(|asked| !matches!(asked.request.call, Call::CompleteWorkflowTask(..)))
+        && transaction.completed.is_empty()
+        && !scene.past.had(&[Trouble::InnerValve, Trouble::Change]);
+    require(!is_for_update || for_timers != *old, "a task for an update needs no write")?;
     // What a cluster notes for itself is no transition: inputs that it owes no more, a reset, a call, a retry that is due.
     let offers = |run: &MutableState| Vec::from_iter(run.activities.table.iter().map(|(_, it)| it.task));
     let is_noted = old.local.owed.paid() != run.local.owed.paid()

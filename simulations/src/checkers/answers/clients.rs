@@ -168,19 +168,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 && exchange.setting.is_surely_active;
             require(reply.is_ok() || !is_ready && !begins, "a run that workers can decide is asked")
         }
-        (Call::Errand(errand), Err(Failure::NotFound(_))) if runs(before) => {
-            let is_own = errand
-                .from
-                .as_ref()
-                .filter(|from| from.namespace_id == before.run.workflow.namespace.to_string())
-                .and_then(|from| from.execution.as_ref())
-                .is_some_and(|it| it.workflow_id == before.run.workflow.workflow.as_str());
-            require(is_own || is_meant(errand, before) != Some(true), "a run takes what another workflow wants of it")
-        }
-        (Call::Errand(errand), Ok(_)) if runs(before) => {
-            require(is_meant(errand, before) != Some(false), "what is only for a child reaches no other run")?;
-            check_errand(exchange, errand, after)
-        }
+        (Call::Errand(errand), Ok(_)) if runs(before) => check_errand(exchange, errand, after),
         _ => Ok(()),
     }
 }
@@ -247,6 +235,16 @@ fn paused_by<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> Option<&'a
 pub(super) fn check_waiting<'a>(exchange: &Exchange<'a>, after: &'a MutableState) -> Verdict {
     let Some(before) = exchange.before.filter(|_| after.histories.all().len() == 1) else { return Ok(()) };
     match (exchange.call, exchange.reply) {
+        (Call::Errand(errand), Err(Failure::NotFound(_))) if runs(before) && runs(after) => {
+            let from =
+                errand.from.as_ref().filter(|from| from.namespace_id == before.run.workflow.namespace.to_string());
+            let sender = from.and_then(|from| from.execution.as_ref());
+            let is_own = sender.is_some_and(|it| it.workflow_id == before.run.workflow.workflow.as_str());
+            require(is_own || is_meant(errand, before) != Some(true), "a run takes what another workflow wants of it")
+        }
+        (Call::Errand(errand), Ok(_)) if runs(before) && runs(after) => {
+            require(is_meant(errand, before) != Some(false), "what is only for a child reaches no other run")
+        }
         (_, Ok(Response::Queried(told)))
             if told.query_rejected.is_none() && runs(after) && exchange.setting.has_programs =>
         {

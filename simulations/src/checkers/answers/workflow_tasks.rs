@@ -43,6 +43,7 @@ pub(super) fn check_given(exchange: &Exchange<'_>) -> Verdict {
         history(state, exchange.store).into_iter().take_while(|event| event.event_id < task.view.next_event_id.0);
     let mut replay = Replay::default();
     stored.chain(&task.transient).try_for_each(|event| replay.read(event))?;
+    require(task.transient.iter().all(|event| event.version == task.claim.version.0), "its events have its version")?;
     same("its task", Some((task.claim.scheduled.0, task.claim.started.0)), replay.task)?;
     same("the last task that was completed", task.previous_started.0, replay.seen)?;
     require(!replay.is_paused, "the run goes on")?;
