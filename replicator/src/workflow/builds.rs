@@ -81,10 +81,12 @@ impl MutableState {
         (!points.is_empty()).then_some(ResetPoints { points })
     }
 
-    /// Whether a build with an id or a checksum has completed its first task with this event or a later one.
+    /// Whether a build with an id or a checksum has completed its first task with this event or a later one. Any new build
+    /// counts when there are so many that it may have pushed out an older one.
     pub(super) fn names_build_since(&self, event: EventId) -> bool {
         let mut new = self.execution.builds.iter().rev().take_while(|build| event <= build.event);
-        new.any(|build| !(build.id.is_empty() && build.checksum.is_empty()))
+        let is_full = self.execution.builds.len() == MOST_BUILDS;
+        new.any(|build| is_full || !(build.id.is_empty() && build.checksum.is_empty()))
     }
 
     /// What lists find the run by: its builds, and the checksums of older workers.
