@@ -115,6 +115,9 @@ impl Draft<'_> {
         if !transition.run.changes.passive || !transition.run.updates.admitted.is_empty() {
             speculative::schedule(&mut transition);
         }
+        if transition.run.changes.passive && request::has_callers_of_admitted(transition.run) {
+            speculative::renew(&mut transition);
+        }
         let run = transition.run;
         run.changes.finish_batch();
         if let Phase::Closed(close) = &mut run.state.execution.phase

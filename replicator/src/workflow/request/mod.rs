@@ -55,7 +55,9 @@ pub(super) use start_workflow_task::start as start_pending;
 pub(super) use terminate::{SERVER, make_way};
 pub(super) use update_options::buffered as buffered_requests;
 pub(crate) use update_options::is_attached;
-pub(super) use updates::{has_undecided_updates, has_unsent_updates, reject as reject_update, tell as tell_of_update};
+pub(super) use updates::{
+    has_callers_of_admitted, has_undecided_updates, has_unsent_updates, reject as reject_update, tell as tell_of_update,
+};
 
 use alloc::boxed::Box;
 

@@ -36,6 +36,12 @@ pub(in crate::workflow) fn has_undecided_updates(run: &Run) -> bool {
     has_unsent_updates(run) || run.state.updates.admitted().next().is_some()
 }
 
+/// Whether a caller waits for an update that an event has admitted, and that no worker has accepted or rejected here.
+pub(in crate::workflow) fn has_callers_of_admitted(run: &Run) -> bool {
+    let is_awaited = |id| run.updates.callers.iter().any(|caller| caller.update == id);
+    run.state.updates.admitted().map(id_of).any(is_awaited)
+}
+
 /// The task that was just started takes along all updates that no worker has.
 pub(super) fn send(run: &mut Run) {
     let Some(started) = started_event(run) else { return };
