@@ -15,8 +15,8 @@ use crate::stage::{id_of, number_of};
 
 #[derive(Default)]
 pub(super) struct Backlogs {
-    /// The tasks that each cluster has for its peers, and whether each is for all of them.
-    rows: BTreeMap<(usize, TaskId), bool>,
+    /// The tasks that each cluster has for its peers, whether each is for all of them, and the limit when it was written.
+    rows: BTreeMap<(usize, TaskId), (bool, u64)>,
     /// Below which task of each cluster each peer has acknowledged everything.
     acknowledged: BTreeMap<(usize, usize), TaskId>,
     /// The clusters that have dropped something, each with the peer that may lack it.
@@ -48,7 +48,7 @@ impl Rule for Backlogs {
                 let new = transaction.tasks.iter().filter(|task| task.kind.category() == Category::Replication);
                 let is_for_all =
                     |task: &HistoryTask| (0..scene.stage.clusters.len()).all(|peer| task.is_for(id_of(peer)));
-                self.rows.extend(new.map(|task| ((at, task.key.id), is_for_all(task))));
+                self.rows.extend(new.map(|task| ((at, task.key.id), (is_for_all(task), scene.here().backlog.rows))));
                 transaction.replicated.map_or(Ok(()), |last| self.drop_rows(scene, last))
             }
             _ => Ok(()),
@@ -64,11 +64,13 @@ impl Backlogs {
         for peer in (0..scene.stage.clusters.len()).filter(|peer| *peer != at) {
             let below = self.acknowledged.get(&(at, peer)).copied().unwrap_or_default();
             self.gaps.extend((below <= last).then_some((at, peer)));
-            is_missed |= dropped.iter().any(|((_, id), is_for_all)| below <= *id && *is_for_all);
+            is_missed |= dropped.iter().any(|((_, id), (is_for_all, _))| below <= *id && *is_for_all);
         }
         let usual = BacklogLimit::default();
         let counts_rows = (limit.bytes, limit.age) == (usual.bytes, usual.age) && limit.rows < usual.rows;
-        if !is_missed || !counts_rows || scene.past.had(&[Trouble::Change, Trouble::Restore]) {
+        // Portions are made as tasks are written.
+        let had_other_limit = dropped.iter().any(|(_, (_, rows))| *rows != limit.rows);
+        if !is_missed || !counts_rows || had_other_limit || scene.past.had(&[Trouble::Change, Trouble::Restore]) {
             return Ok(());
         }
         let kept = self.rows.range((at, TaskId(0))..(at + 1, TaskId(0))).count() as u64;

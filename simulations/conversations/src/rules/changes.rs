@@ -65,7 +65,10 @@ fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
         |run: &MutableState| (run.reset_request_id.clone(), run.execution.start.request_id.clone(), run.local.born);
     same("what it keeps on another branch", own(run), own(old))?;
     require(old.local.reset_run.is_none() || run.local.reset_run.is_some(), "it still names its reset")?;
-    require(old.local.gave_way.is_none() || run.local.gave_way.is_some(), "it still says that it gave way")?;
+    require(
+        old.local.gave_way.is_none() || run.local.gave_way.is_some() || !run.local.owed.lost,
+        "a run that has lost still says to which",
+    )?;
     require(
         old.local.fates.keys().all(|origin| run.local.fates.get(origin).is_some()),
         "it still knows what became of its inputs",
@@ -95,7 +98,7 @@ fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdi
     };
     let is_end = |kind| matches!(kind, Kind::WorkflowTaskFailed | Kind::WorkflowTaskTimedOut);
     let has_failed = scene.events(run, old.next_event_id()).any(|event| is_end(event.event_type()));
-    if has_failed && old.workflow_task.pending.as_ref().is_some_and(|task| task.sticky) {
+    if has_failed && old.workflow_task.pending.as_ref().is_some_and(|task| task.sticky && task.is_recorded) {
         return same("the task after a sticky one", (task.attempt, task.sticky), (1, false));
     }
     let is_plain = task.started.is_none() && task.attempt == 1 && old.local.sticky == run.local.sticky;

@@ -202,7 +202,9 @@ impl<'a> Scene<'a> {
     /// Whether the events that a transaction has for a run were decided here, and not heard from a peer.
     fn has_decided(self, transaction: &Transaction, run: &RunKey) -> bool {
         let record = self.here().records.get(&run.workflow.namespace);
-        let is_alone = record.is_some_and(|it| !it.is_replicated() && self.is_active(it.id));
+        // A cluster that has left the namespace may still send what it wrote.
+        let had_peers = record.is_some_and(|it| it.is_global) && self.past.had(&[Trouble::Cut, Trouble::Valve]);
+        let is_alone = record.is_some_and(|it| !it.is_replicated() && self.is_active(it.id)) && !had_peers;
         is_decided_here(self.at, transaction, run) || is_alone && !transaction.history.is_empty()
     }
 

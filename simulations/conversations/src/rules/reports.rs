@@ -41,7 +41,12 @@ impl Rule for Reports {
                 Report::Refused { task, run, .. } => {
                     Some(format!("{at} quarantines {task:?} of {:?}", run.as_ref().map(|it| it.run)))
                 }
-                Report::Outgrown { run, .. } => Some(format!("{at} ends {}", run.run)),
+                Report::Outgrown { run, .. } => {
+                    let end = format!("{at} ends {}", run.run);
+                    // It is not always known whether the end was decided here.
+                    let is_over = scene.here().state(run).is_none_or(|run| !run.is_open());
+                    (self.happened.contains(&end) || !is_over).then_some(end)
+                }
                 Report::Released { .. } => Some(format!("{at} releases a task")),
                 Report::Grown { run, .. }
                     if scene.here().state(run).is_some_and(|run| !run.lineage.resets().is_empty()) =>
@@ -101,8 +106,11 @@ impl Rule for Reports {
                     }
                     let record = scene.here().records.get(&run.run.workflow.namespace);
                     let is_local = record.is_some_and(|record| !record.is_replicated() && scene.is_active(record.id));
-                    if is_local || is_decided_here(at, transaction, &run.run) {
+                    if (is_local || is_decided_here(at, transaction, &run.run)) && run.lineage.resets().is_empty() {
                         self.note_growth(scene, old, run);
+                    }
+                    if scene.has_decided(transaction, &run.run) && is_outgrown(scene, old, run) {
+                        self.happened.push(format!("{at} ends {}", run.run.run));
                     }
                 }
             }
@@ -125,21 +133,19 @@ impl Rule for Reports {
     }
 }
 
+/// Whether a write has terminated a run because of its size.
+fn is_outgrown(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -> bool {
+    let end = run.execution.close().filter(|_| old.is_none_or(MutableState::is_open));
+    let end = end.and_then(|close| scene.event(run, close.event.0)?.attributes.as_ref());
+    matches!(end, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
+        if it.identity == "history-service" && it.reason.starts_with("Workflow history "))
+}
+
 /// Reads how large a history is.
 type Gauge = fn(&MutableState) -> i64;
 
 impl Reports {
     fn note_growth(&mut self, scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) {
-        let end = run.execution.close().filter(|_| old.is_none_or(MutableState::is_open));
-        let end = end.and_then(|close| scene.event(run, close.event.0)?.attributes.as_ref());
-        if matches!(end, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
-            if it.identity == "history-service" && it.reason.starts_with("Workflow history "))
-        {
-            self.happened.push(format!("{} ends {}", scene.at, run.run.run));
-        }
-        if !run.lineage.resets().is_empty() {
-            return;
-        }
         let limits = &scene.stage.settings.limits.usual;
         let measures: [(_, _, Gauge); 2] = [
             (Measure::Size, limits.history_size.warning, |run| run.local.history_size),

@@ -86,7 +86,8 @@ fn check(scene: Scene<'_>, run: &MutableState) -> Verdict {
     )?;
     require(run.workflow_task.pending.is_none(), "it needs no worker")?;
     let is_paused = state.state.as_ref().is_some_and(|state| state.paused);
-    require(is_paused || !run.timers.table.is_empty() || !run.ties.table.is_empty(), "it will wake, if only to end")?;
+    let has_work = state.info.iter().any(|info| !info.running_workflows.is_empty()) || !run.ties.table.is_empty();
+    require(is_paused || has_work || !run.timers.table.is_empty(), "it will wake, if only to end")?;
     let is_busy = scene.here().states().any(|run| run.ties.wanting().next().is_some());
     if is_busy
         || !is_level(scene, 0)
