@@ -427,7 +427,7 @@ impl Shard {
             self.chores.unknown = None;
             self.drop_all_unknown(now);
         }
-        if self.chores.ack.is_some_and(|due| due <= now) {
+        if self.queues_read && self.chores.ack.is_some_and(|due| due <= now) {
             self.chores.ack = None;
             self.acknowledge(now);
         }
@@ -471,6 +471,8 @@ impl Shard {
         let retries = self.retries.first().map(|(due, _)| *due);
         let Chores { ack, acknowledged, pump, record, reapply, recover, unread, unknown, proof, acquire: _ } =
             self.chores;
+        // An acknowledgement says what is in quarantine, and its peer confirms writes by that.
+        let ack = ack.filter(|_| self.queues_read);
         let chores = [ack, acknowledged, pump, record, reapply, recover, unread, unknown, proof];
         let quarantine = self.quarantine.next_due().filter(|_| self.queues_read);
         let tombstones = self.tombstones.next_due().filter(|_| self.queues_read);

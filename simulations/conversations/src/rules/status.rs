@@ -51,7 +51,14 @@ impl Rule for Status {
             Moment::Step("set" | "evict", _) | Moment::Restarted => drop(self.cramped.remove(&scene.at)),
             Moment::Said(Output::Frame(key, frame)) => match &**frame {
                 Frame::Ack(ack) => {
-                    drop(self.acks.insert((scene.at, key.cluster), ack.meridian.clone().unwrap_or_default()))
+                    let told = ack.meridian.clone().unwrap_or_default();
+                    let is_held = |task: &HistoryTask| matches!(&task.kind, TaskKind::Quarantined(it) if it.cluster == key.cluster);
+                    let may_be_older = scene.past.touched(&["writes"]) || !scene.is_calm(&[Trouble::Write], 1);
+                    require(
+                        told.held_task_id != 0 || may_be_older || !here.store.tasks().any(|(_, task)| is_held(task)),
+                        "no acknowledgement hides the quarantine",
+                    )?;
+                    self.acks.insert((scene.at, key.cluster), told);
                 }
                 Frame::Tasks(it) => {
                     *self.sent.entry((scene.at, number_of(key.cluster))).or_default() +=
