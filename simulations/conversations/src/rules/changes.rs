@@ -108,7 +108,10 @@ fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdi
 /// A timer ends a run that it would make too large.
 fn check_size(scene: Scene<'_>, transaction: &Transaction, old: &MutableState, run: &MutableState) -> Verdict {
     let limits = &scene.stage.settings.limits.usual;
-    if !is_of_timer(transaction) || !scene.past.asked.is_empty() || scene.past.had(&[Trouble::Change]) {
+    let is_due = |kind| matches!(kind, Kind::TimerFired | Kind::ActivityTaskTimedOut);
+    let has_fired =
+        is_of_timer(transaction) && scene.events(run, old.next_event_id()).any(|it| is_due(it.event_type()));
+    if !has_fired || !scene.past.asked.is_empty() || scene.past.had(&[Trouble::Change]) {
         return Ok(());
     }
     let is_new = |task: &&WorkflowTask| task.is_recorded && old.next_event_id() <= task.scheduled;
