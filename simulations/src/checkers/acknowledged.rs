@@ -51,7 +51,7 @@ impl Checker for Acknowledged {
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         match seen {
-            Seen::TakenBack => self.may_conflict = true,
+            Seen::BothMayWrite => self.may_conflict = true,
             Seen::Deleting { workflow } => drop(self.deleting.insert((*workflow).clone())),
             Seen::Committed { transaction, .. } => {
                 self.deleting.extend(transaction.removed().map(|run| run.workflow.clone()));

@@ -24,7 +24,7 @@ impl Checker for Kin {
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
-        self.may_conflict |= matches!(seen, Seen::TakenBack);
+        self.may_conflict |= matches!(seen, Seen::BothMayWrite);
         Ok(())
     }
 

@@ -179,8 +179,9 @@ pub enum Seen<'a> {
     },
     /// Faults ended a while ago, and clusters have received everything from each other.
     Calm,
-    /// A cluster took back a namespace that it had handed over, because the new side did not confirm: both may have written.
-    TakenBack,
+    /// A cluster took back a namespace that it had handed over, because the new side did not confirm. Or a promoted cluster
+    /// has stopped waiting for a full resend.
+    BothMayWrite,
     /// A shard acknowledges to a peer's shard that every task below a mark is durable.
     Acked {
         /// The cluster that acknowledges.

@@ -35,7 +35,7 @@ impl Checker for Operated {
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
-        self.may_overtake |= matches!(seen, Seen::TakenBack);
+        self.may_overtake |= matches!(seen, Seen::BothMayWrite);
         let Seen::Committed { runs, .. } = seen else { return Ok(()) };
         self.is_used |= runs.iter().any(|run| !run.operations.table.is_empty());
         let mut alone = runs.iter().filter(|run| run.is_operation());

@@ -33,7 +33,7 @@ impl Checker for Ordered {
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         self.clock += 1;
         match seen {
-            Seen::TakenBack => self.may_conflict = true,
+            Seen::BothMayWrite => self.may_conflict = true,
             Seen::Asked { workflow, request_id } => {
                 self.asked.entry(((*workflow).clone(), (*request_id).to_owned())).or_insert(self.clock);
             }

@@ -32,7 +32,7 @@ impl Checker for Planned {
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         match seen {
-            Seen::TakenBack => {
+            Seen::BothMayWrite => {
                 self.may_conflict = true;
                 Ok(())
             }

@@ -32,7 +32,7 @@ impl Checker for Removed {
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         match seen {
-            Seen::TakenBack => self.may_conflict = true,
+            Seen::BothMayWrite => self.may_conflict = true,
             Seen::Removed { namespace } => drop(self.namespaces.insert(*namespace)),
             Seen::Committed { runs, .. } => {
                 self.runs.extend(runs.iter().filter(|state| state.local.is_deleted).map(|state| state.run.run))

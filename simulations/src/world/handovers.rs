@@ -218,7 +218,7 @@ impl World {
         match step {
             Step::Stop { until } => self.after(until.since(now), Event::EndPause(cluster, number)),
             Step::Switch { .. } => self.cut_off(number, cluster),
-            Step::TakeBack { .. } => self.show(&Seen::TakenBack),
+            Step::TakeBack { .. } => self.show(&Seen::BothMayWrite),
             _ => {}
         }
         self.announce(cluster, id);

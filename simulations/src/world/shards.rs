@@ -260,6 +260,11 @@ impl World {
             }
             other => self.note(place, "reports", subject.as_ref(), format_args!("{other:?}")),
         }
+        if let Report::Promoted { namespace, unheard: 1.., .. } = report
+            && self.nodes.get(&id).is_some_and(|node| node.core.seeding().any(|(wanted, _)| wanted == *namespace))
+        {
+            self.show(&Seen::BothMayWrite);
+        }
         self.check_report(report);
         self.show(&Seen::Reported { cluster, report });
     }

@@ -74,7 +74,9 @@ impl Calls {
         }
         let held = here.valves.get("calls").and_then(|valve| valve.held.as_ref()).map_or(0, Vec::len);
         require(held <= MOST || scene.past.had(&[Trouble::Restart]), "only so many calls are under way")?;
-        for run in here.states().filter(|run| scene.is_active(run.run.workflow.namespace) && held < MOST) {
+        // Runs that found no room take turns with later answers.
+        let has_room = self.made.len() < MOST;
+        for run in here.states().filter(|run| has_room && scene.is_active(run.run.workflow.namespace)) {
             let id =
                 |(event, tie): (&EventId, &Tie)| CallId { run: run.run.clone(), event: *event, is_left: tie.is_left };
             let wanted = Vec::from_iter(run.ties.wanting().map(id));

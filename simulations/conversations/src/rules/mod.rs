@@ -202,10 +202,15 @@ impl<'a> Scene<'a> {
     /// Whether the events that a transaction has for a run were decided here, and not heard from a peer.
     fn has_decided(self, transaction: &Transaction, run: &RunKey) -> bool {
         let record = self.here().records.get(&run.workflow.namespace);
-        // A cluster that has left the namespace may still send what it wrote.
-        let had_peers = record.is_some_and(|it| it.is_global) && self.past.had(&[Trouble::Cut, Trouble::Valve]);
-        let is_alone = record.is_some_and(|it| !it.is_replicated() && self.is_active(it.id)) && !had_peers;
+        let is_alone =
+            record.is_some_and(|it| !it.is_replicated() && self.is_active(it.id)) && !self.has_lost_its_peers(run);
         is_decided_here(self.at, transaction, run) || is_alone && !transaction.history.is_empty()
+    }
+
+    /// Whether a run's namespace is in this cluster alone, while one that has left may still send what it wrote.
+    fn has_lost_its_peers(self, run: &RunKey) -> bool {
+        let record = self.here().records.get(&run.workflow.namespace);
+        record.is_some_and(|it| it.is_global && !it.is_replicated()) && self.past.had(&[Trouble::Cut, Trouble::Valve])
     }
 
     /// The pause in which the cluster holds back the writes of a namespace at this moment.

@@ -41,12 +41,8 @@ impl Rule for Reports {
                 Report::Refused { task, run, .. } => {
                     Some(format!("{at} quarantines {task:?} of {:?}", run.as_ref().map(|it| it.run)))
                 }
-                Report::Outgrown { run, .. } => {
-                    let end = format!("{at} ends {}", run.run);
-                    // It is not always known whether the end was decided here.
-                    let is_over = scene.here().state(run).is_none_or(|run| !run.is_open());
-                    (self.happened.contains(&end) || !is_over).then_some(end)
-                }
+                Report::Outgrown { run, .. } | Report::Grown { run, .. } if scene.has_lost_its_peers(run) => None,
+                Report::Outgrown { run, .. } => Some(format!("{at} ends {}", run.run)),
                 Report::Released { .. } => Some(format!("{at} releases a task")),
                 Report::Grown { run, .. }
                     if scene.here().state(run).is_some_and(|run| !run.lineage.resets().is_empty()) =>
@@ -104,13 +100,12 @@ impl Rule for Reports {
                     {
                         self.happened.push(format!("{at} gives inputs to {:?}", Some(run.run.run)));
                     }
-                    let record = scene.here().records.get(&run.run.workflow.namespace);
-                    let is_local = record.is_some_and(|record| !record.is_replicated() && scene.is_active(record.id));
-                    if (is_local || is_decided_here(at, transaction, &run.run)) && run.lineage.resets().is_empty() {
-                        self.note_growth(scene, old, run);
-                    }
-                    if scene.has_decided(transaction, &run.run) && is_outgrown(scene, old, run) {
-                        self.happened.push(format!("{at} ends {}", run.run.run));
+                    if scene.has_decided(transaction, &run.run) && !scene.has_lost_its_peers(&run.run) {
+                        self.happened
+                            .extend(is_outgrown(scene, old, run).then(|| format!("{at} ends {}", run.run.run)));
+                        if run.lineage.resets().is_empty() {
+                            self.note_growth(scene, old, run);
+                        }
                     }
                 }
             }
