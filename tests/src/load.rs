@@ -30,7 +30,7 @@ const CONCURRENCY: usize = 4;
 /// How long a driver rests between two workflows while the load trickles.
 const REST: Duration = Duration::from_secs(1);
 
-/// For so many acknowledgements the load stays at full speed after a test has had enough.
+/// The load stays at full speed for so many more acknowledgements than a test has waited for.
 const AFTERWARDS: usize = 8;
 
 /// Signals that every workflow gets.

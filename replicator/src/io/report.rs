@@ -76,14 +76,14 @@ pub enum Report {
     Gap {
         /// The peer.
         from: ClusterId,
-        /// Whether no task of the peer was ever acknowledged. So it is when a cluster is added to others that run.
+        /// Whether this shard has never acknowledged a task of the peer, as when one of the two was just added.
         is_new: bool,
     },
     /// A peer was disconnected for longer than tasks are kept for it. It is told so, and will ask for a full resend.
     GapTold {
         /// The peer.
         to: ClusterId,
-        /// Whether the peer has never acknowledged anything. So it is when a cluster is added to others that run.
+        /// Whether the peer has never acknowledged anything, as when it was just added.
         is_new: bool,
     },
     /// A peer sends tasks of a namespace whose record does not arrive. The tasks are dropped. Once the namespace is

@@ -10,7 +10,7 @@ use simulations::{plan::Plan, run, scenario::Scenario, swarm, world::Outcome};
 pub(crate) enum Case {
     /// A seed that once failed, and the promise that it broke.
     Corpus(u64, String),
-    /// A seed: its world, a written conversation, and a drawn one.
+    /// A seed: its world, a written conversation, and one or two drawn ones.
     Seed(u64),
     /// The world of a seed alone.
     #[cfg_attr(not(feature = "defects"), allow(dead_code, reason = "only `simulate power` plays these"))]

@@ -70,7 +70,7 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     let (trials, sound) = worlds.sound(jobs, seed, out)?;
     out.flush()?;
     let mut found: BTreeMap<_, _> = mutants.keys().map(|number| (*number, Finder::Nobody(Effect::Unreached))).collect();
-    // These find most, and a mutant that survives a finder takes longest.
+    // Drawn conversations go first: they find most mutants, and each one that they find needs no worlds.
     try_survivors(&mut found, &worlds.drawn(seed, out)?, jobs, &Finder::DrawnConversations)?;
     for (number, trial) in all_at_once(&survivors(&found, &sound), &trials, jobs)? {
         found.insert(number, of_worlds(&trial, &sound));
