@@ -152,7 +152,7 @@ impl Shard {
     /// Tell peers up to where everything that they sent is durable.
     pub(super) fn acknowledge(&mut self, now: Timestamp) {
         for target in self.targets.values_mut().filter(|target| target.is_open) {
-            let (news, questions) = (target.take_ack(), Self::questions(&mut self.seeds, target.key));
+            let (news, questions) = (target.take_ack(), Self::questions(&mut self.seeds, &self.recoveries, target.key));
             let (held, held_of) = (self.quarantine.first_of(target.key), self.quarantine.namespaces_of(target.key));
             if let (Some(below), Some(life)) = (news, target.life) {
                 self.acknowledged.note(target.key, life, below);
@@ -226,6 +226,8 @@ impl Shard {
         let is_other = waits != run;
         // It may answer later. But if it does not, the newer run is worth more than the end of the older one.
         let is_patient = matches!(first.how, How::Streamed(_)) || self.quarantine.recent(workflow).contains(&waits);
+        // A restored peer answers only after its full resend, and that waits for this task.
+        let is_patient = is_patient && !self.seeders.is_awaited_by_restored(first.stream.cluster, workflow.namespace);
         let is_void = !is_other && gap.0.is_some() && is_of_forgotten_branch(&first.incoming, gap, &loaded);
         let missing = match loaded {
             _ if is_void => Err(String::new()),

@@ -94,6 +94,11 @@ impl Held {
         let (.., key) = self.places.range(begin..).next()?;
         Some((*key, self.tasks.get(key)?))
     }
+
+    fn has_from(&self, cluster: ClusterId) -> bool {
+        let begin = (cluster, ShardId(0), TaskId(0), quarantine_key(TaskId(0)));
+        self.places.range(begin..).next().is_some_and(|place| place.0 == cluster)
+    }
 }
 
 impl Quarantine {
@@ -137,7 +142,7 @@ impl Quarantine {
 
     /// The last task of a run may have begun the next run. Try that one now, or each run of a chain would wait twice as long.
     fn hurry_next_run(&mut self, now: Timestamp, workflow: &WorkflowKey, after: TaskKey) {
-        let first = RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) };
+        let first = first_of_workflow(workflow);
         let runs = self.runs.range_mut(first..).take_while(|(run, _)| run.workflow == *workflow);
         let later = runs.filter_map(|(_, held)| Some((*held.tasks.range(after..).next()?.0, held)));
         if let Some((_, next)) = later.min_by_key(|(key, _)| *key) {
@@ -185,7 +190,7 @@ impl Quarantine {
 
     /// Runs of a workflow with tasks whose write failed.
     fn unwritten_of(&self, workflow: &WorkflowKey) -> impl Iterator<Item = RunId> {
-        let first = RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) };
+        let first = first_of_workflow(workflow);
         self.unwritten.range(first..).take_while(|(run, _)| run.workflow == *workflow).map(|(run, _)| run.run)
     }
 
@@ -196,7 +201,7 @@ impl Quarantine {
     /// Runs of a workflow with tasks here that were tried only a few times, for two minutes at most. Tasks that are
     /// here for longer wait for an operator, and the rest of the workflow does not wait for them.
     pub(super) fn recent(&self, workflow: &WorkflowKey) -> BTreeSet<RunId> {
-        let first = RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) };
+        let first = first_of_workflow(workflow);
         let held = self.runs.range(first..).take_while(|(run, _)| run.workflow == *workflow);
         let held = held.filter(|(_, held)| held.tries <= RECENT_TRIES).map(|(run, _)| run.run);
         held.chain(self.unwritten_of(workflow)).collect()
@@ -204,16 +209,34 @@ impl Quarantine {
 
     /// Whether a run of the workflow has tasks here. Each may tell of the run that followed, too.
     pub(super) fn holds_of(&self, workflow: &WorkflowKey) -> bool {
-        let first = RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) };
+        let first = first_of_workflow(workflow);
         self.runs.range(first..).next().is_some_and(|(run, _)| run.workflow == *workflow)
             || self.unwritten_of(workflow).next().is_some()
     }
 
     /// Whether a run of the namespace has tasks here.
     pub(super) fn holds_in(&self, namespace: NamespaceId) -> bool {
-        let workflow = WorkflowKey { namespace, workflow: "".into() };
-        let first = RunKey { workflow, run: RunId::from_bytes([0; 16]) };
-        self.runs.range(first..).next().is_some_and(|(run, _)| run.workflow.namespace == namespace)
+        self.runs
+            .range(first_of_namespace(namespace)..)
+            .next()
+            .is_some_and(|(run, _)| run.workflow.namespace == namespace)
+    }
+
+    /// Try a cluster's tasks of a namespace now, and then as often as new ones.
+    pub(super) fn hurry(&mut self, now: Timestamp, from: ClusterId, namespace: NamespaceId) {
+        let runs = self.runs.range_mut(first_of_namespace(namespace)..);
+        for (_, held) in runs.take_while(|(run, _)| run.workflow.namespace == namespace) {
+            if held.has_from(from) {
+                (held.due, held.backoff) = (now, SHORTEST);
+            }
+        }
+    }
+
+    /// Whether some of a cluster's tasks of a namespace are still tried often.
+    pub(super) fn may_release_soon(&self, from: ClusterId, namespace: NamespaceId) -> bool {
+        let runs = self.runs.range(first_of_namespace(namespace)..);
+        let mut runs = runs.take_while(|(run, _)| run.workflow.namespace == namespace);
+        runs.any(|(_, held)| held.backoff <= SOON && held.has_from(from))
     }
 
     /// Whether a task is here, and is neither being written nor removed.
@@ -375,7 +398,9 @@ impl Shard {
                 self.quarantine(now, refused);
             }
         }
-        for (run, key, quarantined) in self.quarantine.take_due(now) {
+        let due = self.quarantine.take_due(now);
+        let has_tried = !due.is_empty();
+        for (run, key, quarantined) in due {
             // A later release may be able to read it.
             let Ok(task) = ReplicationTask::decode(quarantined.message) else { continue };
             let Ok(incoming) = Incoming::parse(&task) else { continue };
@@ -388,6 +413,10 @@ impl Shard {
                 run.workflow,
                 Work::Incoming(Box::new(Arrival { stream, incoming, how: How::Quarantined(key) })),
             );
+        }
+        // A full resend waits for a few tries only.
+        if has_tried {
+            self.walk_all();
         }
     }
 
@@ -428,6 +457,7 @@ impl Shard {
             self.chores.ack.get_or_insert(now);
             self.retry_due(now);
             self.end_recoveries(now);
+            self.walk_all();
         }
     }
 
@@ -445,12 +475,23 @@ fn quarantine_key(task: TaskId) -> TaskKey {
 
 /// The run of tasks that name none.
 pub(super) fn unknown_run() -> RunKey {
-    let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([0; 16]), workflow: "".into() };
-    RunKey { workflow, run: RunId::from_bytes([0; 16]) }
+    first_of_namespace(NamespaceId::from_bytes([0; 16]))
+}
+
+/// No run of the namespace has a lower key.
+fn first_of_namespace(namespace: NamespaceId) -> RunKey {
+    first_of_workflow(&WorkflowKey { namespace, workflow: "".into() })
+}
+
+/// No run of the workflow has a lower key.
+fn first_of_workflow(workflow: &WorkflowKey) -> RunKey {
+    RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) }
 }
 
 /// After that, most causes that pass by themselves are gone.
 const SHORTEST: Duration = Duration::from_secs(1);
+/// Tasks are tried after waits up to this one for seven seconds.
+const SOON: Duration = Duration::from_secs(8);
 /// Tries in the first minute: after a second, two, four and so on. The next one would be after two minutes.
 const RECENT_TRIES: u32 = 6;
 /// The longest wait, for an operator who repairs the cause and does not ask for another try.

@@ -30,6 +30,8 @@ pub(super) struct Seeders(BTreeMap<StreamKey, Seeder>);
 struct Seeder {
     /// The latest request for each namespace.
     asked: BTreeMap<NamespaceId, Question>,
+    /// Those of these namespaces that wait at the peer, because it was restored from a backup.
+    restored: BTreeSet<NamespaceId>,
     /// The walk that is under way.
     walk: Option<Walk>,
     /// Pages of which the peer is told that they are complete, each as soon as everything below its mark was sent.
@@ -97,6 +99,11 @@ impl Seeders {
         self.0.iter().filter(move |(key, _)| key.cluster == cluster).flat_map(|(_, seeder)| seeder.namespaces())
     }
 
+    /// Whether a restored cluster waits for a full resend of a namespace that has not begun.
+    pub(super) fn is_awaited_by_restored(&self, cluster: ClusterId, namespace: NamespaceId) -> bool {
+        self.0.iter().any(|(key, seeder)| key.cluster == cluster && seeder.restored.contains(&namespace))
+    }
+
     /// Whether the peer has everything that it asked for, if it has acknowledged up to `acked`.
     pub(super) fn are_through(&self, key: StreamKey, acked: TaskId) -> bool {
         self.0.get(&key).is_none_or(|seeder| seeder.is_through(acked))
@@ -121,7 +128,7 @@ impl Seeders {
 
 impl Shard {
     /// A peer's shard asks for full resends.
-    pub(super) fn on_wanted(&mut self, key: StreamKey, asked: Vec<WantedWire>) {
+    pub(super) fn on_wanted(&mut self, now: Timestamp, key: StreamKey, asked: Vec<WantedWire>) {
         let namespaces = asked.iter().filter_map(|wanted| NamespaceId::parse(&wanted.namespace_id).ok());
         // A cluster may ask that has not heard yet that it has left. What it has counts as of then.
         for namespace in namespaces.filter(|id| self.is_member(key.cluster, *id)).collect::<Vec<_>>() {
@@ -133,6 +140,10 @@ impl Shard {
             let after = RunId::parse(&wanted.run_id).ok().map(|run| (WorkflowId::from(wanted.workflow_id), run));
             // It asks again because the stream broke before it had everything.
             seeder.asked.insert(namespace, Question { namespace, after, number: wanted.question });
+            if wanted.is_restored {
+                seeder.restored.insert(namespace);
+                self.quarantine.hurry(now, key.cluster, namespace);
+            }
             if seeder.walk.as_ref().is_some_and(|walk| walk.namespace == namespace) {
                 seeder.walk = None;
             }
@@ -168,6 +179,11 @@ impl Shard {
             if self.targets.values().any(|target| target.key.cluster == key.cluster && target.owes_earlier()) {
                 return;
             }
+            // Without its events that are in quarantine here, it could write others under their ids and versions.
+            if seeder.restored.contains(&next) && self.quarantine.may_release_soon(key.cluster, next) {
+                return;
+            }
+            seeder.restored.remove(&next);
             let written = self.storage.writes().filter_map(|flight| flight.workflow.as_ref());
             let slots = written.filter(|key| key.namespace == next).filter_map(|key| self.slots.get(key));
             let unlisted = slots.flat_map(|slot| slot.runs.values()).map(|run| run.state.run.clone()).collect();

@@ -5,7 +5,7 @@ use alloc::{collections::BTreeSet, string::ToString, vec::Vec};
 
 use proto::meridian::replication::v1::{Seeded, Wanted as WantedWire};
 
-use super::Shard;
+use super::{Shard, recovery::Recoveries};
 use crate::{
     ids::{NamespaceId, RunId, TaskId, WorkflowId},
     io::{Report, StreamKey, StreamRole},
@@ -116,12 +116,13 @@ impl Shard {
     }
 
     /// The requests for full resends that go with the next acknowledgement.
-    pub(super) fn questions(seeds: &mut Seeds, key: StreamKey) -> Vec<WantedWire> {
+    pub(super) fn questions(seeds: &mut Seeds, recoveries: &Recoveries, key: StreamKey) -> Vec<WantedWire> {
         let wanted = seeds.take_unasked(key).into_iter().map(|question| WantedWire {
             namespace_id: question.namespace.to_string(),
             workflow_id: question.after.as_ref().map(|(workflow, _)| workflow.as_str().into()).unwrap_or_default(),
             run_id: question.after.map(|(_, run)| run.to_string()).unwrap_or_default(),
             question: question.number,
+            is_restored: recoveries.hold(question.namespace),
         });
         wanted.collect()
     }

@@ -130,7 +130,7 @@ impl Shard {
             }
         }
         if let Some(extension) = extension {
-            self.on_wanted(key, extension.wanted);
+            self.on_wanted(now, key, extension.wanted);
             self.note_resent(now, key);
         }
         self.pump(key);

@@ -338,6 +338,7 @@ fn told_anew(seeds: &mut Seeds) {
         workflow_id: after.into(),
         run_id: if after.is_empty() { String::new() } else { world::run().run.to_string() },
         question: 1,
+        is_restored: false,
     };
     let mut steps = Vec::new();
     chunks::add(&mut steps, tag(Step::Tasks), &tell(100, gap));
