@@ -34,6 +34,9 @@ pub(crate) const NAMESPACE: &str = "bench";
 /// Between two starts whose lag is measured.
 pub(crate) const START_EVERY: Duration = Duration::from_millis(50);
 
+/// Starts that come before those, and do not count.
+const FIRST_STARTS: usize = 20;
+
 /// Errors that SDKs retry by themselves.
 pub(crate) const RETRIED: [Code; 7] = [
     Code::Aborted,
@@ -86,6 +89,8 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     pair::join(&a, &b);
     register(&a, &b).await?;
 
+    // A new namespace begins with a full resend. A start that comes during it waits for the next beat.
+    lags(&a, &b, "first", FIRST_STARTS).await?;
     let idle = lags(&a, &b, "idle", options.starts).await?;
     let before = [Usage::of(a.process().id())?, Usage::of(b.process().id())?];
     let place = Place { namespace: NAMESPACE.to_owned(), queue: "load".to_owned() };
