@@ -2,6 +2,8 @@
 
 `cargo test` runs one after the other, though most of them wait most of the time. Reads what
 `cargo test --no-run --message-format json` printed.
+
+Its arguments are the command of the packaging tests, which start first.
 """
 
 import json
@@ -31,19 +33,24 @@ def built(lines):
 
 
 def run(folder, program):
-    """Run one. Answers what it printed, and whether it passed."""
+    """Run one that cargo has built."""
+    name = program.name.rsplit("-", 1)[0]
+    return run_command(f"{folder.name}: {name}", [program], folder, {"CARGO_MANIFEST_DIR": str(folder)})
+
+
+def run_command(name, command, folder, variables):
+    """Answers what it printed, and whether it passed."""
     begun = time.monotonic()
     done = subprocess.run(
-        [program],
+        command,
         cwd=folder,
-        env={**os.environ, "CARGO_MANIFEST_DIR": str(folder)},
+        env={**os.environ, **variables},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         check=False,
     )
-    name = program.name.rsplit("-", 1)[0]
-    title = f"\n== {folder.name}: {name} ({time.monotonic() - begun:.0f} s)\n"
+    title = f"\n== {name} ({time.monotonic() - begun:.0f} s)\n"
     return title + done.stdout.decode(errors="replace"), done.returncode == 0
 
 
@@ -53,7 +60,9 @@ def main():
         sys.exit("tests/each.py: cargo has built no tests")
     failed = []
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        for ended in as_completed([pool.submit(run, *program) for program in programs]):
+        started = [pool.submit(run_command, "packaging", sys.argv[1:], Path.cwd(), {})] if sys.argv[1:] else []
+        started += [pool.submit(run, *program) for program in programs]
+        for ended in as_completed(started):
             text, passed = ended.result()
             if passed:
                 print(text, flush=True)
@@ -61,7 +70,7 @@ def main():
                 failed.append(text)
                 print(text.split("\n")[1], "FAILED, see the end", flush=True)
     print(*failed, sep="\n")
-    print(f"{len(programs) - len(failed)} of {len(programs)} test programs passed")
+    print(f"{len(started) - len(failed)} of {len(started)} test programs passed")
     sys.exit(1 if failed else 0)
 
 
