@@ -4,7 +4,7 @@ use std::boxed::Box;
 
 use proto::temporal::server::api::replication::v1::SyncReplicationState;
 
-use super::world::{A, B, World, stream, topology, workflow};
+use super::world::{A, B, World, name, stream, topology, workflow};
 use crate::{
     ids::{ClusterId, ShardId, shard_of},
     io::{Frame, StreamEvent, StreamKey, StreamRole},
@@ -37,31 +37,58 @@ fn a_workflow_goes_to_the_one_shard_that_has_it() {
 /// connected.
 #[test]
 fn a_shard_of_a_peer_that_was_never_heard_of_holds_everything_back() {
-    let mut world = World::new(2);
-    let mut counts = topology(A, 2);
-    counts.set_shards(ClusterId(1), 1);
-    counts.set_shards(ClusterId(2), 2);
-    world.clusters[A].shard.handle_topology(world.now, counts);
+    let mut world = with_two_shards_in_b();
     world.start(A, 0);
     world.flush();
-    let kept = |world: &World| {
-        let categories = world.clusters[A].store.tasks.keys().map(|(category, _)| *category);
-        categories.filter(|category| *category == Category::Replication).count()
-    };
-    let before = kept(&world);
-    let ack = || {
-        let state = SyncReplicationState { inclusive_low_watermark: i64::MAX, ..SyncReplicationState::default() };
-        StreamEvent::Frame(Box::new(Frame::Ack(state)))
-    };
-    let first = stream(B, StreamRole::Source);
-    let second = StreamKey { shard: ShardId(2), ..first };
-    let now = world.now;
-    world.clusters[A].shard.handle_stream(now, first, ack());
-    world.tick(3000);
-    assert_eq!(kept(&world), before);
-    world.clusters[A].shard.handle_stream(now, second, StreamEvent::Opened);
+    let before = kept(&world, Category::Replication);
+    acknowledge_all(&mut world, ShardId(1));
+    assert_eq!(kept(&world, Category::Replication), before);
+    hear(&mut world, ShardId(2), StreamEvent::Opened);
+    acknowledge_all(&mut world, ShardId(2));
+    assert_eq!(kept(&world, Category::Replication), 0);
+}
+
+/// A cluster that leaves a namespace has only what all its shards have acknowledged. It may have the other runs open.
+#[test]
+fn a_cluster_that_leaves_is_told_of_ends_that_one_of_its_shards_has_not_acknowledged() {
+    for (shards, tombstones) in [(&[1][..], 1), (&[1, 2], 0)] {
+        let mut world = with_two_shards_in_b();
+        hear(&mut world, ShardId(2), StreamEvent::Opened);
+        let run = world.start(A, 0);
+        world.terminate(A);
+        world.flush();
+        shards.iter().for_each(|shard| acknowledge_all(&mut world, ShardId(*shard)));
+        world.namespace.clusters.retain(|cluster| cluster.as_str() != name(B));
+        world.hear(&[A]);
+        (1..=2).for_each(|shard| acknowledge_all(&mut world, ShardId(shard)));
+        world.tick_far(2 * 86_400);
+        assert!(!world.has(A, run));
+        assert_eq!(kept(&world, Category::Tombstone), tombstones, "acknowledged by {shards:?}");
+    }
+}
+
+fn with_two_shards_in_b() -> World {
+    let mut world = World::new(2);
+    let mut counts = topology(A, 2);
+    counts.set_shards(ClusterId(2), 2);
+    world.clusters[A].shard.handle_topology(world.now, counts);
+    world
+}
+
+/// Something happens on the stream from `a` to a shard of `b`.
+fn hear(world: &mut World, shard: ShardId, event: StreamEvent) {
+    let key = StreamKey { shard, ..stream(B, StreamRole::Source) };
+    world.clusters[A].shard.handle_stream(world.now, key, event);
     world.carry_out(A);
-    world.clusters[A].shard.handle_stream(now, second, ack());
+}
+
+fn acknowledge_all(world: &mut World, shard: ShardId) {
+    let state = SyncReplicationState { inclusive_low_watermark: i64::MAX, ..SyncReplicationState::default() };
+    hear(world, shard, StreamEvent::Frame(Box::new(Frame::Ack(state))));
     world.tick(3000);
-    assert_eq!(kept(&world), 0);
+}
+
+/// How many tasks of a category `a` has in its store.
+fn kept(world: &World, category: Category) -> usize {
+    world.clusters[A].store.tasks.keys().filter(|(kept, _)| *kept == category).count()
 }
