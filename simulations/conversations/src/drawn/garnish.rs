@@ -2,8 +2,17 @@
 
 use simulations::random::Random;
 
-/// `plenty`: how likely each harmless field is, in a million. `daring`: how likely a step has another field.
-pub(super) fn garnish(step: &str, plenty: u32, daring: u32, random: &mut Random) -> String {
+/// What the steps of one conversation get.
+#[derive(Clone, Copy)]
+pub(super) struct Taste {
+    /// How likely each harmless field is, in a million.
+    pub(super) plenty: u32,
+    /// How likely a step has another field.
+    pub(super) daring: u32,
+    pub(super) has_attributes: bool,
+}
+
+pub(super) fn garnish(step: &str, Taste { plenty, daring, has_attributes }: Taste, random: &mut Random) -> String {
     // Steps about other steps come first.
     let mut words: Vec<_> = step.split(' ').collect();
     let before = words.chunks(2).take_while(|pair| ["at", "on", "other"].contains(&pair[0])).count();
@@ -14,7 +23,7 @@ pub(super) fn garnish(step: &str, plenty: u32, daring: u32, random: &mut Random)
         for (verbs, given) in table.lines().filter_map(|line| line.split_once(": ")) {
             let (is_daring, verbs) = verbs.strip_prefix("? ").map_or((false, verbs), |verbs| (true, verbs));
             let Some(words) = verbs.split(", ").find_map(|verb| begins(part, verb)) else { continue };
-            let given: Vec<_> = given.split(" | ").collect();
+            let given: Vec<_> = given.split(" | ").filter(|it| has_attributes || !it.contains("search_attr")).collect();
             place = Some(words);
             match is_daring {
                 true => fields.extend(random.chance(daring).then(|| *random.pick(&given))),

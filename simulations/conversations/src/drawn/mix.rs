@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use simulations::random::Random;
 
-use super::garnish::garnish;
+use super::garnish::{Taste, garnish};
 use crate::{faults::Bears, notation::duration, script::Conversation};
 
 /// The steps of written conversations.
@@ -59,7 +59,9 @@ impl Stock {
         }
         let (plenty, daring) =
             (*random.pick(&[300_000, 900_000]), if first.is_long { 0 } else { *random.pick(&[0, 0, 200_000]) });
-        let steps = steps.iter().map(|step| garnish(step, plenty, daring, random)).collect();
+        // A start with a search attribute is refused in a new namespace.
+        let has_attributes = !steps.iter().any(|step| step.contains("namespace register"));
+        let steps = steps.iter().map(|step| garnish(step, Taste { plenty, daring, has_attributes }, random)).collect();
         match random.below(if first.fits { 6 } else { 1 }) {
             3 => apart(steps, random),
             4 | 5 => troubled(steps, first.subject.is_none(), random),
