@@ -7,6 +7,7 @@ use replicator::{
     io::{Frame, Output},
     stream::BacklogLimit,
     task::{Category, HistoryTask},
+    time::Timestamp,
 };
 use simulations::checkers::verdict::{Verdict, require};
 
@@ -19,6 +20,8 @@ pub(super) struct Backlogs {
     rows: BTreeMap<(usize, TaskId), (bool, u64)>,
     /// Below which task of each cluster each peer has acknowledged everything.
     acknowledged: BTreeMap<(usize, usize), TaskId>,
+    /// When each of those tasks was written, unless its cluster was restarted since.
+    times: BTreeMap<(usize, TaskId), Timestamp>,
     /// The clusters that have dropped something, each with the peer that may lack it.
     gaps: BTreeSet<(usize, usize)>,
 }
@@ -48,8 +51,19 @@ impl Rule for Backlogs {
                 let new = transaction.tasks.iter().filter(|task| task.kind.category() == Category::Replication);
                 let is_for_all =
                     |task: &HistoryTask| (0..scene.stage.clusters.len()).all(|peer| task.is_for(id_of(peer)));
+                self.times.extend(new.clone().map(|task| ((at, task.key.id), scene.stage.now)));
                 self.rows.extend(new.map(|task| ((at, task.key.id), (is_for_all(task), scene.here().backlog.rows))));
                 transaction.replicated.map_or(Ok(()), |last| self.drop_rows(scene, last))
+            }
+            Moment::Restarted | Moment::Step("doubt", _) => {
+                self.times.retain(|(of, _), _| *of != at);
+                // It stores acknowledgements only after two seconds.
+                let peers = (0..scene.stage.clusters.len()).filter(|_| !scene.is_calm(&[Trouble::Write], 2_200));
+                self.gaps.extend(peers.map(|peer| (at, peer)));
+                Ok(())
+            }
+            Moment::Settled if scene.is_well() && scene.is_calm(&[Trouble::Write, Trouble::Valve], 2_100) => {
+                self.check_age(scene)
             }
             _ => Ok(()),
         }
@@ -57,6 +71,14 @@ impl Rule for Backlogs {
 }
 
 impl Backlogs {
+    /// A cluster looks for old tasks when it begins a portion.
+    fn check_age(&mut self, scene: Scene<'_>) -> Verdict {
+        self.times.retain(|task, _| self.rows.contains_key(task));
+        let mut times = self.times.range((scene.at, TaskId(0))..(scene.at + 1, TaskId(0))).map(|(_, time)| *time);
+        let (span, age) = (times.next().zip(times.next_back()), scene.here().backlog.age);
+        require(span.is_none_or(|(first, last)| last.since(first) <= age + age / PORTIONS as u32), "it drops old tasks")
+    }
+
     fn drop_rows(&mut self, scene: Scene<'_>, last: TaskId) -> Verdict {
         let (at, limit) = (scene.at, scene.here().backlog);
         let dropped: Vec<_> = self.rows.extract_if((at, TaskId(0))..=(at, last), |_, _| true).collect();

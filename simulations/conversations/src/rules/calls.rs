@@ -42,7 +42,7 @@ impl Rule for Calls {
                 let last = self.lost.remove(&key);
                 let is_plain = !scene.past.had(&[Trouble::Change]) && !scene.past.touched(&OTHER_VALVES);
                 if let Some((time, tries)) = last.filter(|_| is_plain) {
-                    same("its rest", now.since(time), (SHORTEST * 2u32.pow(tries.min(10))).min(LONGEST))?;
+                    same("its rest", now.since(time), rest(tries))?;
                 }
                 if scene.here().valves.get("calls").is_some_and(|it| it.fault.is_some() && it.held.is_none()) {
                     self.lost.insert(key, (now, last.map_or(0, |(_, tries)| tries + 1)));
@@ -51,7 +51,7 @@ impl Rule for Calls {
             Moment::Said(Output::Load(_, Load::AcquireShard { .. })) if !scene.here().shard.is_ready() => {
                 self.made.retain(|(at, _)| *at != scene.at);
             }
-            Moment::Settled => self.check_made(scene)?,
+            Moment::Settled => self.check_made(scene).and_then(|()| self.check_repeated(scene))?,
             _ => {}
         }
         Ok(())
@@ -59,6 +59,19 @@ impl Rule for Calls {
 }
 
 impl Calls {
+    fn check_repeated(&self, scene: Scene<'_>) -> Verdict {
+        let is_plain = !scene.past.had(&[Trouble::Change]) && !scene.past.touched(&OTHER_VALVES);
+        let due = self.lost.iter().filter(|(_, (time, tries))| *time + rest(*tries) <= scene.stage.now);
+        let mut due = due.filter(|((at, _), _)| *at == scene.at && is_plain && self.made.len() < MOST);
+        let is_wanted = |id: &CallId| {
+            let run = scene.here().state(&id.run);
+            run.is_some_and(|run| {
+                run.ties.wanting().any(|(event, tie)| (*event, tie.is_left) == (id.event, id.is_left))
+            })
+        };
+        require(!due.any(|((_, id), _)| is_wanted(id)), "a call is repeated when its rest is over")
+    }
+
     /// Every call that a run wants was made, as far as the run and the shard have room.
     fn check_made(&self, scene: Scene<'_>) -> Verdict {
         let here = scene.here();
@@ -85,6 +98,11 @@ impl Calls {
         }
         Ok(())
     }
+}
+
+/// How long a call rests that was lost so often before.
+fn rest(tries: u32) -> Duration {
+    (SHORTEST * 2u32.pow(tries.min(10))).min(LONGEST)
 }
 
 fn check_kind(scene: Scene<'_>, id: &CallId, request: &Request) -> Verdict {

@@ -7,6 +7,7 @@ use proto::temporal::api::{enums::v1::EventType as Kind, history::v1::history_ev
 use replicator::{
     ids::NamespaceId,
     io::Transaction,
+    namespace::NamespaceState,
     task::Category,
     workflow::{MutableState, reapplied::LOST, workflow_task::WorkflowTask},
 };
@@ -121,9 +122,13 @@ fn check_size(scene: Scene<'_>, transaction: &Transaction, old: &MutableState, r
     require(task.is_none() || old.local.history_size <= limits.history_size.most, "it has few enough bytes")
 }
 
-/// A run calls only into namespaces that are in the same clusters as its own.
+/// A run calls only into namespaces that are not deleted, and are in the same clusters as its own.
 fn check_targets(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
-    let members = |id| scene.here().records.get(&id).map(|record| BTreeSet::from_iter(record.members()));
+    let members = |id| {
+        let record = scene.here().records.get(&id);
+        let is_own = id == run.run.workflow.namespace;
+        record.filter(|it| is_own || it.state != NamespaceState::Deleted).map(|it| BTreeSet::from_iter(it.members()))
+    };
     let mut targets = scene.events(run, old.next_event_id()).filter_map(|event| match &event.attributes {
         Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(it)) => Some(&it.namespace_id),
         Some(E::SignalExternalWorkflowExecutionInitiatedEventAttributes(it)) => Some(&it.namespace_id),

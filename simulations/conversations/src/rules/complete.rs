@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
-use proto::temporal::api::{common::v1::link::workflow_event::EventReference, enums::v1::EventType};
+use proto::temporal::api::{
+    common::v1::link::workflow_event::EventReference, enums::v1::EventType, history::v1::HistoryEvent,
+};
 use replicator::io::{Call, Frame, Outbound, Output, Request, Response};
 use simulations::checkers::verdict::{Verdict, same};
 
@@ -27,14 +29,16 @@ impl Rule for Complete {
         let here = scene.here();
         match *moment {
             Moment::Committed(transaction, _) => {
-                let is_of_workflow =
-                    |run: &replicator::ids::RunKey| !run.workflow.workflow.as_str().starts_with("temporal-sys-");
-                if !transaction.runs.iter().any(|it| is_of_workflow(&it.run) && scene.has_decided(transaction, &it.run))
-                {
+                let Some(own) = transaction.runs.iter().find(|it| scene.has_decided(transaction, &it.run)) else {
                     return Ok(());
-                }
+                };
+                let is_of_server = own.run.workflow.workflow.as_str().starts_with("temporal-sys-");
+                let but = if is_of_server { &OF_WORKERS[..] } else { &[] };
+                let is_checked = |event: &&HistoryEvent| !is_of_server || OF_SERVER.contains(&event.event_type());
                 let mut batches = transaction.history.iter().map(|batch| here.store.written(batch));
-                batches.try_for_each(|events| events.iter().try_for_each(|event| check(&reflect(event))))
+                batches.try_for_each(|events| {
+                    events.iter().filter(is_checked).try_for_each(|event| check_but(&reflect(event), but))
+                })
             }
             Moment::Said(Output::Frame(_, frame)) => match &**frame {
                 Frame::Tasks(tasks) => check(&reflect(tasks)),
@@ -63,8 +67,13 @@ impl Rule for Complete {
 
 /// A message and all that are in it.
 pub(super) fn check(message: &DynamicMessage) -> Verdict {
+    check_but(message, &[])
+}
+
+fn check_but(message: &DynamicMessage, but: &[&str]) -> Verdict {
     let kind = message.descriptor();
-    if let Some(name) = REQUIRED.get(kind.name()).into_iter().flatten().find(|name| !message.has_field_by_name(name)) {
+    let mut required = REQUIRED.get(kind.name()).into_iter().flatten().filter(|name| !but.contains(name));
+    if let Some(name) = required.find(|name| !message.has_field_by_name(name)) {
         return Err(format!("{} has no {name}", kind.name()));
     }
     if kind.name() == "EventReference" {
@@ -73,5 +82,20 @@ pub(super) fn check(message: &DynamicMessage) -> Verdict {
         same("whether a link names the first event", told.event_id == 1, is_start)?;
     }
     let values = message.fields().flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)));
-    values.filter_map(Value::as_message).try_for_each(check)
+    values.filter_map(Value::as_message).try_for_each(|inner| check_but(inner, but))
 }
+
+/// The server's own runs have no workers, and no timeouts.
+const OF_WORKERS: [&str; 3] = ["workflow_run_timeout", "workflow_task_timeout", "workflow_task_completed_event_id"];
+/// Those of their events that are like a workflow's.
+const OF_SERVER: [EventType; 9] = [
+    EventType::WorkflowExecutionStarted,
+    EventType::WorkflowExecutionContinuedAsNew,
+    EventType::WorkflowPropertiesModified,
+    EventType::UpsertWorkflowSearchAttributes,
+    EventType::TimerStarted,
+    EventType::TimerFired,
+    EventType::TimerCanceled,
+    EventType::ActivityTaskScheduled,
+    EventType::NexusOperationScheduled,
+];

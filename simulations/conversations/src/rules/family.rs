@@ -8,6 +8,7 @@ use proto::temporal::api::{
 };
 use replicator::{
     ids::{EventId, NamespaceId, WorkflowKey},
+    version::{FailoverVersion, VersionHistoryItem},
     workflow::MutableState,
 };
 use simulations::checkers::verdict::{Verdict, require};
@@ -65,7 +66,16 @@ fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
         let child = namespace.and_then(|namespace| {
             scene.here().run(&WorkflowKey { namespace, workflow: wanted.workflow_id.as_str().into() }, None)
         });
-        let Some(child) = child.filter(|child| child.execution.start.first_run.to_string() == first_run) else {
+        // After a conflict, the child that a losing branch began may have won.
+        let is_twin = |child: &MutableState| {
+            let named = child.execution.start.attributes.parent_workflow_execution.as_ref();
+            1 < parent.histories.all().len()
+                && named.is_some_and(|it| it.run_id == parent.run.run.to_string())
+                && !parent.histories.current().versions.contains(begun(child))
+        };
+        let Some(child) =
+            child.filter(|child| child.execution.start.first_run.to_string() == first_run || is_twin(child))
+        else {
             continue;
         };
         // The run that a reset makes takes the children over.
@@ -85,4 +95,11 @@ fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
         }
     }
     Ok(())
+}
+
+/// The event of its parent that began a child.
+fn begun(child: &MutableState) -> VersionHistoryItem {
+    let start = &child.execution.start.attributes;
+    let version = FailoverVersion(start.parent_initiated_event_version);
+    VersionHistoryItem { event_id: EventId(start.parent_initiated_event_id), version }
 }

@@ -1,4 +1,5 @@
-//! A frame is as full as it may be. A peer that has not said that it counts finished tasks gets all in the order of their ids.
+//! A frame is as full as it may be, and namespaces take turns in it. A peer that has not said that it counts finished tasks
+//! gets all in the order of their ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,11 +66,39 @@ impl Frames {
         self.roomy.extend((tasks.len() < TASKS && bytes < BYTES).then_some(stream));
         // A shard that is taken again repeats tasks on the same stream.
         let is_repeated = scene.past.had(&[Trouble::Restart]) || scene.past.touched(&["writes"]);
+        require(
+            is_repeated || BTreeSet::from_iter(tasks.iter().map(|it| it.source_task_id)).len() == tasks.len(),
+            "each is there once",
+        )?;
+        let takes_turns = self.last.get(&stream) == Some(&None);
+        if takes_turns && !scene.past.had(&[Trouble::Restart, Trouble::Cut, Trouble::Forgery]) {
+            check_turns(tasks)?;
+        }
         let Some(last) = self.last.get_mut(&stream).and_then(Option::as_mut).filter(|_| !is_repeated) else {
             return Ok(());
         };
         let mut ids = tasks.iter().map(|task| task.source_task_id);
         require(ids.all(|id| std::mem::replace(last, id) < id), "their ids rise")
+    }
+}
+
+/// Namespaces take turns, by bytes. The first turn may have begun in the frame before.
+fn check_turns(tasks: &[ReplicationTask]) -> Verdict {
+    let turns = Vec::from_iter(tasks.chunk_by(|one, other| namespace(one) == namespace(other)));
+    for (number, turn) in turns.iter().enumerate().take(turns.len().saturating_sub(1)) {
+        require(turn.iter().rev().skip(1).map(events).sum::<usize>() < TURN, "a turn ends when others wait")?;
+        let has_more = turns[number + 1..].iter().any(|later| namespace(&later[0]) == namespace(&turn[0]));
+        let bytes: usize = turn.iter().map(|task| prost::Message::encoded_len(task) + ROW).sum();
+        require(number == 0 || !has_more || TURN <= bytes, "a turn is not cut short")?;
+    }
+    Ok(())
+}
+
+fn namespace(task: &ReplicationTask) -> &str {
+    match &task.attributes {
+        Some(Attributes::HistoryTaskAttributes(it)) => &it.namespace_id,
+        Some(Attributes::SyncActivityTaskAttributes(it)) => &it.namespace_id,
+        _ => task.raw_task_info.as_ref().map_or("", |it| &it.namespace_id),
     }
 }
 
@@ -81,3 +110,6 @@ fn events(task: &ReplicationTask) -> usize {
 
 const TASKS: usize = 128;
 const BYTES: usize = 1 << 20;
+const TURN: usize = 64 << 10;
+/// A task counts for at most so many bytes more than it has in a frame.
+const ROW: usize = 1_000;

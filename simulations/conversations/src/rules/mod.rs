@@ -5,12 +5,16 @@
 mod past;
 
 mod backlogs;
+mod batches;
 mod calls;
 mod changes;
 mod checked;
 mod complete;
 mod conflicts;
+mod couriers;
+mod dissolved;
 mod due;
+mod events;
 mod family;
 mod fields;
 mod frames;
@@ -25,8 +29,11 @@ mod operations;
 mod partners;
 mod peers;
 mod quarantines;
+mod questions;
 mod recoveries;
+mod refusals;
 mod removals;
+mod repeats;
 mod reports;
 mod resends;
 mod resets;
@@ -34,17 +41,23 @@ mod rest;
 mod schedules;
 mod sent;
 mod settings;
+mod shown;
 mod standalone;
 mod status;
+mod updates;
+mod versions;
 mod waiting;
 mod writes;
 
 use std::sync::Arc;
 
-use proto::temporal::{api::history::v1::HistoryEvent, server::api::replication::v1::ReplicationTask};
+use proto::temporal::{
+    api::{history::v1::HistoryEvent, workflowservice::v1::RespondWorkflowTaskCompletedRequest as Completion},
+    server::api::replication::v1::ReplicationTask,
+};
 use replicator::{
     ids::{EventId, NamespaceId, RunKey},
-    io::{Delivery, OutboundId, Output, Request, RequestId, Transaction},
+    io::{Call, Delivery, OutboundId, Output, Request, RequestId, Response, StartedWorkflowTask, Transaction},
     namespace::{Namespace, Pause},
     shard::Confirmation,
     workflow::MutableState,
@@ -117,6 +130,7 @@ impl Rules {
             Box::new(frames::Frames::default()),
             Box::new(heard::Heard::default()),
             Box::new(quarantines::Quarantines::default()),
+            Box::new(questions::Questions::default()),
             Box::new(removals::Removals::default()),
             Box::new(reports::Reports::default()),
             Box::new(resends::Resends::default()),
@@ -124,21 +138,30 @@ impl Rules {
             Box::new(writes::Writes),
         ];
         let of_one_cluster: Vec<Box<dyn Rule>> = vec![
+            Box::new(batches::Batches),
             Box::new(calls::Calls::default()),
             Box::new(changes::Changes),
             Box::new(checked::Checked::new()),
+            Box::new(couriers::Couriers::default()),
+            Box::new(dissolved::Dissolved),
             Box::new(due::Due),
+            Box::new(events::Events),
             Box::new(heirs::Heirs),
             Box::new(kept::Kept),
             Box::new(namespaces::Namespaces),
             Box::new(offers::Offers::default()),
             Box::new(once::Once::default()),
             Box::new(operations::Operations::default()),
+            Box::new(refusals::Refusals),
+            Box::new(repeats::Repeats::default()),
             Box::new(resets::Resets::default()),
             Box::new(schedules::Schedules),
             Box::new(sent::Sent::default()),
             Box::new(settings::Settings),
+            Box::new(shown::Shown),
             Box::new(standalone::Standalone::default()),
+            Box::new(updates::Updates::default()),
+            Box::new(versions::Versions),
             Box::new(waiting::Waiting::default()),
         ];
         let among_peers: Vec<Box<dyn Rule>> = vec![
@@ -258,4 +281,24 @@ impl<'a> Scene<'a> {
 /// Whether a worker has the workflow task of a run.
 fn is_worked_on(run: &MutableState) -> bool {
     run.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some())
+}
+
+/// Whether a worker only asks for more time.
+fn is_heartbeat(completion: &Completion) -> bool {
+    completion.force_create_new_workflow_task && completion.commands.is_empty() && completion.messages.is_empty()
+}
+
+/// The workflow task that comes with an answer.
+fn task_of(answer: &Response) -> Option<&StartedWorkflowTask> {
+    match answer {
+        Response::WorkflowTask(task) | Response::StartedEagerly(_, task) => Some(task),
+        Response::WorkflowTaskCompleted { next, .. } => next.as_deref(),
+        _ => None,
+    }
+}
+
+/// The id of the update that a call sends.
+fn update_of(call: &Call) -> Option<&str> {
+    let (Call::Update(it) | Call::UpdateWithStart(_, it)) = call else { return None };
+    Some(it.request.as_ref()?.meta.as_ref().map_or("", |meta| &meta.update_id))
 }

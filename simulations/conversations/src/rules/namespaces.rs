@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::temporal::{
     api::{
-        enums::v1::ArchivalState,
+        enums::v1::{ArchivalState, ReplicationState},
         workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest},
     },
     server::api::replication::v1::NamespaceTaskAttributes,
@@ -256,8 +256,10 @@ fn check_update(
         && is_proper(scene, &should, config.workflow_execution_retention_ttl.is_some());
     let Some(Change { namespace: new, publish }) = change else {
         // These have rules of their own.
+        let may_hold =
+            old.is_replicated() && old.state == NamespaceState::Registered && !moves && places.clusters.is_empty();
         let is_plain = info.state == 0
-            && places.state == 0
+            && (places.state == 0 || may_hold && places.state() == ReplicationState::Handover)
             && wanted.delete_bad_binary.is_empty()
             && config.bad_binaries.is_none()
             && config.custom_search_attribute_aliases.is_empty();
@@ -323,6 +325,11 @@ fn check_update(
             || settings(old) == settings(new)
                 && new.failover_history.last() == Some(&(scene.stage.now, new.failover_version)),
         "a failover is on record, and changes nothing else",
+    )?;
+    require(!moves || new.replication_state.pause().is_none(), "a failover ends a handover")?;
+    require(
+        wanted.replication_config.is_some() || new.failover_history == old.failover_history,
+        "settings are no failover",
     )?;
     let is_known = new.is_global
         && (1 < new.clusters.len() || !places.clusters.is_empty())
@@ -449,7 +456,7 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
         ("add-attributes", _) => {
             let names = words.iter().filter_map(|word| Some(word.split_once('=')?.0.trim_matches('\'')));
             let has = |name: &str| {
-                !name.is_empty()
+                (1..=255).contains(&name.len())
                     && change
                         .map_or(old, |it| &it.namespace)
                         .carried
@@ -457,6 +464,8 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
                         .values()
                         .any(|it| it == name)
             };
+            let is_failover = change.is_some_and(|it| it.namespace.failover_history != old.failover_history);
+            require(!is_failover, "settings are no failover")?;
             return require(change.is_none() || names.into_iter().all(has), "it has the search attributes");
         }
         _ => return Ok(()),

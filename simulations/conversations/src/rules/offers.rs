@@ -142,7 +142,11 @@ fn check_wanted(scene: Scene<'_>, offer: &Dispatch) -> Verdict {
         DispatchQueue::Activity(_) => run.activities.table.get(&offer.scheduled).is_none_or(|it| {
             it.started.is_some() || it.attempt != offer.attempt || waits(it) && it.scheduled_time <= scene.stage.now
         }),
-        _ => true,
+        // A task for updates is not stored. It follows the last event.
+        _ => {
+            let is_stored = run.workflow_task.pending.is_some() || scene.past.had(&[Trouble::Change]);
+            is_stored || !run.is_open() || run.is_paused() || offer.scheduled == run.next_event_id()
+        }
     };
     let is_over = run.execution.phase != Phase::Running && !scene.past.had(&[Trouble::Change]);
     require(is_waiting && !is_over, "an offer is withdrawn when its task no longer waits")

@@ -95,6 +95,12 @@ fn is_stop(event: &HistoryEvent) -> bool {
     matches!(event.event_type(), Kind::WorkflowExecutionCancelRequested | Kind::WorkflowExecutionTerminated)
 }
 
+/// Why a workflow task has failed.
+fn reason(event: &HistoryEvent) -> Option<&str> {
+    let Some(E::WorkflowTaskFailedEventAttributes(it)) = &event.attributes else { return None };
+    Some(&it.failure.as_ref()?.message)
+}
+
 fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -> Verdict {
     let (mut requests, mut origins) = (BTreeSet::new(), BTreeSet::new());
     for event in all_events(scene, run) {
@@ -109,6 +115,19 @@ fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -
             _ => {}
         }
     }
+    let has_begun_again = old.is_none()
+        && run
+            .lineage
+            .begin(run.run.run)
+            .and_then(|reset| scene.events(run, reset.event).find_map(reason))
+            .is_some_and(|it| it.starts_with("inputs came"));
+    let is_new_input = |event: &&HistoryEvent| {
+        Origin::named_by(event).is_some() && event.event_type() != Kind::WorkflowExecutionTerminated
+    };
+    require(
+        !has_begun_again || all_events(scene, run).any(|it| is_new_input(&it)),
+        "a closed run is reset only for an input",
+    )?;
     // A reset gives inputs a second time.
     let Some(old) = old.filter(|_| scene.past.deleted.is_empty() && !scene.past.had(&[Trouble::Restore])) else {
         return Ok(());

@@ -192,6 +192,10 @@ fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request:
         (Purpose::Start(scheduled), Outbound::Start { operation, reference, timeout, .. }) => {
             let event = scene.event(run, scheduled.0).ok_or("it has no event")?;
             Fields::of_event(event).are_in(&Fields::of(&**operation), "", Duration::ZERO)?;
+            if run.is_operation() {
+                let input = run.execution.start.attributes.input.as_ref().and_then(|all| all.payloads.first());
+                same("its input", operation.input.as_ref(), input)?;
+            }
             same("its reference", (reference.event_id, &reference.request_id), (scheduled.0, &operation.request_id))?;
             let span = |time: Option<prost_types::Duration>| {
                 Some(replicator::time::duration(time.as_ref())).filter(|it| !it.is_zero())

@@ -49,6 +49,8 @@ pub(crate) enum Trouble {
     Loss,
     /// A cluster asks a peer for events of a run that the peer has removed.
     Gone,
+    /// A cluster fetches events, or reads runs for a full resend.
+    Detour,
 }
 
 #[derive(Default)]
@@ -74,7 +76,8 @@ pub(super) struct Asked {
     pub(super) at: usize,
     pub(super) request: Request,
     pub(super) time: Timestamp,
-    before: Option<Arc<MutableState>>,
+    /// The run that it means, as that was then.
+    pub(super) before: Option<Arc<MutableState>>,
     /// How often its workflow was written since. More than once: something else happened, too.
     writes: usize,
     /// The same, however long it has waited and whoever else has asked.
@@ -97,8 +100,17 @@ impl Past {
 
     /// For how many milliseconds a cluster may rest before it tries again. Rests grow while a fault lasts.
     pub(super) fn longest_rest(&self) -> u64 {
+        if self.has_long_outage() { 30_000 } else { 1_000 }
+    }
+
+    pub(super) fn has_long_outage(&self) -> bool {
         let outage = self.last.get(&Trouble::Valve).zip(self.first_valve).map(|(last, first)| last.since(first));
-        if outage > Some(Duration::from_secs(20)) { 30_000 } else { 1_000 }
+        outage > Some(Duration::from_secs(20))
+    }
+
+    /// Whether a cluster has removed any run.
+    pub(super) fn has_removed(&self, cluster: usize) -> bool {
+        self.removed.iter().any(|(at, _)| *at == cluster)
     }
 
     /// Answers whether the moment has any news.
@@ -117,6 +129,9 @@ impl Past {
         let is_cut = (0..stage.clusters.len()).any(|one| stage.peers(one).len() + 1 < stage.clusters.len());
         if let Moment::Committed(transaction, _) = moment {
             self.removed.extend(transaction.removed().map(|run| (at, run.run)));
+        }
+        if let Moment::Said(Output::Load(_, Load::PeerHistory { .. } | Load::Runs { .. })) = moment {
+            self.last.insert(Trouble::Detour, now);
         }
         let trouble = match moment {
             Moment::Said(Output::Load(_, Load::PeerHistory { from, run, .. })) => {

@@ -66,7 +66,8 @@ impl Removals {
             // It learns of a third cluster's runs from there.
             let is_ours = writers.iter().all(|writer| [scene.at, peer].contains(&number_of(*writer)));
             let is_open = other.state(&old.run).is_some_and(|run| run.is_open());
-            if is_open && is_ours && !self.has_skipped && !scene.past.had(&[Trouble::Loss]) {
+            let is_removed = here.federation.topology.name_of(id_of(peer)).is_none();
+            if is_open && is_ours && !self.has_skipped && (is_removed || !scene.past.had(&[Trouble::Loss])) {
                 require(awaits.contains(&id_of(peer)), "a cluster that has the run open will be told")?;
             }
             let is_later = self.met.get(&(scene.at, peer)).is_some_and(|met| *met < old.execution.start.time);

@@ -1,12 +1,12 @@
 //! Operators hear of every conflict, gap, quarantined task and large history, and of none that did not happen.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use proto::temporal::api::history::v1::history_event::Attributes as E;
 use replicator::{
     divergence::Origin,
     ids::EventId,
-    io::{Frame, Measure, Output, Report},
+    io::{Frame, Load, Measure, Output, Report},
     task::{Category, TaskKind},
     workflow::MutableState,
 };
@@ -25,6 +25,8 @@ pub(super) struct Reports {
     /// What has happened since everything last settled, and what was reported.
     happened: Vec<String>,
     reported: Vec<String>,
+    /// The clusters that are taking their shard.
+    acquiring: BTreeSet<usize>,
 }
 
 impl Rule for Reports {
@@ -35,6 +37,15 @@ impl Rule for Reports {
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let at = scene.at;
         match *moment {
+            Moment::Said(Output::Load(_, Load::AcquireShard { .. })) if !scene.here().shard.is_ready() => {
+                self.acquiring.insert(at);
+            }
+            Moment::Said(Output::Report(report)) if matches!(**report, Report::Ready { .. }) => {
+                self.acquiring.remove(&at);
+            }
+            Moment::Settled if scene.here().shard.is_ready() && self.acquiring.contains(&at) => {
+                return Err("it does not say that it is ready".into());
+            }
             Moment::Said(Output::Report(report)) => self.reported.extend(match &**report {
                 Report::Conflict { run, .. } => Some(format!("{at} switches the branch of {}", run.run)),
                 Report::GapTold { .. } => Some(format!("{at} tells of a gap")),

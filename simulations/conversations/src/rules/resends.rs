@@ -59,6 +59,9 @@ impl Rule for Resends {
                     !is_read || 2 < scene.stage.clusters.len(),
                     "a cluster is not near while tasks are read for it",
                 )?;
+                let is_known = here.federation.topology.id_of(&to).is_some();
+                let is_linked = number(to.as_str()).is_some_and(|to| scene.stage.peers(at).contains(&to));
+                require(is_known && is_linked, "only a connected cluster is near")?;
                 require(other.is_some() && !is_resent, "a cluster is not near during its full resend")?;
             }
             Moment::Said(Output::Report(report)) => {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proto::temporal::api::{
     enums::v1::{ResetReapplyExcludeType as Exclude, ResetReapplyType as Reapply},
     history::v1::{HistoryEvent, history_event::Attributes as E},
+    workflow::v1::post_reset_operation::Variant,
     workflowservice::v1::ResetWorkflowExecutionRequest as Reset,
 };
 use replicator::{
@@ -56,6 +57,7 @@ impl Rule for Resets {
                     check_reason(scene, wanted, base, new)?;
                     if !scene.past.had(&[Trouble::Cut, Trouble::Valve]) {
                         check_signals(scene, wanted, base, new)?;
+                        check_updates(scene, wanted, base, new)?;
                     }
                 }
             }
@@ -75,6 +77,13 @@ fn check_reason(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &Mut
     let failed = failed.ok_or("no workflow task fails")?;
     let start = scene.event(new, failed.started_event_id).and_then(|event| event.attributes.as_ref());
     require(matches!(start, Some(E::WorkflowTaskStartedEventAttributes(_))), "the task that fails has started")?;
+    let added = wanted.post_reset_operations.last().and_then(|last| last.variant.as_ref());
+    let sender = scene.events(new, finish).filter_map(|event| match &event.attributes {
+        Some(E::WorkflowExecutionSignaledEventAttributes(it)) => Some(&it.identity),
+        _ => None,
+    });
+    let sender = sender.last().filter(|_| matches!(added, Some(Variant::SignalWorkflow(_))));
+    require(sender.is_none_or(|it| *it == wanted.identity), "its own signal is from its caller")?;
     same(
         "what the failure says",
         (&*failed.identity, failed.failure.as_ref().map(|it| &it.message), &failed.base_run_id, &failed.new_run_id),
@@ -92,11 +101,10 @@ fn check_signals(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &Mu
     }
     let me = here.federation.topology.current();
     let has_peers = here.records.get(&workflow.namespace).is_some_and(|record| record.has_others_than(me));
-    let next = |run: &&MutableState| here.run(workflow, Some(run.execution.close()?.next_run?)).map(AsRef::as_ref);
     let finish = EventId(wanted.workflow_task_finish_event_id);
     let had = Vec::from_iter(scene.events(new, EventId::FIRST).filter_map(signal));
     let mut seen = Vec::from_iter(had.iter().filter(|(_, event)| event.event_id < finish.0).map(|(id, _)| *id));
-    for run in std::iter::successors(Some(base), next) {
+    for run in chain(scene, base) {
         let first = if run.run == base.run { finish } else { EventId::FIRST };
         for (id, event) in scene.events(run, first).filter_map(signal) {
             if seen.contains(&id) {
@@ -109,6 +117,21 @@ fn check_signals(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &Mu
         }
     }
     same("the order of its signals", Vec::from_iter(had.iter().map(|(id, _)| *id).take(seen.len())), seen)
+}
+
+#[allow(deprecated, reason = "callers still use `reset_reapply_type`")]
+fn check_updates(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
+    let is_excluded = wanted.reset_reapply_exclude_types.contains(&Exclude::Update.into())
+        || matches!(wanted.reset_reapply_type(), Reapply::None | Reapply::Signal);
+    let mut updates = chain(scene, base).skip(1).flat_map(|run| run.updates.table.keys());
+    require(is_excluded || updates.all(|id| new.updates.table.get(id).is_some()), "it has the updates of later runs")
+}
+
+/// A run and those that followed it.
+fn chain<'a>(scene: Scene<'a>, base: &'a MutableState) -> impl Iterator<Item = &'a MutableState> {
+    std::iter::successors(Some(base), move |run| {
+        scene.here().run(&base.run.workflow, Some(run.execution.close()?.next_run?)).map(AsRef::as_ref)
+    })
 }
 
 /// A signal with its request id, if it has one.

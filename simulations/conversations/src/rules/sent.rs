@@ -96,6 +96,11 @@ impl Sent {
             self.unsent.remove(&(at, to, id));
             let row = self.rows.get(&(at, id)).ok_or("it sends a task that it has not written")?;
             require(row.is_for(to), "a task goes only to the cluster that it is for")?;
+            let may_have_left = scene.past.had(&[Trouble::Valve]) || !scene.is_calm(&[Trouble::Change], 1);
+            require(
+                is_shared(scene, to, &row.run) || may_have_left,
+                "it goes only to clusters that have its namespace",
+            )?;
             check_task(row, task)?;
         }
         let passed = (at, to, TaskId(0))..(at, to, TaskId(frame.exclusive_high_watermark));

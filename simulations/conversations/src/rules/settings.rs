@@ -11,7 +11,7 @@ use proto::{
     temporal::api::enums::v1::TaskQueueType,
 };
 use replicator::{
-    io::Response,
+    io::{Call, Response},
     routing::Routing,
     workflow::{MutableState, activity::Activity},
 };
@@ -69,16 +69,18 @@ fn check_rules(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verd
     for (scheduled, activity) in run.activities.table.iter() {
         let was = old.activities.table.get(scheduled);
         let has_started = activity.started.is_some() && was.is_none_or(|was| was.started.is_none());
-        let rule_id = |activity: &Activity| activity.control.pause.as_ref().map(|pause| pause.rule_id.clone());
-        let paused_by = rule_id(activity).filter(|id| !id.is_empty() && was.and_then(rule_id).is_none());
+        let is_ordered = scene.past.asked.values().any(|asked| matches!(asked.request.call, Call::PauseActivity(_)));
+        let pause = activity.control.pause.as_ref().filter(|_| was.is_none_or(|was| was.control.pause.is_none()));
+        let paused_by = pause.filter(|_| !is_ordered).map(|it| [&it.rule_id, &it.identity, &it.reason]);
         let has_failed = was.is_some_and(|was| was.started.is_some() && was.control == activity.control)
             && activity.started.is_none()
             && activity.control.pause.is_none();
         if has_started || has_failed || paused_by.is_some() {
             let mut rules = routing.rules(scene.stage.now);
             let first = rules.find(|entry| entry.test.as_ref().is_some_and(|test| holds(test, run, activity)));
-            let id = first.and_then(|entry| Some(entry.rule.as_ref()?.spec.as_ref()?.id.clone()));
-            same("the rule that has paused it", paused_by, id)?;
+            let rule = first.and_then(|entry| entry.rule.as_ref());
+            let should = rule.and_then(|it| Some([&it.spec.as_ref()?.id, &it.created_by_identity, &it.description]));
+            same("the rule that has paused it", paused_by, should)?;
         }
     }
     Ok(())

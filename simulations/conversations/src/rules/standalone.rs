@@ -11,6 +11,7 @@ use proto::temporal::api::{
 use replicator::{
     ids::RunId,
     io::{Call, Failure as Refusal},
+    time::Timestamp,
     workflow::{MutableState, describe::describe},
 };
 use simulations::checkers::{
@@ -18,7 +19,7 @@ use simulations::checkers::{
     verdict::{Verdict, require, same},
 };
 
-use super::{Moment, Rule, Scene, complete, fields::Fields};
+use super::{Moment, Rule, Scene, Trouble, complete, fields::Fields};
 use crate::{notation::reflect, stage::ENDPOINT};
 
 #[derive(Default)]
@@ -53,9 +54,15 @@ impl Rule for Standalone {
                     exchange.before.zip(exchange.after).filter(|(run, _)| run.is_activity() || run.is_operation());
                 both.map_or(Ok(()), |(before, after)| self.check_call(scene, exchange, before, after))
             }
-            Moment::Committed(transaction, _) => {
-                let mut runs = transaction.runs.iter().filter_map(|write| scene.here().state(&write.run));
-                runs.try_for_each(|run| self.check_run(scene, run))
+            Moment::Committed(transaction, before) => {
+                for (old, run) in scene.written(transaction, before) {
+                    self.check_run(scene, run)?;
+                    let is_one_change = !scene.past.had(&[Trouble::Valve]) && scene.has_decided(transaction, &run.run);
+                    if let Some(old) = old.filter(|old| is_one_change && old.is_open() && !run.is_open()) {
+                        check_last_attempt(scene, old, run)?;
+                    }
+                }
+                Ok(())
             }
             _ => Ok(()),
         }
@@ -99,6 +106,15 @@ impl Standalone {
             )?;
             let has_failed = matches!(run.execution.status(), Status::Failed) && info.operation_token.is_empty();
             require(!has_failed || info.last_attempt_failure.is_some(), "it shows the attempt that ended it")?;
+            // An attempt counts when it begins.
+            if let Some(pending) = pending.pending_nexus_operations.first() {
+                let is_repeated = run
+                    .operations
+                    .open()
+                    .any(|(_, it)| it.attempts.next.is_some_and(|next| Timestamp::from(next) <= now));
+                let is_under_way = is_repeated && info.operation_token.is_empty();
+                same("its attempt", info.attempt, (pending.attempt + i32::from(is_under_way)).max(1))?;
+            }
             same("its callbacks", told.completion_callbacks.len(), run.callbacks.table.len())?;
             return require(
                 is_alike(info.status().as_str_name()) && (info.state == 0) == close.is_some(),
@@ -122,6 +138,11 @@ impl Standalone {
             (close.map(|it| it.time.into()), close.is_some()),
         )?;
         same("its callbacks", told.callbacks.len(), run.callbacks.table.len())?;
+        for (_, activity) in run.activities.table.iter().filter(|_| close.is_none()) {
+            let is_paused = activity.control.pause.is_some() && activity.started.is_none();
+            same("whether it is paused", info.status().as_str_name().ends_with("PAUSED"), is_paused)?;
+            same("its heartbeats", info.total_heartbeat_count, activity.heartbeats)?;
+        }
         let is_over =
             info.run_state == 0 && info.next_attempt_schedule_time.is_none() && info.current_retry_interval.is_none();
         require(is_alike(info.status().as_str_name()) && is_over == close.is_some(), "it has its status")
@@ -141,7 +162,10 @@ impl Standalone {
             Call::TerminateActivityExecution(it) => (&it.request_id, &it.identity, &it.reason, true),
             Call::TerminateOperation(it) => (&it.request_id, &it.identity, &it.reason, true),
             _ if before.is_activity() && before.is_open() && !after.is_open() => {
-                return self.check_end(exchange, before, after);
+                // While clusters are apart, each may be asked to cancel it.
+                let is_known =
+                    !scene.past.had(&[Trouble::Cut]) || !matches!(exchange.call, Call::CancelActivity { .. });
+                return if is_known { self.check_end(exchange, before, after) } else { Ok(()) };
             }
             _ => return Ok(()),
         };
@@ -169,11 +193,8 @@ impl Standalone {
         let was_asked = before.activities.table.iter().any(|(_, it)| it.cancel_requested.is_some())
             || before.operations.open().any(|(_, it)| it.cancellation.is_some());
         if was_asked {
-            let is_same = self
-                .cancels
-                .get(&run)
-                .map(|[first, ..]| first == id)
-                .filter(|_| !scene.past.had(&[super::Trouble::Cut]));
+            let is_same =
+                self.cancels.get(&run).map(|[first, ..]| first == id).filter(|_| !scene.past.had(&[Trouble::Cut]));
             return is_same.map_or(Ok(()), |is_same| same("whether it may ask again", exchange.reply.is_ok(), is_same));
         }
         self.cancels.insert(run, [id, identity, reason].map(String::clone));
@@ -232,6 +253,32 @@ impl Standalone {
             _ => Ok(()),
         }
     }
+}
+
+/// What has ended without an answer to its attempt keeps what was known of the last one.
+fn check_last_attempt(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+    let (now, has_timed_out) = (scene.stage.now, run.execution.status() == Status::TimedOut);
+    if run.is_operation() {
+        let [was, is] = [old, run].map(|run| run.describe_operation(now).info.unwrap_or_default());
+        let last = scene.events(run, old.next_event_id()).filter(|_| old.operations.open().next().is_some());
+        require(last.flat_map(|event| &event.links).all(|link| is.links.contains(link)), "it has its handler's links")?;
+        if has_timed_out || !was.operation_token.is_empty() {
+            return same("its last failure", is.last_attempt_failure, was.last_attempt_failure);
+        }
+        let is_done = run.execution.status() == Status::Completed && is.operation_token.is_empty();
+        return require(!is_done || is.last_attempt_complete_time.is_none(), "an attempt that succeeds shows no end");
+    }
+    if run.is_activity() && has_timed_out {
+        let [was, is] = [old, run].map(|run| run.describe_activity(now).info.unwrap_or_default());
+        let has_started = old.activities.table.iter().any(|(_, activity)| activity.started.is_some());
+        let end = if has_started { Some(now.into()) } else { was.last_attempt_complete_time };
+        same("the end of its last attempt", is.last_attempt_complete_time, end)?;
+        require(
+            if has_started { is.last_failure.is_some() } else { is.last_failure == was.last_failure },
+            "only an attempt can fail",
+        )?;
+    }
+    Ok(())
 }
 
 /// An operation needs an endpoint. A start that gets the open run instead leaves there what it wants to.

@@ -5,17 +5,17 @@ use std::{
     time::Duration,
 };
 
-use proto::temporal::api::update::v1::Request as Update;
 use replicator::{
     ids::WorkflowKey,
     io::{Call, DispatchQueue, Failure, Output, Request, Response, TaskClaim},
-    workflow::update::Progress,
+    workflow::{MutableState, update::Progress},
 };
 use simulations::checkers::verdict::{Verdict, require};
 
 use super::{
     Moment, Rule, Scene, Trouble,
     past::{Asked, named},
+    task_of, update_of,
 };
 
 #[derive(Default)]
@@ -70,12 +70,7 @@ impl Waiting {
                 matches!(&request.call, Call::CompleteWorkflowTask(_, it) if it.force_create_new_workflow_task);
             _ = if asks_for_time { self.busy.insert(key.clone()) } else { self.busy.remove(&key) };
         }
-        let (Response::WorkflowTask(task)
-        | Response::StartedEagerly(_, task)
-        | Response::WorkflowTaskCompleted { next: Some(task), .. }) = answer
-        else {
-            return Ok(());
-        };
+        let Some(task) = task_of(answer) else { return Ok(()) };
         let is_busy = self.busy.contains(&key);
         let earlier = self.taken.insert(key, task.claim.clone());
         let Some(run) = scene.here().state(&task.view.run).filter(|_| matches!(answer, Response::WorkflowTask(_)))
@@ -94,12 +89,9 @@ impl Waiting {
         }
         for asked in scene.past.asked.values().filter(|it| it.at == scene.at && it.request.workflow == request.workflow)
         {
-            if let Some(update) =
-                update_of(&asked.request.call).filter(|update| run.updates.get(id_of(update)).is_none())
-            {
-                let is_it = |message: &&proto::temporal::api::protocol::v1::Message| {
-                    message.protocol_instance_id == id_of(update)
-                };
+            if let Some(update) = update_of(&asked.request.call).filter(|update| run.updates.get(update).is_none()) {
+                let is_it =
+                    |message: &&proto::temporal::api::protocol::v1::Message| message.protocol_instance_id == update;
                 let message = task.messages.iter().find(is_it).ok_or("a task leaves an update behind")?;
                 let before_start =
                     proto::temporal::api::protocol::v1::message::SequencingId::EventId(task.claim.started.0 - 1);
@@ -126,14 +118,17 @@ impl Waiting {
         }
         // An answer waits for five seconds until a partner confirms it.
         if record.is_some_and(|record| record.partner.is_some()) {
+            let is_refused = matches!(call, Call::Signal(_)) && asked.before.is_none() && asked.commits == 0;
+            let only_looks = matches!(call, Call::View | Call::Describe);
+            let is_held = record.is_some_and(|record| record.replication_state.pause().is_some());
+            require(!is_refused && !only_looks || is_held, "only what has written waits for the partner")?;
             return require(
                 waited < Duration::from_secs(9) || call.may_wait(),
                 "a caller is told that the partner is silent",
             );
         }
         if scene.deciding(workflow.namespace).is_none() {
-            let is_held =
-                record.is_some_and(|record| record.replication_state.pause().is_some() || record.is_removed());
+            let is_held = record.is_some_and(|record| scene.pause(record.id).is_some() || record.is_removed());
             return require(
                 is_held && (waited <= Duration::from_secs(3) || call.may_wait()),
                 "a cluster that does not decide sends callers on",
@@ -143,6 +138,7 @@ impl Waiting {
         let Some(run) = here.run(workflow, named(&asked.request)).filter(|run| run.is_open()) else {
             return Err("its run is over".into());
         };
+        check_query(scene, asked, run)?;
         let is_failing = asked.time == scene.stage.now
             && asked.commits == 0
             && run.workflow_task.pending.as_ref().is_some_and(|task| FAILING <= task.attempt);
@@ -151,11 +147,9 @@ impl Waiting {
             Call::PollUpdate(poll) => {
                 poll.update_ref.as_ref().and_then(|it| run.updates.get(&it.update_id)).map(|it| (it, poll.wait_policy))
             }
-            Call::Update(it) | Call::UpdateWithStart(_, it) => it
-                .request
-                .as_ref()
-                .and_then(|update| run.updates.get(id_of(update)))
-                .map(|update| (update, it.wait_policy)),
+            Call::Update(it) | Call::UpdateWithStart(_, it) => {
+                update_of(call).and_then(|update| run.updates.get(update)).map(|update| (update, it.wait_policy))
+            }
             _ => None,
         };
         match known
@@ -202,15 +196,14 @@ fn check_gate(scene: Scene<'_>) -> Verdict {
     )
 }
 
-fn update_of(call: &Call) -> Option<&Update> {
-    match call {
-        Call::Update(it) | Call::UpdateWithStart(_, it) => it.request.as_ref(),
-        _ => None,
-    }
-}
-
-fn id_of(update: &Update) -> &str {
-    update.meta.as_ref().map_or("", |meta| &meta.update_id)
+/// One query of a run waits for a task, and only if that comes in time.
+fn check_query(scene: Scene<'_>, asked: &Asked, run: &MutableState) -> Verdict {
+    let Call::Query { deadline, .. } = asked.request.call else { return Ok(()) };
+    let is_late =
+        run.execution.backoff_pending && run.workflow_task.pending.is_none() && deadline < run.execution_time();
+    require(!is_late || 0 < asked.commits, "a query waits only for a task that comes in time")?;
+    let others = scene.past.asked.values().filter(|it| it.at == scene.at && it.request.workflow == run.run.workflow);
+    require(others.filter(|it| matches!(it.request.call, Call::Query { .. })).count() == 1, "one query waits")
 }
 
 /// From this attempt on, a workflow task counts as failing.

@@ -34,6 +34,7 @@ impl Rule for Writes {
             check_limits(run)?;
             let Some(old) = old else { continue };
             check_counted(scene, transaction, old, run)?;
+            check_callbacks(scene, old, run)?;
             if is_decided_here(scene.at, transaction, &run.run) && old.next_event_id() < run.next_event_id() {
                 check_failed(scene, old, run)?;
                 let is_behind = |(_, activity): (_, &Activity)| run.last_write_version() < activity.version;
@@ -70,6 +71,19 @@ fn check_limits(run: &MutableState) -> Verdict {
         run.updates.open.values().collect(),
         BTreeSet::from_iter(open.map(|it| it.0)),
     )
+}
+
+/// Callers may attach only so many. Those that wait behind a workflow task count, too.
+fn check_callbacks(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+    let count = |run: &MutableState| {
+        let waiting = run.local.buffered.iter().map(|event| match &event.attributes {
+            Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => it.attached_completion_callbacks.len(),
+            _ => 0,
+        });
+        run.callbacks.table.len() + waiting.sum::<usize>()
+    };
+    let most = scene.stage.settings.limits.usual.callbacks.max(count(old));
+    require(count(run) <= most || scene.past.had(&[Trouble::Cut, Trouble::Valve]), "it has few enough callbacks")
 }
 
 /// Callers see how often a run has changed.

@@ -1,0 +1,92 @@
+//! Each destination gets as many requests at a time as it may, and no more. An answer counts once, if its run still waits for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use replicator::{
+    ids::{EventId, NamespaceId, RunKey},
+    io::{Delivery, Outbound, OutboundId, Output, Report},
+    nexus::origin,
+    workflow::{MutableState, nexus::wanted},
+};
+use simulations::checkers::verdict::{Verdict, require, same};
+
+use super::{Moment, Rule, Scene, Trouble};
+
+#[derive(Default)]
+pub(super) struct Couriers {
+    /// The requests that have got their last answer.
+    answered: BTreeSet<(usize, OutboundId)>,
+    /// A run that has just got an answer for which it no longer waits, and its length then.
+    late: Option<(usize, RunKey, EventId)>,
+}
+
+impl Rule for Couriers {
+    fn promise(&self) -> &'static str {
+        "handlers get as many requests as they should"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let (at, here) = (scene.at, scene.here());
+        match *moment {
+            Moment::Restarted | Moment::Changed => self.answered.clear(),
+            Moment::Said(Output::Report(report)) if matches!(**report, Report::OwnershipLost { .. }) => {
+                self.answered.clear();
+            }
+            Moment::Said(Output::Outbound(id, _)) => {
+                require(!self.answered.contains(&(at, id.clone())), "a request that was answered is not repeated")?;
+                require(here.state(&id.run).is_none_or(|run| !run.execution.is_zombie()), "a zombie sends nothing")?;
+            }
+            Moment::Delivered(id, delivery) if !scene.past.had(&[Trouble::Cut, Trouble::Change]) => {
+                let is_last = !matches!(delivery, Delivery::Failed(_) | Delivery::Blocked(..));
+                self.answered.extend(is_last.then(|| (at, id.clone())));
+                self.note_late(scene, id);
+            }
+            Moment::Delivered(id, _) => self.note_late(scene, id),
+            Moment::Settled => {
+                if let Some((_, run, then)) = self.late.take_if(|(of, ..)| *of == at) {
+                    same("a run after a late answer", here.state(&run).map_or(then, |run| length(run)), then)?;
+                }
+                if !here.outbound.is_empty() && !scene.past.had(&[Trouble::Valve, Trouble::Restart]) {
+                    check_room(scene)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Couriers {
+    fn note_late(&mut self, scene: Scene<'_>, id: &OutboundId) {
+        let run = scene.here().state(&id.run).filter(|_| !scene.past.had(&[Trouble::Valve]));
+        let run = run.filter(|run| wanted(run).all(|it| it.purpose != id.purpose));
+        self.late = run.map(|run| (scene.at, run.run.clone(), length(run)));
+    }
+}
+
+fn length(run: &MutableState) -> EventId {
+    EventId(run.next_event_id().0 + run.local.buffered.len() as i64)
+}
+
+fn check_room(scene: Scene<'_>) -> Verdict {
+    let mut under_way: BTreeMap<(NamespaceId, &str), usize> = BTreeMap::new();
+    for (id, request) in &scene.here().outbound {
+        let destination = match request {
+            Outbound::Start { operation, .. } | Outbound::Cancel { operation, .. } => &operation.endpoint,
+            Outbound::Callback { to, .. } => origin(&to.url),
+        };
+        *under_way.entry((id.run.workflow.namespace, destination)).or_default() += 1;
+    }
+    require(under_way.values().all(|count| *count <= MOST), "only so many go to one destination")?;
+    // A shard looks ten times a second for room that a run has not used.
+    for run in scene.decided().filter(|_| scene.is_calm(&[Trouble::Write], 200)) {
+        for request in wanted(run).filter(|request| request.due <= scene.stage.now) {
+            let is_full = under_way.get(&(run.run.workflow.namespace, request.destination)) == Some(&MOST);
+            let is_out = || scene.here().outbound.keys().any(|id| (&id.run, id.purpose) == (&run.run, request.purpose));
+            require(is_full || is_out(), "a request waits only for room")?;
+        }
+    }
+    Ok(())
+}
+
+const MOST: usize = 32;

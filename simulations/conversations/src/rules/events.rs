@@ -1,0 +1,136 @@
+//! What SDKs count on when they replay the events of a write: their order, their marks, and a task for those from outside.
+
+use proto::temporal::api::{
+    enums::v1::{EventType as Kind, TaskQueueKind},
+    failure::v1::failure::FailureInfo,
+    history::v1::{HistoryEvent, history_event::Attributes as E},
+};
+use replicator::{ids::EventId, time::Timestamp, workflow::MutableState};
+use simulations::checkers::{
+    is_ordinary,
+    verdict::{Verdict, require, same},
+};
+
+use super::{Moment, Rule, Scene, Trouble};
+
+pub(super) struct Events;
+
+impl Rule for Events {
+    fn promise(&self) -> &'static str {
+        "events are as SDKs expect them"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let Moment::Committed(transaction, before) = *moment else { return Ok(()) };
+        for (old, run) in scene.written(transaction, before) {
+            let is_on_same_branch =
+                old.is_none_or(|old| old.histories.current().branch == run.histories.current().branch);
+            if !is_on_same_branch || !scene.has_decided(transaction, &run.run) {
+                continue;
+            }
+            let news = Vec::from_iter(scene.events(run, old.map_or(EventId::FIRST, MutableState::next_event_id)));
+            news.iter().try_for_each(|event| check_event(scene, old, event))?;
+            if let Some(old) = old.filter(|_| is_ordinary(run)) {
+                check_flushed(old, &news)?;
+                check_task(scene, old, run, &news)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_event(scene: Scene<'_>, old: Option<&MutableState>, event: &HistoryEvent) -> Verdict {
+    same("whether an older SDK may skip it", event.worker_may_ignore, SKIPPED.contains(&event.event_type()))?;
+    let queue = match &event.attributes {
+        Some(E::WorkflowExecutionStartedEventAttributes(it)) => &it.task_queue,
+        Some(E::ActivityTaskScheduledEventAttributes(it)) => &it.task_queue,
+        // No SDK reads the events of a schedule.
+        Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(it))
+            if it.workflow_task_completed_event_id != 0 =>
+        {
+            &it.task_queue
+        }
+        Some(E::WorkflowExecutionContinuedAsNewEventAttributes(it)) => &it.task_queue,
+        Some(E::WorkflowExecutionCancelRequestedEventAttributes(it)) => {
+            return require(it.external_workflow_execution.is_none() || !it.identity.is_empty(), "it says who asks");
+        }
+        Some(E::ActivityTaskTimedOutEventAttributes(it)) if !scene.past.had(&[Trouble::Valve]) => {
+            let pending = old.and_then(|old| old.activities.table.get(&EventId(it.scheduled_event_id)));
+            let Some(pending) = pending.filter(|it| !it.is_closing && it.control.reset.is_none()) else {
+                return Ok(());
+            };
+            let Some(FailureInfo::TimeoutFailureInfo(told)) =
+                it.failure.as_ref().and_then(|it| it.failure_info.as_ref())
+            else {
+                return Err("a timeout has another failure".into());
+            };
+            let progress = pending.heartbeat.as_ref().and_then(|beat| beat.details.as_ref());
+            return same("the progress of an activity that timed out", told.last_heartbeat_details.as_ref(), progress);
+        }
+        _ => return Ok(()),
+    };
+    require(queue.as_ref().is_some_and(|it| it.kind() == TaskQueueKind::Normal), "its queue has a kind")
+}
+
+/// Of the events that have waited behind a workflow task, those that end something come last.
+fn check_flushed(old: &MutableState, news: &[&HistoryEvent]) -> Verdict {
+    let is_of_kind = |event: &HistoryEvent| event.event_type() == Kind::WorkflowExecutionSignaled || is_end(event);
+    let waited = Vec::from_iter(old.local.buffered.iter().filter(|event| is_of_kind(event)));
+    let has_waited = |event: &&&HistoryEvent| {
+        let is_signal = event.event_type() == Kind::WorkflowExecutionSignaled;
+        waited.iter().any(|it| it.event_type == event.event_type && (!is_signal || it.attributes == event.attributes))
+    };
+    let order = Vec::from_iter(news.iter().filter(has_waited).map(|event| is_end(event)));
+    require(order.len() != waited.len() || order.is_sorted(), "signals come before the ends that waited with them")
+}
+
+fn is_end(event: &HistoryEvent) -> bool {
+    let name = event.event_type().as_str_name().trim_start_matches("EVENT_TYPE_");
+    let subjects = ["ACTIVITY_TASK_", "CHILD_WORKFLOW_EXECUTION_", "NEXUS_OPERATION_"];
+    let end = subjects.into_iter().find_map(|subject| name.strip_prefix(subject));
+    matches!(end, Some("COMPLETED" | "FAILED" | "TIMED_OUT" | "CANCELED" | "TERMINATED"))
+}
+
+fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState, news: &[&HistoryEvent]) -> Verdict {
+    let (task, limits) = (run.workflow_task.pending.as_ref(), &scene.stage.settings.limits.usual);
+    if !run.is_open() || run.is_paused() || run.execution.backoff_pending {
+        return Ok(());
+    }
+    if let Some(last) = news.last().filter(|last| last.event_type() == Kind::WorkflowExecutionSignaled) {
+        require(task.is_some_and(|task| !task.is_speculative()), "a signal gets a task that peers know of")?;
+        // One event from outside may be beyond the limit.
+        let is_plain = old.local.buffered.is_empty() && old.next_event_id().0 <= limits.history_count.most + 1;
+        require(!is_plain || last.event_id <= limits.history_count.most + 1, "signals count one by one")?;
+    }
+    // A task that follows a completion at once goes on with the time of the one before it.
+    let Some(task) = task.filter(|task| task.is_recorded && old.next_event_id() <= task.scheduled) else {
+        return Ok(());
+    };
+    let completed = news.iter().find(|event| event.event_id == task.scheduled.0 - 1);
+    let follows = completed.is_some_and(|event| event.event_type() == Kind::WorkflowTaskCompleted);
+    let began = news.first().and_then(|event| event.event_time).map(Timestamp::from);
+    let was_idle = old.workflow_task.pending.is_none() && Some(old.workflow_task.last_completed_time) < began;
+    match old
+        .workflow_task
+        .pending
+        .as_ref()
+        .filter(|it| follows && it.is_recorded && !scene.past.had(&[Trouble::Valve]))
+    {
+        Some(before) => {
+            same("since when its worker has it", task.original_scheduled_time, before.original_scheduled_time)
+        }
+        None => require(
+            !was_idle || old.workflow_task.last_completed_time < task.original_scheduled_time,
+            "its time is new",
+        ),
+    }
+}
+
+/// An SDK that does not know these events can replay without them.
+const SKIPPED: [Kind; 5] = [
+    Kind::WorkflowExecutionOptionsUpdated,
+    Kind::WorkflowExecutionPaused,
+    Kind::WorkflowExecutionUnpaused,
+    Kind::NexusOperationCancelRequestCompleted,
+    Kind::NexusOperationCancelRequestFailed,
+];

@@ -1,0 +1,92 @@
+//! The reason that a refusal gives is true. A caller acts on it.
+
+use std::time::Duration;
+
+use prost::Message;
+use proto::temporal::api::{
+    command::v1::command::Attributes as C, common::v1::Memo,
+    workflowservice::v1::RespondWorkflowTaskCompletedRequest as Completion,
+};
+use replicator::{
+    io::{Call, Output, Reply},
+    workflow::MutableState,
+};
+use simulations::checkers::{
+    Exchange,
+    verdict::{Verdict, require, same},
+};
+
+use super::{Moment, Rule, Scene, Trouble, is_heartbeat};
+
+pub(super) struct Refusals;
+
+impl Rule for Refusals {
+    fn promise(&self) -> &'static str {
+        "a refusal gives a true reason"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Said(Output::Reply(_, reply)) if reply.is_err() => {
+                require(!says(reply, "from a backup") || scene.past.had(&[Trouble::Restore]), "a store was restored")?;
+                let runs = scene.here().states().count();
+                require(!says(reply, "runs followed") || LONGEST_CHAIN <= runs, "so many runs followed")
+            }
+            Moment::Answered(exchange) if exchange.is_alone => {
+                exchange.before.map_or(Ok(()), |before| check(exchange, before))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether a reply is a refusal with these words.
+pub(super) fn says(reply: &Reply, words: &str) -> bool {
+    reply.as_ref().is_err_and(|failure| format!("{failure:?}").contains(words))
+}
+
+fn check(exchange: &Exchange<'_>, before: &MutableState) -> Verdict {
+    let has_moved = exchange.after.is_some_and(|after| after.last_write_version() != before.last_write_version());
+    let changes_nothing = match exchange.call {
+        Call::Signal(it) => before.signals.requests.get(&it.request_id).is_some(),
+        Call::RequestCancel(_) => before.execution.cancel_requested.is_some(),
+        Call::View | Call::Describe => true,
+        Call::CompleteWorkflowTask(claim, completion) => {
+            let task = before.workflow_task.pending.as_ref().filter(|task| {
+                let start = task.started.as_ref().map(|start| (start.event, start.time));
+                (task.scheduled, task.attempt, task.version, start)
+                    == (claim.scheduled, claim.attempt, claim.version, Some((claim.started, claim.started_time)))
+            });
+            if let Some(task) = task.filter(|_| is_heartbeat(completion) && !has_moved) {
+                let is_overdue = LONGEST_HEARTBEAT < exchange.now.since(task.original_scheduled_time);
+                same("whether its time is over", says(exchange.reply, "task not found"), is_overdue)?;
+            }
+            return check_memo(exchange, before, completion);
+        }
+        _ => false,
+    };
+    require(
+        !changes_nothing || has_moved || !says(exchange.reply, "Workflow history "),
+        "the call would add to the run",
+    )
+}
+
+/// The whole memo counts, without the values that are replaced.
+fn check_memo(exchange: &Exchange<'_>, before: &MutableState, completion: &Completion) -> Verdict {
+    let (mut memo, most) = (Memo { fields: before.execution.memo.clone() }, exchange.setting.limits.memo);
+    let mut is_large = false;
+    for command in &completion.commands {
+        if let Some(C::ModifyWorkflowPropertiesCommandAttributes(it)) = &command.attributes {
+            memo.fields.extend(it.upserted_memo.clone().unwrap_or_default().fields);
+            is_large |= most < memo.encoded_len();
+            let bytes: usize = memo.fields.values().map(|value| value.data.len()).sum();
+            require(bytes <= most || exchange.reply.is_err(), "a memo that grows too large is refused")?;
+        }
+    }
+    require(is_large || !says(exchange.reply, "UpsertedMemo exceeds"), "the memo would be too large")
+}
+
+/// A reset brings along the inputs of so many runs.
+const LONGEST_CHAIN: usize = 200;
+/// For so long a worker may ask for more time.
+const LONGEST_HEARTBEAT: Duration = Duration::from_mins(30);

@@ -1,0 +1,111 @@
+//! A caller that asks again gets what it got the first time. What a first call asks for happens at once.
+
+use std::collections::BTreeSet;
+
+use replicator::{
+    ids::WorkflowKey,
+    io::{Call, Output, Response},
+    workflow::MutableState,
+};
+use simulations::checkers::{
+    Exchange,
+    verdict::{Verdict, require, same},
+};
+
+use super::{Moment, Rule, Scene, is_worked_on};
+
+#[derive(Default)]
+pub(super) struct Repeats {
+    /// The workflows whose callers were last told that they are paused.
+    paused: BTreeSet<(usize, WorkflowKey)>,
+    /// The polls that have got an activity.
+    polls: BTreeSet<String>,
+}
+
+impl Rule for Repeats {
+    fn promise(&self) -> &'static str {
+        "a call counts once, and at once"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Said(Output::Reply(id, reply)) if reply.is_ok() => {
+                let Some(request) = scene.past.asked.get(id).map(|asked| &asked.request) else { return Ok(()) };
+                let key = (scene.at, request.workflow.clone());
+                match &request.call {
+                    Call::Pause(_) => drop(self.paused.insert(key)),
+                    Call::Unpause(_) => drop(self.paused.remove(&key)),
+                    // Both may be in one write.
+                    Call::StartActivity { request_id, .. } if self.polls.insert(request_id.clone()) => {
+                        let run = scene.here().run(&request.workflow, request.run);
+                        let is_paused = self.paused.contains(&key) && run.is_some_and(|run| run.is_paused());
+                        require(!is_paused, "no attempt starts behind a pause")?;
+                    }
+                    _ => {}
+                }
+                Ok(())
+            }
+            Moment::Answered(exchange) if exchange.is_alone && exchange.reply.is_ok() => {
+                let Some(run) = exchange.current else { return Ok(()) };
+                match exchange.before.filter(|before| before.run == run.run) {
+                    Some(before) => check_later(exchange, before, run),
+                    None => check_first(exchange, run),
+                }
+            }
+            Moment::Committed(transaction, before) => {
+                let mut runs = scene.written(transaction, before);
+                runs.try_for_each(|(old, run)| old.map_or(Ok(()), |old| check_attempts(old, run)))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A run remembers the request that began it.
+fn check_first(exchange: &Exchange<'_>, run: &MutableState) -> Verdict {
+    let request = match exchange.call {
+        Call::CreateSchedule(it) => &it.request_id,
+        Call::StartActivityExecution(it) => &it.request_id,
+        Call::StartOperation(it) => &it.request_id,
+        _ => return Ok(()),
+    };
+    same("its request", &run.execution.start.request_id, request)
+}
+
+fn check_later(exchange: &Exchange<'_>, before: &MutableState, after: &MutableState) -> Verdict {
+    let is_same_version = before.last_write_version() == after.last_write_version();
+    match exchange.call {
+        Call::Start(it) if is_same_version && exchange.setting.is_surely_active => {
+            let start = before.workflow_task.pending.as_ref().and_then(|task| task.started.as_ref());
+            let has_task = !it.request_id.is_empty() && start.is_some_and(|start| start.request_id == it.request_id);
+            let is_eager = matches!(exchange.reply, Ok(Response::StartedEagerly(..)));
+            same("whether it gets the first task again", is_eager, has_task && it.request_eager_execution)
+        }
+        Call::SignalWithStart(_) if before.signals.count < after.signals.count && !is_worked_on(before) => {
+            require(after.workflow_task.pending.is_some() || after.is_paused(), "a signal ends the delay of a start")
+        }
+        Call::StartWorkflowTask { .. } if is_same_version => {
+            let task = before.workflow_task.pending.as_ref();
+            let is_unwritten = task.is_some_and(|task| 1 < task.attempt && task.scheduled == before.next_event_id());
+            require(!is_unwritten || before.next_event_id() == after.next_event_id(), "a repeated task has no events")
+        }
+        Call::PauseActivity(_) => before.activities.table.iter().try_for_each(|(id, old)| {
+            let new = after.activities.table.get(id).filter(|_| old.control.pause.is_some());
+            new.map_or(Ok(()), |new| same("an earlier pause", &new.control, &old.control))
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// An attempt keeps the poll that started it, whatever peers say of it.
+fn check_attempts(old: &MutableState, run: &MutableState) -> Verdict {
+    for (id, activity) in run.activities.table.iter().filter(|_| run.histories.all().len() == 1) {
+        let was = old.activities.table.get(id).filter(|was| was.attempt == activity.attempt);
+        if let Some((was, is)) = was.and_then(|was| was.started.as_ref()).zip(activity.started.as_ref())
+            && (was.time, was.version) == (is.time, is.version)
+        {
+            same("the request of an attempt", &is.request_id, &was.request_id)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! What callers are shown of a run's requests, pause, reset and task is what its history has. So is what became of its inputs.
+
+use std::collections::BTreeMap;
+
+use proto::temporal::api::{
+    enums::v1::EventType as Kind, history::v1::history_event::Attributes as E,
+    workflowservice::v1::DescribeWorkflowExecutionResponse as Description,
+};
+use replicator::{
+    divergence::{Input, Origin, Outcome},
+    ids::EventId,
+    io::{Call, Output, Report, Response},
+    workflow::MutableState,
+};
+use simulations::checkers::{
+    is_ordinary,
+    verdict::{Verdict, require, same},
+};
+
+use super::{Moment, Rule, Scene, Trouble};
+
+pub(super) struct Shown;
+
+impl Rule for Shown {
+    fn promise(&self) -> &'static str {
+        "callers are shown what a run has"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Answered(exchange) if exchange.is_alone => {
+                let Some(run) = exchange.after.filter(|run| is_ordinary(run)) else { return Ok(()) };
+                match (exchange.call, exchange.reply) {
+                    (_, Ok(Response::Described(told))) => check_description(scene, run, told),
+                    (_, Ok(Response::View(view))) => {
+                        let is_idle = run.is_paused() && run.workflow_task.pending.is_none();
+                        require(!is_idle || view.transient.is_empty(), "a paused run gets no task")
+                    }
+                    (Call::Fates(inputs), Ok(Response::Fates(fates))) => {
+                        exchange.current.map_or(Ok(()), |current| check_fates(scene, current, inputs, fates))
+                    }
+                    _ => Ok(()),
+                }
+            }
+            Moment::Said(Output::Report(report)) if !scene.past.touched(&["writes"]) => {
+                let Report::Reapplied { from, given, known, lost, .. } = &**report else { return Ok(()) };
+                let noted = scene.here().state(from).map(|run| run.local.fates.keys().count());
+                require(
+                    noted.is_none_or(|noted| 0 < noted || given + known + lost == 0),
+                    "it notes what became of inputs",
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_description(scene: Scene<'_>, run: &MutableState, told: &Description) -> Verdict {
+    let more = told.workflow_extended_info.clone().unwrap_or_default();
+    same("its reset", more.reset_run_id, run.local.reset_run.map(|run| run.to_string()).unwrap_or_default())?;
+    let (mut requests, mut pause) = (BTreeMap::new(), None);
+    for event in scene.events(run, EventId::FIRST).chain(&run.local.buffered) {
+        let is_written = 0 < event.event_id && event.event_id < run.next_event_id().0;
+        match &event.attributes {
+            Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) if !it.attached_request_id.is_empty() => {
+                requests.insert(&it.attached_request_id, (if is_written { event.event_id } else { 0 }, !is_written));
+            }
+            Some(E::WorkflowExecutionPausedEventAttributes(it)) => pause = Some((&it.identity, &it.reason)),
+            _ => {}
+        }
+    }
+    let joined = more.request_id_infos.iter().filter(|(_, it)| it.event_type() != Kind::WorkflowExecutionStarted);
+    same("the requests that joined it", joined.map(|(id, it)| (id, (it.event_id, it.buffered))).collect(), requests)?;
+    let shown = more.pause_info.as_ref().map(|it| (&it.identity, &it.reason));
+    same("who paused it", shown, pause.filter(|_| shown.is_some()))?;
+    // A task for updates is only in memory.
+    let Some(task) = run.workflow_task.pending.as_ref().filter(|task| !task.is_speculative()) else { return Ok(()) };
+    let times =
+        [Some(task.scheduled_time), Some(task.original_scheduled_time), task.started.as_ref().map(|it| it.time)];
+    same(
+        "its task",
+        told.pending_workflow_task
+            .map(|it| (it.attempt, [it.scheduled_time, it.original_scheduled_time, it.started_time])),
+        Some((task.attempt, times.map(|time| time.map(Into::into)))),
+    )
+}
+
+/// An input that the current run has, has a fate.
+fn check_fates(scene: Scene<'_>, current: &MutableState, inputs: &[Input], fates: &[Option<Outcome>]) -> Verdict {
+    let has = |input: &Input| {
+        scene.events(current, EventId::FIRST).any(|event| {
+            Origin::named_by(event) == Some(input.origin)
+                || matches!(&event.attributes, Some(E::WorkflowExecutionSignaledEventAttributes(it))
+                    if !it.request_id.is_empty() && it.request_id == input.request_id)
+        })
+    };
+    let is_sure = !scene.past.had(&[Trouble::Valve]);
+    require(
+        inputs.len() == fates.len()
+            && inputs.iter().zip(fates).all(|(input, fate)| fate.is_some() || !is_sure || !has(input)),
+        "operators see which inputs the winner has",
+    )
+}

@@ -1,0 +1,165 @@
+//! An update reaches a worker with the next task, and its caller hears what became of it. A run refuses one only for a reason.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::temporal::api::{
+    failure::v1::failure::FailureInfo,
+    history::v1::history_event::Attributes as E,
+    update::v1::{Outcome, outcome::Value},
+    workflowservice::v1::RespondWorkflowTaskCompletedRequest as Completion,
+};
+use replicator::{
+    ids::{EventId, RunId, WorkflowKey},
+    io::{Call, Failure, Output, Reply, Request, RequestId, Response, TaskClaim, UpdateOutcome},
+    workflow::MutableState,
+};
+use simulations::checkers::verdict::{Verdict, require, same};
+
+use super::{
+    Moment, Rule, Scene, Trouble, is_heartbeat, is_worked_on,
+    past::{Asked, named},
+    refusals::says,
+    task_of, update_of,
+};
+
+#[derive(Default)]
+pub(super) struct Updates {
+    workflows: BTreeMap<(usize, WorkflowKey), Workflow>,
+    /// The callers that have to be answered before everything settles, and whether with a refusal.
+    owed: BTreeMap<RequestId, bool>,
+    /// Whether a shard may have forgotten what only its memory had.
+    has_forgotten: bool,
+}
+
+#[derive(Default)]
+struct Workflow {
+    /// The updates that callers have sent, unless they heard of a rejection.
+    sent: BTreeSet<String>,
+    /// Those that went with the last task.
+    carried: BTreeSet<String>,
+    /// The run whose worker has tried to close it, and will try again.
+    closing: Option<RunId>,
+}
+
+impl Rule for Updates {
+    fn promise(&self) -> &'static str {
+        "an update gets its answer"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        match *moment {
+            Moment::Step("evict" | "doubt", _) | Moment::Restarted => self.has_forgotten = true,
+            Moment::Asked(id, request) => self.on_request(scene, id, request),
+            Moment::Said(Output::Reply(id, reply)) => {
+                require(self.owed.remove(id) != Some(true) || reply.is_err(), "none begins while its run closes")?;
+                scene.past.asked.get(id).map_or(Ok(()), |asked| self.on_reply(scene, asked, reply))?;
+            }
+            Moment::Committed(transaction, before) if !transaction.history.is_empty() => {
+                scene.written(transaction, before).try_for_each(|(_, run)| check_known(scene, run))?;
+            }
+            Moment::Settled => require(self.owed.is_empty(), "a caller is answered when its update is decided")?,
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Updates {
+    fn is_sure(&self, scene: Scene<'_>) -> bool {
+        !self.has_forgotten && !scene.past.had(&[Trouble::Valve, Trouble::Change, Trouble::Restore, Trouble::Setting])
+    }
+
+    fn on_request(&mut self, scene: Scene<'_>, id: RequestId, request: &Request) {
+        let (Some(update), is_sure) = (update_of(&request.call), self.is_sure(scene)) else { return };
+        let workflow = self.workflows.entry((scene.at, request.workflow.clone())).or_default();
+        let is_new = workflow.sent.insert(update.into()) && matches!(request.call, Call::Update(_));
+        let is_closing = scene.here().run(&request.workflow, named(request)).is_some_and(|run| workflow.closes(run));
+        self.owed.extend((is_sure && is_new && is_closing).then_some((id, true)));
+    }
+
+    fn on_reply(&mut self, scene: Scene<'_>, asked: &Asked, reply: &Reply) -> Verdict {
+        let (request, is_sure) = (&asked.request, self.is_sure(scene));
+        let Some(run) = scene.here().run(&request.workflow, named(request)) else { return Ok(()) };
+        let workflow = self.workflows.entry((scene.at, request.workflow.clone())).or_default();
+        if let Some(update) = update_of(&request.call) {
+            let is_at_once = is_sure && asked.commits == 0 && asked.time == scene.stage.now;
+            require(!is_at_once || !says(reply, "is closing") || workflow.closes(run), "its run is about to close")?;
+            workflow.on_answer(update, run, reply)?;
+        }
+        if let Call::CompleteWorkflowTask(claim, completion) = &request.call {
+            let waiting = scene.past.asked.iter().filter(|(_, it)| it.at == scene.at && is_sure);
+            let waiting = waiting.filter(|(_, it)| it.request.workflow == request.workflow);
+            let undecided = waiting.filter_map(|(id, it)| Some((*id, update_of(&it.request.call)?)));
+            let undecided = undecided.filter(|(_, update)| run.updates.table.get(&String::from(*update)).is_none());
+            let (carried, left): (Vec<_>, Vec<_>) = undecided.partition(|(_, it)| workflow.carried.contains(*it));
+            if workflow.on_completion(run, claim, completion, reply) {
+                self.owed.extend(carried.into_iter().map(|(id, _)| (id, false)));
+            }
+            let goes_on = run.is_open() && !run.is_paused() && run.execution.versioning.is_none();
+            let wants_next = completion.return_new_workflow_task && completion.deployment_options.is_none();
+            let has_none = matches!(reply, Ok(Response::WorkflowTaskCompleted { next: None, .. }));
+            require(!(goes_on && wants_next && has_none) || left.is_empty(), "a worker that asks gets the next one")?;
+        }
+        if let Some(task) = reply.as_ref().ok().and_then(task_of) {
+            workflow.carried = task.messages.iter().map(|message| message.protocol_instance_id.clone()).collect();
+        }
+        Ok(())
+    }
+}
+
+impl Workflow {
+    fn closes(&self, run: &MutableState) -> bool {
+        self.closing == Some(run.run.run) && is_worked_on(run)
+    }
+
+    fn on_answer(&mut self, update: &str, run: &MutableState, reply: &Reply) -> Verdict {
+        if says(reply, "concurrent in-flight") {
+            let all = BTreeSet::from_iter(self.sent.iter().chain(run.updates.open.values()));
+            let is_open = |id: &&&String| **id != update && run.updates.get(id).is_none_or(|it| !it.is_completed());
+            return require(MOST_OPEN <= all.iter().filter(is_open).count(), "its run has no room for it");
+        }
+        let Ok(Response::Updated(told)) = reply else { return Ok(()) };
+        if told.is_rejected {
+            self.sent.remove(update);
+        }
+        let Some(UpdateOutcome::Known(outcome)) = &told.outcome else { return Ok(()) };
+        let Outcome { value: Some(Value::Failure(failure)) } = &**outcome else { return Ok(()) };
+        let has_type = matches!(&failure.failure_info, Some(FailureInfo::ApplicationFailureInfo(it))
+            if it.non_retryable && !it.r#type.is_empty());
+        require(has_type || failure.source != "Server", "SDKs know a failure of the server by its type")
+    }
+
+    /// Answers whether the updates that went with the task are decided by that.
+    fn on_completion(&mut self, run: &MutableState, claim: &TaskClaim, completion: &Completion, reply: &Reply) -> bool {
+        match reply {
+            Ok(_) => self.closing = None,
+            Err(Failure::InvalidArgument(why)) if why.starts_with("UnhandledCommand") => {
+                self.closing = Some(run.run.run);
+            }
+            Err(Failure::InvalidArgument(why)) if claim.attempt == 1 && why.starts_with(char::is_uppercase) => {
+                self.closing = None;
+            }
+            Err(_) => return false,
+        }
+        self.carried.clear();
+        !is_heartbeat(completion)
+    }
+}
+
+/// A run knows each update by the last event that tells of it.
+fn check_known(scene: Scene<'_>, run: &MutableState) -> Verdict {
+    let events = scene.events(run, EventId::FIRST).filter_map(|event| {
+        let id = match event.attributes.as_ref()? {
+            E::WorkflowExecutionUpdateAdmittedEventAttributes(it) => &it.request.as_ref()?.meta.as_ref()?.update_id,
+            E::WorkflowExecutionUpdateAcceptedEventAttributes(it) => &it.protocol_instance_id,
+            E::WorkflowExecutionUpdateCompletedEventAttributes(it) => &it.meta.as_ref()?.update_id,
+            _ => return None,
+        };
+        Some((id, event.event_id))
+    });
+    let known: BTreeMap<_, _> = run.updates.table.iter().map(|(id, update)| (id, update.event.0)).collect();
+    same("its updates", known, events.collect())
+}
+
+/// So many updates of a run may be without an outcome.
+const MOST_OPEN: usize = 10;

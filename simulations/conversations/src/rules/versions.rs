@@ -1,0 +1,174 @@
+//! An operator can bind a run to a version of workers that polls its queue. A pinned run hears once of each newer version.
+#![allow(deprecated, reason = "callers still use the older fields of an override")]
+
+use proto::temporal::api::{
+    command::v1::command::Attributes as C,
+    deployment::v1::WorkerDeploymentVersion,
+    enums::v1::{TaskQueueType, VersioningBehavior as Behavior},
+    history::v1::history_event::Attributes as E,
+    workflow::v1::{VersioningOverride, WorkflowExecutionInfo, versioning_override::Override},
+};
+use replicator::{
+    ids::EventId,
+    io::{Call, Failure, Response},
+    routing::{Affinity, Routing, Version},
+    workflow::MutableState,
+};
+use simulations::checkers::{
+    Exchange, is_ordinary,
+    verdict::{Verdict, require, same},
+};
+
+use super::{Moment, Rule, Scene, Trouble, refusals::says};
+use crate::stage::FIRST;
+
+pub(super) struct Versions;
+
+impl Rule for Versions {
+    fn promise(&self) -> &'static str {
+        "a run is on the version that it should"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        // The stage has settings only for its first namespace.
+        let is_routed = |run: &&MutableState| is_ordinary(run) && run.run.workflow.namespace == FIRST;
+        match *moment {
+            Moment::Answered(exchange) if exchange.is_alone && exchange.setting.is_surely_active => {
+                let before = exchange.before.filter(is_routed).filter(|run| run.local.buffered.is_empty());
+                before.zip(exchange.after).map_or(Ok(()), |(before, after)| check_call(scene, exchange, before, after))
+            }
+            Moment::Committed(transaction, before) if !scene.past.had(&[Trouble::Valve]) => {
+                let own =
+                    scene.written(transaction, before).filter(|(_, run)| scene.has_decided(transaction, &run.run));
+                own.filter(|(_, run)| is_routed(run) && run.execution.versioning.is_some())
+                    .try_for_each(|(old, run)| check_news(scene, old, run))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn routing(scene: Scene<'_>) -> Routing {
+    Routing::new(scene.stage.settings.routing.clone())
+}
+
+/// The version that an override in the newest form names.
+fn named(given: &VersioningOverride) -> Option<&WorkerDeploymentVersion> {
+    match given.r#override.as_ref()? {
+        Override::Pinned(it) => it.version.as_ref(),
+        Override::OneTime(it) => it.target_deployment_version.as_ref(),
+        Override::AutoUpgrade(_) => None,
+    }
+}
+
+/// Whether an override that names a version is proper, and whether that version polls a queue.
+fn judge(scene: Scene<'_>, given: &VersioningOverride, queue: &str) -> Option<(bool, bool)> {
+    let version = named(given)?;
+    let has_behavior = !matches!(&given.r#override, Some(Override::Pinned(it)) if it.behavior == 0);
+    let has_names = !version.build_id.is_empty() && !version.deployment_name.is_empty();
+    let polls = routing(scene).polls(&version.into(), TaskQueueType::Workflow, queue);
+    Some((has_behavior && has_names && !version.deployment_name.contains([':', '.']), polls))
+}
+
+fn check_call(scene: Scene<'_>, exchange: &Exchange<'_>, before: &MutableState, after: &MutableState) -> Verdict {
+    let queue = before.execution.start.task_queue();
+    match (exchange.call, exchange.reply) {
+        (Call::UpdateOptions(wanted), reply) if before.is_open() && !says(reply, "upgrade it") => {
+            let is_whole = wanted.update_mask.as_ref().is_some_and(|mask| mask.paths == ["versioning_override"]);
+            let given = wanted.workflow_execution_options.as_ref().and_then(|it| it.versioning_override.as_ref());
+            let Some(given) = given.filter(|_| is_whole) else { return Ok(()) };
+            let Some((is_proper, polls)) = judge(scene, given, queue) else { return Ok(()) };
+            same("whether it is wrong", matches!(reply, Err(Failure::InvalidArgument(_))), !is_proper)?;
+            let Ok(Response::Options(told)) = reply else { return require(!is_proper || !polls, "it is taken") };
+            let is_same = overridden(before).and_then(named) == named(given);
+            require(polls || is_same, "its version polls")?;
+            same("its version", told.versioning_override.as_ref().and_then(named), named(given))
+        }
+        (Call::CompleteWorkflowTask(_, completion), reply) => {
+            let children = completion.commands.iter().filter_map(|command| match &command.attributes {
+                Some(C::StartChildWorkflowExecutionCommandAttributes(it)) => {
+                    Some((it, it.versioning_override.as_ref()?))
+                }
+                _ => None,
+            });
+            let mut has_unpolled = false;
+            for (child, given) in children {
+                let own = child.task_queue.as_ref().map(|it| it.name.as_str()).filter(|name| !name.is_empty());
+                let is_near = child.namespace.is_empty() || child.namespace == "shop";
+                has_unpolled |= is_near && judge(scene, given, own.unwrap_or(queue)).is_none_or(|(_, polls)| !polls);
+                let mut events = scene.events(after, before.next_event_id());
+                let is_kept = events.any(|event| {
+                    matches!(&event.attributes, Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(it))
+                        if it.workflow_id == child.workflow_id && it.versioning_override.is_some())
+                });
+                require(is_kept || reply.is_err(), "a child has its override")?;
+            }
+            require(has_unpolled || !says(reply, "has polled"), "no worker of a child's version polls")
+        }
+        (_, Ok(Response::Described(told))) => {
+            told.workflow_execution_info.as_ref().map_or(Ok(()), |info| check_shown(after, info))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn overridden(run: &MutableState) -> Option<&VersioningOverride> {
+    run.execution.versioning.as_ref()?.overridden.as_ref()
+}
+
+/// Older callers read the older fields.
+fn check_shown(run: &MutableState, info: &WorkflowExecutionInfo) -> Verdict {
+    let (has, told) =
+        (run.execution.versioning.clone().unwrap_or_default(), info.versioning_info.clone().unwrap_or_default());
+    let dotted = |it: Option<&WorkerDeploymentVersion>| {
+        it.map(|it| format!("{}.{}", it.deployment_name, it.build_id)).unwrap_or_default()
+    };
+    same(
+        "its version",
+        (told.behavior, &told.deployment_version, &told.version, &info.assigned_build_id),
+        (has.behavior, &has.version, &dotted(has.version.as_ref()), &has.build_id),
+    )?;
+    let counts = overridden(run).and_then(named).or(has.version.as_ref());
+    same("its deployment", &*info.worker_deployment_name, counts.map_or("", |it| &it.deployment_name))?;
+    let should = overridden(run).map(|given| {
+        let (behavior, pinned) = match given.r#override {
+            Some(Override::Pinned(_)) => (Behavior::Pinned, named(given)),
+            Some(Override::AutoUpgrade(_)) => (Behavior::AutoUpgrade, None),
+            _ => (Behavior::Unspecified, None),
+        };
+        VersioningOverride { behavior: behavior.into(), pinned_version: dotted(pinned), ..given.clone() }
+    });
+    same("its override", told.versioning_override, should)
+}
+
+fn check_news(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -> Verdict {
+    let (routing, start) = (routing(scene), &run.execution.start);
+    let Some(old) = old else {
+        let upgrade = start.attributes.inherited_auto_upgrade_info.as_ref();
+        let upgrade = upgrade.filter(|_| start.attributes.attempt == 1 && run.lineage.resets().is_empty());
+        return upgrade.map_or(Ok(()), |it| {
+            let deployment =
+                it.source_deployment_version.as_ref().and_then(|it| routing.deployment(&it.deployment_name));
+            let revision = deployment.and_then(|it| it.routing.as_ref()).map_or(0, |it| it.revision_number);
+            same("the revision that it inherits", it.source_deployment_revision_number, revision)
+        });
+    };
+    let starts = scene.events(run, EventId::FIRST).filter_map(|event| match &event.attributes {
+        Some(E::WorkflowTaskStartedEventAttributes(it)) => Some((event.event_id, it)),
+        _ => None,
+    });
+    let Some((id, last)) = starts.last().filter(|(id, _)| old.next_event_id().0 <= *id) else { return Ok(()) };
+    let has = run.execution.versioning.clone().unwrap_or_default();
+    // The task may have started long before it is written.
+    if id + 1 < run.next_event_id().0 {
+        return Ok(());
+    }
+    same("whether it has heard of a newer version", has.is_notified, last.target_worker_deployment_version_changed)?;
+    let workflow = run.run.workflow.workflow.as_str();
+    let target = routing.version_for(TaskQueueType::Workflow, start.task_queue(), workflow, &Affinity::Target);
+    let is_other = |version: Option<&WorkerDeploymentVersion>| version.map(Version::from) != target;
+    let declined = start.attributes.declined_target_version_upgrade.as_ref();
+    let is_behind = has.behavior() == Behavior::Pinned && has.overridden.is_none() && is_other(has.version.as_ref());
+    let is_news = declined.is_none_or(|it| is_other(it.deployment_version.as_ref()));
+    same("whether its worker is told so", last.target_worker_deployment_version_changed, is_behind && is_news)
+}
