@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use replicator::{
-    ids::{EventId, NamespaceId, RunKey},
+    ids::{NamespaceId, RunKey},
     io::{Delivery, Outbound, OutboundId, Output, Report},
     nexus::origin,
     workflow::{MutableState, nexus::wanted},
@@ -17,7 +17,7 @@ pub(super) struct Couriers {
     /// The requests that have got their last answer.
     answered: BTreeSet<(usize, OutboundId)>,
     /// A run that has just got an answer for which it no longer waits, and its length then.
-    late: Option<(usize, RunKey, EventId)>,
+    late: Option<(usize, RunKey, i64)>,
 }
 
 impl Rule for Couriers {
@@ -64,8 +64,8 @@ impl Couriers {
     }
 }
 
-fn length(run: &MutableState) -> EventId {
-    EventId(run.next_event_id().0 + run.local.buffered.len() as i64)
+fn length(run: &MutableState) -> i64 {
+    run.next_event_id().0 + run.local.buffered.len() as i64
 }
 
 fn check_room(scene: Scene<'_>) -> Verdict {
@@ -89,4 +89,5 @@ fn check_room(scene: Scene<'_>) -> Verdict {
     Ok(())
 }
 
+/// So many requests of a namespace to one destination may be under way.
 const MOST: usize = 32;

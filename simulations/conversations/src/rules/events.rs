@@ -5,7 +5,12 @@ use proto::temporal::api::{
     failure::v1::failure::FailureInfo,
     history::v1::{HistoryEvent, history_event::Attributes as E},
 };
-use replicator::{ids::EventId, time::Timestamp, workflow::MutableState};
+use replicator::{
+    divergence::Origin,
+    ids::EventId,
+    time::Timestamp,
+    workflow::{MutableState, workflow_task::WorkflowTask},
+};
 use simulations::checkers::{
     is_ordinary,
     verdict::{Verdict, require, same},
@@ -30,8 +35,11 @@ impl Rule for Events {
             }
             let news = Vec::from_iter(scene.events(run, old.map_or(EventId::FIRST, MutableState::next_event_id)));
             news.iter().try_for_each(|event| check_event(scene, old, event))?;
-            if let Some(old) = old.filter(|_| is_ordinary(run)) {
-                check_flushed(old, &news)?;
+            let Some(old) = old.filter(|_| is_ordinary(run)) else { continue };
+            check_flushed(old, &news)?;
+            if run.is_open() && !run.is_paused() && !run.execution.backoff_pending {
+                let signal = news.last().filter(|last| last.event_type() == Kind::WorkflowExecutionSignaled);
+                signal.map_or(Ok(()), |signal| check_signal(scene, old, run, signal))?;
                 check_task(scene, old, run, &news)?;
             }
         }
@@ -91,39 +99,29 @@ fn is_end(event: &HistoryEvent) -> bool {
     matches!(end, Some("COMPLETED" | "FAILED" | "TIMED_OUT" | "CANCELED" | "TERMINATED"))
 }
 
+/// A write ends with a signal.
+fn check_signal(scene: Scene<'_>, old: &MutableState, run: &MutableState, signal: &HistoryEvent) -> Verdict {
+    let has_task = run.workflow_task.pending.as_ref().is_some_and(|task| !task.is_speculative());
+    require(has_task, "a signal gets a task that peers know of")?;
+    // One event from outside may be beyond the limit. Inputs of a losing side come together, and count as one.
+    let most = scene.stage.settings.limits.usual.history_count.most + 1;
+    let is_plain = old.local.buffered.is_empty() && old.next_event_id().0 <= most;
+    require(!is_plain || Origin::named_by(signal).is_some() || signal.event_id <= most, "signals count one by one")
+}
+
+/// A worker may ask for more time only for a while. So a task that follows a completion at once goes on with that one's time.
 fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState, news: &[&HistoryEvent]) -> Verdict {
-    let (task, limits) = (run.workflow_task.pending.as_ref(), &scene.stage.settings.limits.usual);
-    if !run.is_open() || run.is_paused() || run.execution.backoff_pending {
-        return Ok(());
-    }
-    if let Some(last) = news.last().filter(|last| last.event_type() == Kind::WorkflowExecutionSignaled) {
-        require(task.is_some_and(|task| !task.is_speculative()), "a signal gets a task that peers know of")?;
-        // One event from outside may be beyond the limit.
-        let is_plain = old.local.buffered.is_empty() && old.next_event_id().0 <= limits.history_count.most + 1;
-        require(!is_plain || last.event_id <= limits.history_count.most + 1, "signals count one by one")?;
-    }
-    // A task that follows a completion at once goes on with the time of the one before it.
-    let Some(task) = task.filter(|task| task.is_recorded && old.next_event_id() <= task.scheduled) else {
-        return Ok(());
+    let is_new = |task: &&WorkflowTask| task.is_recorded && old.next_event_id() <= task.scheduled;
+    let Some(task) = run.workflow_task.pending.as_ref().filter(is_new) else { return Ok(()) };
+    let (since, completed) = (task.original_scheduled_time, old.workflow_task.last_completed_time);
+    let Some(before) = &old.workflow_task.pending else {
+        let began = news.first().and_then(|event| event.event_time).map(Timestamp::from);
+        return require(began <= Some(completed) || completed < since, "its time is new");
     };
-    let completed = news.iter().find(|event| event.event_id == task.scheduled.0 - 1);
-    let follows = completed.is_some_and(|event| event.event_type() == Kind::WorkflowTaskCompleted);
-    let began = news.first().and_then(|event| event.event_time).map(Timestamp::from);
-    let was_idle = old.workflow_task.pending.is_none() && Some(old.workflow_task.last_completed_time) < began;
-    match old
-        .workflow_task
-        .pending
-        .as_ref()
-        .filter(|it| follows && it.is_recorded && !scene.past.had(&[Trouble::Valve]))
-    {
-        Some(before) => {
-            same("since when its worker has it", task.original_scheduled_time, before.original_scheduled_time)
-        }
-        None => require(
-            !was_idle || old.workflow_task.last_completed_time < task.original_scheduled_time,
-            "its time is new",
-        ),
-    }
+    let last = news.iter().find(|event| event.event_id == task.scheduled.0 - 1);
+    let follows = last.is_some_and(|event| event.event_type() == Kind::WorkflowTaskCompleted);
+    let goes_on = follows && before.is_recorded && !scene.past.had(&[Trouble::Valve]);
+    require(!goes_on || since == before.original_scheduled_time, "its time goes on")
 }
 
 /// An SDK that does not know these events can replay without them.

@@ -145,7 +145,8 @@ fn check_wanted(scene: Scene<'_>, offer: &Dispatch) -> Verdict {
         // A task for updates is not stored. It follows the last event.
         _ => {
             let is_stored = run.workflow_task.pending.is_some() || scene.past.had(&[Trouble::Change]);
-            is_stored || !run.is_open() || run.is_paused() || offer.scheduled == run.next_event_id()
+            let is_done = !run.is_open() || offer.scheduled < run.workflow_task.last_completed;
+            is_stored || is_done || run.is_paused() || offer.scheduled == run.next_event_id()
         }
     };
     let is_over = run.execution.phase != Phase::Running && !scene.past.had(&[Trouble::Change]);

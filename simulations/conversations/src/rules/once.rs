@@ -95,6 +95,17 @@ fn is_stop(event: &HistoryEvent) -> bool {
     matches!(event.event_type(), Kind::WorkflowExecutionCancelRequested | Kind::WorkflowExecutionTerminated)
 }
 
+/// A namespace may have a closed run reset for inputs of a losing side. A request to terminate it is no reason.
+fn check_begun_again(scene: Scene<'_>, run: &MutableState) -> Verdict {
+    let why = run.lineage.begin(run.run.run).and_then(|reset| scene.events(run, reset.event).find_map(reason));
+    let mut given = all_events(scene, run).filter(|event| Origin::named_by(event).is_some());
+    let has_input = given.any(|event| event.event_type() != Kind::WorkflowExecutionTerminated);
+    require(
+        has_input || !why.is_some_and(|it| it.starts_with("inputs came")),
+        "a closed run is reset only for an input",
+    )
+}
+
 /// Why a workflow task has failed.
 fn reason(event: &HistoryEvent) -> Option<&str> {
     let Some(E::WorkflowTaskFailedEventAttributes(it)) = &event.attributes else { return None };
@@ -115,19 +126,9 @@ fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -
             _ => {}
         }
     }
-    let has_begun_again = old.is_none()
-        && run
-            .lineage
-            .begin(run.run.run)
-            .and_then(|reset| scene.events(run, reset.event).find_map(reason))
-            .is_some_and(|it| it.starts_with("inputs came"));
-    let is_new_input = |event: &&HistoryEvent| {
-        Origin::named_by(event).is_some() && event.event_type() != Kind::WorkflowExecutionTerminated
-    };
-    require(
-        !has_begun_again || all_events(scene, run).any(|it| is_new_input(&it)),
-        "a closed run is reset only for an input",
-    )?;
+    if old.is_none() {
+        check_begun_again(scene, run)?;
+    }
     // A reset gives inputs a second time.
     let Some(old) = old.filter(|_| scene.past.deleted.is_empty() && !scene.past.had(&[Trouble::Restore])) else {
         return Ok(());

@@ -260,7 +260,7 @@ fn check_last_attempt(scene: Scene<'_>, old: &MutableState, run: &MutableState) 
     let (now, has_timed_out) = (scene.stage.now, run.execution.status() == Status::TimedOut);
     if run.is_operation() {
         let [was, is] = [old, run].map(|run| run.describe_operation(now).info.unwrap_or_default());
-        let last = scene.events(run, old.next_event_id()).filter(|_| old.operations.open().next().is_some());
+        let last = scene.events(run, old.next_event_id()).filter(|_| run.execution.status() != Status::Terminated);
         require(last.flat_map(|event| &event.links).all(|link| is.links.contains(link)), "it has its handler's links")?;
         if has_timed_out || !was.operation_token.is_empty() {
             return same("its last failure", is.last_attempt_failure, was.last_attempt_failure);

@@ -35,8 +35,9 @@ pub(super) struct Updates {
 struct Workflow {
     /// The updates that callers have sent, unless they heard of a rejection.
     sent: BTreeSet<String>,
-    /// Those that went with the last task.
+    /// Those that a worker has, and the run of which it has them.
     carried: BTreeSet<String>,
+    run: Option<RunId>,
     /// The run whose worker has tried to close it, and will try again.
     closing: Option<RunId>,
 }
@@ -101,7 +102,10 @@ impl Updates {
             require(!(goes_on && wants_next && has_none) || left.is_empty(), "a worker that asks gets the next one")?;
         }
         if let Some(task) = reply.as_ref().ok().and_then(task_of) {
-            workflow.carried = task.messages.iter().map(|message| message.protocol_instance_id.clone()).collect();
+            if workflow.run.replace(task.view.run.run) != Some(task.view.run.run) {
+                workflow.carried.clear();
+            }
+            workflow.carried.extend(task.messages.iter().map(|message| message.protocol_instance_id.clone()));
         }
         Ok(())
     }
@@ -141,7 +145,7 @@ impl Workflow {
             }
             Err(_) => return false,
         }
-        self.carried.clear();
+        self.carried.retain(|_| is_heartbeat(completion));
         !is_heartbeat(completion)
     }
 }

@@ -94,7 +94,7 @@ fn check_call(scene: Scene<'_>, exchange: &Exchange<'_>, before: &MutableState, 
             let mut has_unpolled = false;
             for (child, given) in children {
                 let own = child.task_queue.as_ref().map(|it| it.name.as_str()).filter(|name| !name.is_empty());
-                let is_near = child.namespace.is_empty() || child.namespace == "shop";
+                let is_near = child.namespace.is_empty() || child.namespace == scene.here().records[&FIRST].name;
                 has_unpolled |= is_near && judge(scene, given, own.unwrap_or(queue)).is_none_or(|(_, polls)| !polls);
                 let mut events = scene.events(after, before.next_event_id());
                 let is_kept = events.any(|event| {
