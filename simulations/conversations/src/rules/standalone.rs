@@ -57,7 +57,8 @@ impl Rule for Standalone {
             Moment::Committed(transaction, before) => {
                 for (old, run) in scene.written(transaction, before) {
                     self.check_run(scene, run)?;
-                    let is_one_change = !scene.past.had(&[Trouble::Valve]) && scene.has_decided(transaction, &run.run);
+                    let is_one_change =
+                        !scene.past.had(&[Trouble::Valve, Trouble::Change]) && scene.has_decided(transaction, &run.run);
                     if let Some(old) = old.filter(|old| is_one_change && old.is_open() && !run.is_open()) {
                         check_last_attempt(scene, old, run)?;
                     }

@@ -64,8 +64,9 @@ impl Rule for Waiting {
 impl Waiting {
     fn on_answer(&mut self, scene: Scene<'_>, request: &Request, answer: &Response) -> Verdict {
         let key = (scene.at, request.workflow.clone());
-        if matches!(request.call, Call::CompleteWorkflowTask(..) | Call::FailWorkflowTask(..)) {
-            self.taken.remove(&key);
+        if let Call::CompleteWorkflowTask(claim, _) | Call::FailWorkflowTask(claim, _) = &request.call {
+            // The answer may have waited for a partner until a worker had the next task.
+            self.taken.retain(|of, task| *of != key || task != claim);
             let asks_for_time =
                 matches!(&request.call, Call::CompleteWorkflowTask(_, it) if it.force_create_new_workflow_task);
             _ = if asks_for_time { self.busy.insert(key.clone()) } else { self.busy.remove(&key) };
