@@ -154,7 +154,10 @@ impl ReplicationEndpoint for Endpoint {
             Err(_) => events.start,
         };
         let items = items(&branch.versions);
-        let meridian = Some(HistoryExtension { start_request_id: view.start_request_id.clone() });
+        let meridian = Some(HistoryExtension {
+            start_request_id: view.start_request_id.clone(),
+            reset_request_id: view.reset_request_id.clone(),
+        });
         let on_branch = RunView { histories: single(&branch), ..view };
         let page = self.history.events(&on_branch, first, events.end, page_size).await.map_err(status)?;
         let nodes = page.batches.iter().map(|batch| {

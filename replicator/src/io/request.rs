@@ -430,6 +430,8 @@ pub struct RunView {
     pub first_run: RunId,
     /// Request that started it.
     pub start_request_id: String,
+    /// Request that made it by a reset; else empty.
+    pub reset_request_id: String,
     /// Whether it runs.
     pub is_open: bool,
     /// Public status.

@@ -4,7 +4,7 @@ use alloc::{boxed::Box, string::String, string::ToString, vec::Vec};
 use core::time::Duration;
 
 use proto::{
-    meridian::replication::v1::AckExtension,
+    meridian::replication::v1::{AckExtension, HistoryExtension},
     temporal::server::api::{adminservice::v1::GetWorkflowExecutionRawHistoryV2Response, replication::v1 as wire},
 };
 
@@ -341,8 +341,16 @@ fn read(history: &GetWorkflowExecutionRawHistoryV2Response) -> Result<IncomingHi
     let items = history.version_history.as_ref().map(|history| history.items.as_slice()).unwrap_or_default();
     let versions = incoming::versions(items)?;
     let batches = incoming::batches(history.history_batches.iter(), &versions)?;
-    let start_request_id = history.meridian.as_ref().map(|ours| ours.start_request_id.clone()).unwrap_or_default();
-    Ok(IncomingHistory { versions, batches, start_request_id, digest: None, new_run: None, base: None })
+    let HistoryExtension { start_request_id, reset_request_id } = history.meridian.clone().unwrap_or_default();
+    Ok(IncomingHistory {
+        versions,
+        batches,
+        start_request_id,
+        reset_request_id,
+        digest: None,
+        new_run: None,
+        base: None,
+    })
 }
 
 /// Acknowledgements only bound what a source keeps, so they wait for one another a little.

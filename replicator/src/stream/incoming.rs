@@ -75,6 +75,8 @@ pub struct IncomingHistory {
     pub batches: Vec<HistoryBatch>,
     /// Request that started the run. A peer that knows of it sends it with the first batch.
     pub start_request_id: String,
+    /// Request that made the run by a reset. It comes with the first batch, too.
+    pub reset_request_id: String,
     /// Digest of the run afterwards, if the peer sends it.
     pub digest: Option<u64>,
     /// The run that was started in the same transaction.
@@ -208,6 +210,7 @@ impl From<IncomingRun> for IncomingHistory {
             versions: VersionHistory::new(end(&new.batch)),
             batches: vec![new.batch],
             start_request_id: new.start_request_id,
+            reset_request_id: String::new(),
             digest: new.digest,
             new_run: None,
             base: None,
@@ -266,7 +269,7 @@ fn history_task(
             let base = Base {
                 run: RunId::parse(&info.run_id).map_err(|_| Malformed("base_execution_info.run_id"))?,
                 last: VersionHistoryItem { event_id, version },
-                request_id: extension.reset_request_id,
+                request_id: extension.reset_request_id.clone(),
             };
             // The base may come with every task of such a run. It matters only with the first.
             let before = batches[0].first().previous();
@@ -278,6 +281,7 @@ fn history_task(
         batches,
         base,
         start_request_id: extension.start_request_id,
+        reset_request_id: extension.reset_request_id,
         digest: digest(&extension.state_digest),
         new_run,
     };

@@ -72,6 +72,7 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
         ReplicationTask::History(stretch) => {
             let batch = &stretch.batch;
             extension.start_request_id = batch.start_request_id.clone();
+            extension.reset_request_id = batch.reset_request_id.clone();
             extension.state_digest = digest(batch);
             let (new_run_id, new_run_events) = match (&stretch.new_run, &row.new_run_events) {
                 (Some((run, new)), Some(events)) => {

@@ -313,7 +313,7 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
             return Ok(unheard);
         }
         match base {
-            None => begin(draft, id, batches, &history.start_request_id)?,
+            None => begin(draft, id, batches, &history.start_request_id, &history.reset_request_id)?,
             Some((_, stretch)) if !draft.read.contains_key(&stretch) => return Ok(Received::Needs(stretch)),
             Some((branch, stretch)) => begin_reset(draft, id, history, branch, &stretch)?,
         }
@@ -461,7 +461,7 @@ fn flush(draft: &mut Draft<'_>, id: RunId) -> bool {
 fn begin_next(draft: &mut Draft<'_>, before: RunId, new: Option<&IncomingRun>) -> Result<bool, String> {
     let Some(new) = new else { return Ok(false) };
     let current = *draft.current;
-    begin(draft, new.run, core::slice::from_ref(&new.batch), &new.start_request_id)?;
+    begin(draft, new.run, core::slice::from_ref(&new.batch), &new.start_request_id, "")?;
     if current.is_none() {
         draft.carry_over(Some(before), new.run, false);
     }
@@ -504,13 +504,14 @@ fn begin_reset(
     Ok(())
 }
 
-/// A run that is not here yet, from its first events.
-fn begin(draft: &mut Draft<'_>, id: RunId, batches: &[HistoryBatch], request_id: &str) -> Result<(), String> {
+/// A run that is not here yet, from its first events and the ids of the requests that made it.
+fn begin(draft: &mut Draft<'_>, id: RunId, batches: &[HistoryBatch], start: &str, reset: &str) -> Result<(), String> {
     let key = RunKey { workflow: draft.key.clone(), run: id };
     let branch = Branch::root(id, draft.entropy);
     let (first, rest) = batches.split_first().ok_or("no events were told")?;
-    let run = Run::received(key, branch, request_id.into(), first.clone());
+    let run = Run::received(key, branch, start.into(), first.clone());
     let mut run = run.map_err(|error| format!("{error}"))?;
+    run.state.reset_request_id = reset.into();
     resolution::extend(&mut run, rest)?;
     placement::create(draft, id, run);
     Ok(())

@@ -98,6 +98,7 @@ fn history_tasks(
             first: first.first(),
             next: last.last().next(),
             start_request_id: if begins { state.execution.start.request_id.clone() } else { Default::default() },
+            reset_request_id: if begins { state.reset_request_id.clone() } else { Default::default() },
             digest: digest.filter(|_| rest.is_empty()),
         };
         let stretch = HistoryStretch { written: now, batch, new_run: None, base: None, to: Some(key.cluster) };

@@ -203,6 +203,8 @@ pub struct WrittenBatch {
     pub next: EventId,
     /// Request that started the run. Only the first batch has it; else empty.
     pub start_request_id: String,
+    /// Request that made the run by a reset. Only the first batch of a full resend has it; else the base has it.
+    pub reset_request_id: String,
     /// Digest of the run's state after the transaction
     /// ([`MutableState::digest`](crate::workflow::MutableState::digest)), for the peer to compare. Only the last task
     /// of a transaction has it.

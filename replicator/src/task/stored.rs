@@ -259,6 +259,7 @@ fn batch_to_wire(batch: &WrittenBatch) -> wire::WrittenBatch {
         first: batch.first.0,
         next: batch.next.0,
         start_request_id: batch.start_request_id.clone(),
+        reset_request_id: batch.reset_request_id.clone(),
         digest: batch.digest,
     }
 }
@@ -273,6 +274,7 @@ fn batch_from_wire(batch: Option<wire::WrittenBatch>) -> Result<WrittenBatch, Ma
         first: EventId(batch.first),
         next: EventId(batch.next),
         start_request_id: batch.start_request_id,
+        reset_request_id: batch.reset_request_id,
         digest: batch.digest,
     })
 }
@@ -306,6 +308,7 @@ mod tests {
             first: EventId(4),
             next: EventId(9),
             start_request_id: "request".into(),
+            reset_request_id: "first reset".into(),
             digest: Some(u64::MAX),
         };
         let stretch = |new_run| HistoryStretch { written, batch: batch.clone(), new_run, base: None, to: None };

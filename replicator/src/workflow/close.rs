@@ -326,6 +326,7 @@ fn written(state: &MutableState, batch: &HistoryBatch, digest: Option<u64>) -> W
         first: batch.first(),
         next: batch.last().next(),
         start_request_id: if begins { state.execution.start.request_id.clone() } else { String::new() },
+        reset_request_id: String::new(),
         digest,
     }
 }

@@ -224,7 +224,10 @@ pub fn peer_history(
     Loaded::PeerHistory(Box::new(admin::GetWorkflowExecutionRawHistoryV2Response {
         history_batches: store.history(branch, events.start, events.end).into_iter().map(blob).collect(),
         version_history: Some(history::VersionHistory { branch_token: branch.token(), items: items(versions) }),
-        meridian: Some(HistoryExtension { start_request_id: view.start_request_id.clone() }),
+        meridian: Some(HistoryExtension {
+            start_request_id: view.start_request_id.clone(),
+            reset_request_id: view.reset_request_id.clone(),
+        }),
         ..Default::default()
     }))
 }

@@ -271,6 +271,7 @@ pub async fn a_backlog_comes_with_its_events(fixture: &dyn Fixture) {
         first: EventId(first),
         next: EventId(next),
         start_request_id: String::new(),
+        reset_request_id: String::new(),
         digest: Some(5),
     };
     let told = |id: i64, batch, new_run| {

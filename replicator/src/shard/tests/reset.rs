@@ -214,6 +214,7 @@ fn a_peer_without_the_base_fetches_the_new_run() {
     of_new.iter().for_each(|wire| world.deliver(wire));
     assert_eq!(world.fetches, ["-..-"]);
     assert_eq!((world.phase(B, new), world.signals(B, new)), ("running".into(), "one two~".into()));
+    assert_eq!(world.state(B, new).reset_request_id, world.state(A, new).reset_request_id);
     rest.iter().for_each(|wire| world.deliver(wire));
     world.deliver_all();
     assert_eq!((world.phase(B, run), world.phase(B, new)), ("terminated".into(), "running".into()));

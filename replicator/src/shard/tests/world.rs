@@ -316,7 +316,10 @@ impl World {
                 items: items(&branch.versions),
                 ..history::VersionHistory::default()
             }),
-            meridian: Some(HistoryExtension { start_request_id: state.execution.start.request_id.clone() }),
+            meridian: Some(HistoryExtension {
+                start_request_id: state.execution.start.request_id.clone(),
+                reset_request_id: state.reset_request_id.clone(),
+            }),
             ..GetWorkflowExecutionRawHistoryV2Response::default()
         }))
     }

@@ -49,8 +49,6 @@ pub(crate) enum Trouble {
     Loss,
     /// A cluster asks a peer for events of a run that the peer has removed.
     Gone,
-    /// A cluster fetches events, or reads runs for a full resend.
-    Detour,
 }
 
 #[derive(Default)]
@@ -129,9 +127,6 @@ impl Past {
         let is_cut = (0..stage.clusters.len()).any(|one| stage.peers(one).len() + 1 < stage.clusters.len());
         if let Moment::Committed(transaction, _) = moment {
             self.removed.extend(transaction.removed().map(|run| (at, run.run)));
-        }
-        if let Moment::Said(Output::Load(_, Load::PeerHistory { .. } | Load::Runs { .. })) = moment {
-            self.last.insert(Trouble::Detour, now);
         }
         let trouble = match moment {
             Moment::Said(Output::Load(_, Load::PeerHistory { from, run, .. })) => {

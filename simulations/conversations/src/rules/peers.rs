@@ -17,7 +17,7 @@ use simulations::{
 
 use super::{
     Moment, Rule, Scene,
-    Trouble::{Change, Cut, Detour, Hearsay, Restart, Restore, Setting, Valve, Write},
+    Trouble::{Change, Cut, Hearsay, Restart, Restore, Setting, Valve, Write},
 };
 
 #[derive(Default)]
@@ -176,10 +176,7 @@ fn check_level(scene: Scene<'_>) -> Verdict {
             if ours.local.buffered.is_empty() && theirs.local.buffered.is_empty() {
                 same("its events", &theirs.histories.current().versions, &ours.histories.current().versions)?;
                 same("what they hold", content(theirs), content(ours))?;
-                // A run that comes whole lacks it. `docs/supported.md` lists that limit.
-                if !scene.past.had(&[Detour]) {
-                    same("the request of its reset", &theirs.reset_request_id, &ours.reset_request_id)?;
-                }
+                same("the request of its reset", &theirs.reset_request_id, &ours.reset_request_id)?;
                 // An attempt whose end lost a conflict is begun again. Until then the standby still has its start.
                 let may_differ = scene.past.had(&[Cut]) && scene.past.had(&[Hearsay]);
                 if !may_differ {

@@ -140,8 +140,8 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             )?;
             same(
                 "its chain",
-                (view.first_run, &view.start_request_id),
-                (after.execution.start.first_run, &after.execution.start.request_id),
+                (view.first_run, &view.start_request_id, &view.reset_request_id),
+                (after.execution.start.first_run, &after.execution.start.request_id, &after.reset_request_id),
             )?;
             require(close.is_none_or(|close| view.last_batch == close.batch), "it says where its last batch begins")
         }
