@@ -83,7 +83,7 @@ impl MutableState {
 
     /// Whether a build with an id or a checksum has completed its first task with this event or a later one. Any new build
     /// counts when there are so many that it may have pushed out an older one.
-    pub(super) fn names_build_since(&self, event: EventId) -> bool {
+    pub(super) fn has_new_build_since(&self, event: EventId) -> bool {
         let mut new = self.execution.builds.iter().rev().take_while(|build| event <= build.event);
         let is_full = self.execution.builds.len() == MOST_BUILDS;
         new.any(|build| is_full || !(build.id.is_empty() && build.checksum.is_empty()))

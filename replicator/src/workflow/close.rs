@@ -255,10 +255,8 @@ impl Closed {
         run.stored.note(&change);
         self.runs.push(RunWrite { run: state.run.clone(), expected, change });
         let pauses_changed = core::mem::take(&mut state.activities.pauses_changed);
-        let versioning = state.execution.versioning.as_ref().zip(changes.batches.first());
-        let version_changed = versioning.is_some_and(|(versioning, batch)| batch.first().0 <= versioning.changed);
-        let has_new_build = changes.batches.first().is_some_and(|batch| state.names_build_since(batch.first()));
-        if changes.created || changes.visibility || pauses_changed || version_changed || has_new_build {
+        let has_news = changes.batches.first().is_some_and(|batch| state.has_news_for_lists_since(batch.first()));
+        if changes.created || changes.visibility || pauses_changed || has_news {
             self.visibility.push(state.visibility());
         }
         self.notifications.push(Notification {

@@ -13,6 +13,7 @@ use proto::temporal::api::common::v1::{Memo, SearchAttributes, WorkflowExecution
 
 use super::MutableState;
 use crate::{
+    ids::EventId,
     io::{VisibilityRecord, VisibilityWrite},
     search::value::keywords,
 };
@@ -45,6 +46,14 @@ impl MutableState {
         }
         self.execution.mark_version(&mut fields);
         SearchAttributes { indexed_fields: fields }
+    }
+
+    /// Whether this event or a later one changed the run's version of workers, its builds or its start time. A peer may get
+    /// the event that records a reset later than the shared ones.
+    pub(super) fn has_news_for_lists_since(&self, event: EventId) -> bool {
+        self.execution.versioning.as_ref().is_some_and(|versioning| event.0 <= versioning.changed)
+            || self.has_new_build_since(event)
+            || self.lineage.begin(self.run.run).is_some_and(|reset| event <= reset.event)
     }
 
     /// The run's record, as of now. Sizes are known once the run closed.
