@@ -61,7 +61,8 @@ pub fn update(draft: &mut Draft<'_>, id: RunId, rebuilt: bool) {
     let outlives = run.state.is_open() && draft.buried.is_some_and(|buried| buried <= clock.version);
     match policy::update(rebuilt, outlives, clock, current(draft, id)) {
         Update::InVacantPlace => become_current(draft, id, false),
-        Update::AsCurrent | Update::ConflictResolveAsCurrent => {}
+        Update::AsCurrent => {}
+        Update::ConflictResolveAsCurrent => forget_loss(draft, id),
         Update::AsZombie | Update::ConflictResolveAsZombie | Update::AsZombieAlone => become_zombie(draft, id),
         Update::SuppressCurrentAndAsCurrent => {
             let open = current(draft, id).is_some_and(|current| current.is_open);
@@ -281,6 +282,16 @@ fn revive(run: &mut Run) {
     if run.state.local.owed.lost {
         run.state.lose(false);
         run.changes.changed = true;
+    }
+}
+
+/// The current run was ended for one that was removed, but another cluster went on with it. So it has not lost after all.
+fn forget_loss(draft: &mut Draft<'_>, id: RunId) {
+    if let Some(run) = draft.runs.get_mut(&id)
+        && run.state.local.owed.lost
+        && run.state.execution.close().is_none_or(|close| !close.lost)
+    {
+        revive(run);
     }
 }
 
