@@ -109,6 +109,8 @@ pub struct World {
     lost_runs: BTreeSet<RunId>,
     /// Until when a worker may have a workflow task of each run.
     busy_until: BTreeMap<RunId, Timestamp>,
+    /// When each run was last seen paused.
+    seen_paused: BTreeMap<RunId, Timestamp>,
     next_id: u64,
     at_this_moment: u64,
     trace: Trace,
@@ -333,6 +335,7 @@ impl World {
             is_calm: false,
             lost_runs: BTreeSet::new(),
             busy_until: BTreeMap::new(),
+            seen_paused: BTreeMap::new(),
             next_id: 0,
             at_this_moment: 0,
             trace: Trace::new(BEGIN, keeps_lines),

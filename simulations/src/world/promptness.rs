@@ -16,6 +16,10 @@ use crate::{checkers::Finding, trace::name};
 impl World {
     /// Look at all clusters, and change nothing.
     pub(super) fn inspect(&mut self) {
+        if self.must_be_prompt() {
+            let paused = self.clusters.iter().flat_map(|here| &here.states).filter(|(_, state)| state.is_paused());
+            self.seen_paused.extend(paused.map(|(run, _)| (run.run, self.now)));
+        }
         if self.must_be_prompt()
             && let Some(finding) = self.late_answer().or_else(|| self.late_timer()).or_else(|| self.late_peer())
         {
@@ -64,13 +68,15 @@ impl World {
             // The archive refuses even here.
             let mut timers =
                 tasks.filter(|task| matches!(task.kind, TaskKind::Timer(timer) if timer != TimerTask::Archive));
-            // A reset brings back timers whose time has passed.
+            // A reset brings back timers whose time has passed. So does the end of a pause, for the delay of a start.
             let reset = |run: &RunKey| Some(self.clusters[tenant.active].states.get(run)?.lineage.begin(run.run)?.time);
             let late = timers.find(|task| {
                 let is_past = |time| SOON < self.now.since(time);
                 task.run.workflow.namespace == tenant.id
                     && is_past(task.key.fire_time)
                     && reset(&task.run).is_none_or(is_past)
+                    && (task.kind != TaskKind::Timer(TimerTask::WorkflowBackoff)
+                        || self.seen_paused.get(&task.run.run).copied().is_none_or(is_past))
             })?;
             Some(Finding::of(&late.run, format!("{:?} is overdue in {}", late.kind, name(tenant.active))))
         })
