@@ -56,7 +56,7 @@ pub(crate) struct Past {
     last: BTreeMap<Trouble, Timestamp>,
     pub(super) asked: BTreeMap<RequestId, Asked>,
     /// The workflows of which a caller has deleted a run.
-    pub(super) deleted: BTreeSet<WorkflowKey>,
+    pub(crate) deleted: BTreeSet<WorkflowKey>,
     /// The runs that each cluster has removed.
     removed: BTreeSet<(usize, RunId)>,
     /// The clusters whose store was restored.
