@@ -59,10 +59,17 @@ impl Rule for Kept {
     }
 }
 
-/// Whether a signal or a request to stop names a run that is over. It may be known already, and then causes no event.
+/// Whether a call may be known already, and then causes no event: a signal or a request to stop for a run that is over, or a
+/// reset whose request has made the current run before.
 fn is_repeated(exchange: &Exchange<'_>) -> bool {
-    matches!(exchange.call, Call::Signal(_) | Call::RequestCancel(_))
-        && exchange.before.is_some_and(|run| !run.is_open())
+    match exchange.call {
+        Call::Signal(_) | Call::RequestCancel(_) => exchange.before.is_some_and(|run| !run.is_open()),
+        Call::Reset(it) => {
+            let [before, after] = [exchange.before, exchange.after].map(|run| run.map(|run| run.local.reset_run));
+            before == after && exchange.current.is_some_and(|run| run.reset_request_id == it.request_id)
+        }
+        _ => false,
+    }
 }
 
 /// A call, and the events that it has caused.

@@ -139,10 +139,11 @@ impl<'a> Exchange<'a> {
             is_long &= !is_plain || limits.history_count.most < count;
         }
         let closes = matches!(self.call, Call::CompleteWorkflowTask(_, all) if all.commands.last().is_some_and(commands::closes));
-        // An answer to a task that is over closes nothing.
+        // An answer to a task that is over closes nothing. A failover ends the task.
         let has_seen_all = self.before.is_some_and(|before| {
             before.local.buffered.is_empty()
                 && before.workflow_task.pending.as_ref().is_some_and(|it| it.started.is_some())
+                && before.last_write_version() == after.last_write_version()
         });
         require(!closes || !has_seen_all, "a run may close beyond its limits")?;
         require(
