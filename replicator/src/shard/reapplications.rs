@@ -1,6 +1,9 @@
 //! Inputs of losing branches, which the winner still has to get.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use core::time::Duration;
 
 use super::{Shard, loading::REST};
@@ -47,6 +50,12 @@ impl Reapplications {
         false
     }
 
+    /// Forget the wait of each workflow that has none of these tasks: its run was removed with what it owed.
+    fn keep_only(&mut self, owed: &[HistoryTask]) {
+        let owing: BTreeSet<&WorkflowKey> = owed.iter().map(|task| &task.run.workflow).collect();
+        self.behind.retain(|workflow, _| owing.contains(workflow));
+    }
+
     /// The full resend has ended. Answers whether anything may have waited for that.
     pub(super) fn on_resent(&mut self, namespace: NamespaceId) -> bool {
         self.until.remove(&namespace).is_some()
@@ -74,7 +83,9 @@ impl Shard {
     /// Look again at all inputs of losing branches that are still to be applied.
     pub(super) fn reapply_all(&mut self, now: Timestamp) {
         let owed = self.queues.transfers().filter(|task| task.kind == TaskKind::Transfer(TransferTask::Reapply));
-        for task in owed.cloned().collect::<Vec<_>>() {
+        let owed: Vec<HistoryTask> = owed.cloned().collect();
+        self.reapplications.keep_only(&owed);
+        for task in owed {
             self.offer(now, task);
         }
     }
@@ -82,3 +93,19 @@ impl Shard {
 
 /// How long inputs of losing branches wait.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::entropy::Entropy;
+
+    #[test]
+    fn a_workflow_that_owed_nothing_in_between_waits_anew() {
+        let workflow = WorkflowKey { namespace: NamespaceId(Entropy::new(1).uuid()), workflow: "order".into() };
+        let (mut waits, later) = (Reapplications::default(), Timestamp::ZERO + PATIENCE);
+        assert!(waits.wait_behind(Timestamp::ZERO, &workflow, true));
+        assert!(!waits.wait_behind(later, &workflow, true));
+        waits.keep_only(&[]);
+        assert!(waits.wait_behind(later, &workflow, true));
+    }
+}
