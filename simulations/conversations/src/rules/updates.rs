@@ -99,7 +99,10 @@ impl Updates {
             let goes_on = run.is_open() && !run.is_paused() && run.execution.versioning.is_none();
             let wants_next = completion.return_new_workflow_task && completion.deployment_options.is_none();
             let has_none = matches!(reply, Ok(Response::WorkflowTaskCompleted { next: None, .. }));
-            require(!(goes_on && wants_next && has_none) || left.is_empty(), "a worker that asks gets the next one")?;
+            // A worker may reject an update that it was not sent.
+            let is_answered = |update: &str| completion.messages.iter().any(|it| it.protocol_instance_id == update);
+            let is_done = left.iter().all(|(_, update)| is_answered(update));
+            require(!(goes_on && wants_next && has_none) || is_done, "a worker that asks gets the next one")?;
         }
         if let Some(task) = reply.as_ref().ok().and_then(task_of) {
             if workflow.run.replace(task.view.run.run) != Some(task.view.run.run) {
