@@ -78,7 +78,10 @@ impl Shard {
             let acked = TaskId(reader.acked_task_id);
             // The peer may have connected before the record was read, when nothing was known of it.
             let source = self.sources.entry(key).or_insert_with(|| Source::new(key, acked));
-            source.acked = source.acked.max(acked);
+            if source.acked < acked {
+                // Another host has heard the peer since. What this one heard of its quarantine is out of date.
+                (source.acked, source.held_of) = (acked, None);
+            }
             source.lacks_some |= reader.lacks_some;
             source.held = source.held.max(TaskId(reader.held_task_id));
             source.features.get_or_insert_with(|| Feature::of_numbers(&reader.features));
