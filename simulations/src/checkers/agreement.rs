@@ -39,6 +39,11 @@ impl Checker for Agreement {
                 let text = format!("{} makes something else of its events than {}", name(*cluster), from.0);
                 Err(Finding::of(run, text))
             }
+            Report::Refused { run: Some(run), reason, .. }
+                if reason == CAME_BACK && self.deleting.contains(&run.workflow) =>
+            {
+                Ok(())
+            }
             Report::Refused { run, reason, from, .. } if !may_pass(reason) => {
                 let text = format!("{} refuses what cluster {} tells: {reason}", name(*cluster), from.0);
                 Err(run.as_ref().map_or_else(|| Finding::of_all(text.clone()), |run| Finding::of(run, text.clone())))

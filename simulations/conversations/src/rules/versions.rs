@@ -76,7 +76,8 @@ fn check_call(scene: Scene<'_>, exchange: &Exchange<'_>, before: &MutableState, 
         (Call::UpdateOptions(wanted), reply) if before.is_open() && !says(reply, "upgrade it") => {
             let is_whole = wanted.update_mask.as_ref().is_some_and(|mask| mask.paths == ["versioning_override"]);
             let given = wanted.workflow_execution_options.as_ref().and_then(|it| it.versioning_override.as_ref());
-            let Some(given) = given.filter(|_| is_whole) else { return Ok(()) };
+            // The change may be too much for the run's history.
+            let Some(given) = given.filter(|_| is_whole && !says(reply, "Workflow history ")) else { return Ok(()) };
             let Some((is_proper, polls)) = judge(scene, given, queue) else { return Ok(()) };
             same("whether it is wrong", matches!(reply, Err(Failure::InvalidArgument(_))), !is_proper)?;
             let Ok(Response::Options(told)) = reply else { return require(!is_proper || !polls, "it is taken") };
