@@ -175,6 +175,8 @@ defects! {
     PartnerIsNamedTooEarly,
     /// A cluster counts its lease from the answer, not from the question.
     LeaseCountsFromTheAnswer,
+    /// A cluster whose store has died goes on asking for its lease.
+    LeaseOutlivesTheStore,
     /// A lease leaves no margin for clocks that drift.
     LeaseIgnoresDrift,
     /// A cluster accepts a lease before it has stored that it needs one.

@@ -54,6 +54,7 @@ pub const EXPECTED: &[&str] = &[
     "fault: quorum's member crashes",
     "fault: quorum's member restored from a backup",
     "fault: quorum's member sleeps",
+    "fault: quorum's member loses its store",
     "fault: shard moves",
     "fault: store brought back from a backup",
     "fault: store full",

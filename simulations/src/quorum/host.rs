@@ -37,6 +37,8 @@ pub(super) struct Host {
     pub(super) is_asleep: bool,
     /// It never comes back.
     pub(super) is_gone: bool,
+    /// Its store has died for good, and its process goes on.
+    pub(super) is_storeless: bool,
     pub(super) buffered: Vec<proto::meridian::quorum::v1::Packet>,
     /// Members that do not hear it.
     pub(super) cut: BTreeSet<usize>,
@@ -70,6 +72,7 @@ impl Host {
             is_up: false,
             is_asleep: false,
             is_gone: false,
+            is_storeless: false,
             buffered: Vec::new(),
             cut: BTreeSet::new(),
             lag: Duration::ZERO,
@@ -83,6 +86,11 @@ impl Host {
 
     fn clock(&self, now: Timestamp) -> Steady {
         steady(now.since(BEGIN), self.rate)
+    }
+
+    /// Whether its process and its store both live.
+    pub(super) fn can_write(&self) -> bool {
+        self.is_up && !self.is_storeless
     }
 
     /// Whether its lease lasts beyond a moment.
@@ -148,7 +156,8 @@ impl Host {
 
     pub(super) fn tick(&mut self, now: Timestamp) {
         // A store that is slow for long dies.
-        let trouble = |lasted| quorum::Trouble { text: "sick".to_owned(), lasted, is_down: 8 <= lasted.as_secs() };
+        let is_down = |lasted: Duration| self.is_storeless || 8 <= lasted.as_secs();
+        let trouble = |lasted| quorum::Trouble { text: "sick".to_owned(), lasted, is_down: is_down(lasted) };
         let (steady, sick) = (self.clock(now), self.sick_since.map(|since| trouble(now.since(since))));
         let mut standings: BTreeMap<NamespaceId, Standing> = BTreeMap::new();
         if self.versions.is_some() {
@@ -161,7 +170,7 @@ impl Host {
             member.handle_time(steady, now);
         });
         for number in 0..self.copies.len() {
-            if self.answers(number, now).is_some() {
+            if self.can_write() && self.answers(number, now).is_some() {
                 self.copies[number].write(now, &self.clusters);
             }
         }

@@ -52,6 +52,8 @@ enum Event {
     Operator,
     /// Everything was mended for a while: one cluster dies for good.
     LastFault,
+    /// Or only its store does.
+    StoreDies(usize),
     /// And has been dead for long enough. For how long each namespace was not served.
     Judge(Vec<u32>),
 }
@@ -180,13 +182,13 @@ impl Council {
                 }
             }
             Event::Written(host, life, bytes) => {
-                if self.hosts[host].life == life && self.hosts[host].is_up {
+                if self.hosts[host].life == life && self.hosts[host].can_write() {
                     self.hosts[host].written(bytes);
                     self.carry_out(host);
                 }
             }
             Event::Record(host, number, record) => {
-                if self.hosts[host].is_up {
+                if self.hosts[host].can_write() {
                     self.hosts[host].learn(number, record);
                     self.carry_out(host);
                 }
@@ -197,7 +199,7 @@ impl Council {
                 copies.zip(written).for_each(|(copies, written)| copies.confirm(by, written));
             }
             Event::Paired(host, life, number, partner) => {
-                if self.hosts[host].life == life && self.hosts[host].is_up {
+                if self.hosts[host].life == life && self.hosts[host].can_write() {
                     self.coverage.hit("path: quorum pairs clusters");
                     self.note(host, "pairs", &format!("namespace {number} with {partner:?}"));
                     self.hosts[host].pair(number, partner);
@@ -208,6 +210,11 @@ impl Council {
             Event::Mended(fault) => self.mend(fault),
             Event::Operator => self.operate(),
             Event::LastFault => self.last_fault(),
+            Event::StoreDies(host) => {
+                self.coverage.hit("fault: quorum's member loses its store");
+                self.note(host, "breaks", "its store dies");
+                (self.hosts[host].is_storeless, self.hosts[host].sick_since) = (true, Some(self.now));
+            }
             Event::Judge(silent) => self.judge(silent),
         }
     }
@@ -227,7 +234,7 @@ impl Council {
     }
 
     fn copied(&mut self, from: usize, to: usize, written: Vec<u64>) {
-        if !self.hosts[to].is_up || self.hosts[to].is_asleep {
+        if !self.hosts[to].can_write() || self.hosts[to].is_asleep {
             return;
         }
         for (copies, written) in self.hosts[to].copies.iter_mut().zip(&written) {
@@ -566,14 +573,14 @@ impl Council {
     /// Another cluster gets everything before it gets the namespace. Answers whether it did.
     fn hand_over(&mut self, from: usize, id: NamespaceId, to: &ClusterName) -> bool {
         let Some(to) = self.hosts.iter().position(|host| host.name == *to) else { return false };
-        let is_reached = self.hosts[to].is_up && !self.hosts[to].is_asleep && !self.plan_is_cut(from, to);
+        let is_reached = self.hosts[to].can_write() && !self.hosts[to].is_asleep && !self.plan_is_cut(from, to);
         if is_reached && let Some(number) = (0..self.plan.namespaces).find(|number| namespace(*number) == id) {
             self.hosts[to].copies[number].heard[from] = self.hosts[from].copies[number].written();
         }
         is_reached
     }
 
-    /// All is well again, and then one member dies for good.
+    /// All is well again, and then one member dies for good, or its store.
     fn last_fault(&mut self) {
         for host in 0..self.hosts.len() {
             self.hosts[host].cut.clear();
@@ -588,17 +595,27 @@ impl Council {
         }
         (self.plan.lost, self.plan.doubled) = (0, 0);
         let victim = self.random.index(self.hosts.len());
-        self.agenda.put(self.now + MENDED, Event::Fault(Fault::Crash(victim, 2 * LAST)));
         self.hosts[victim].is_gone = true;
+        let Some(later) = self.plan.store_dies.filter(|_| victim < self.plan.clusters) else {
+            self.agenda.put(self.now + MENDED, Event::Fault(Fault::Crash(victim, 2 * LAST)));
+            return;
+        };
+        // So the store may die in the middle of an election.
+        let stalls = self.now + MENDED.saturating_sub(later);
+        for other in (0..self.hosts.len()).filter(|other| *other != victim) {
+            let lasts = self.random.duration(Range::millis(100, 2_500));
+            self.agenda.put(stalls, Event::Fault(Fault::Sleep(other, lasts)));
+        }
+        self.agenda.put(self.now + MENDED, Event::StoreDies(victim));
     }
 
     /// One member of at least three is dead, and has been for a while. So everything that moves by itself is served.
     fn judge(&mut self, mut silent: Vec<u32>) {
-        let living = self.hosts.iter().find(|host| host.is_up && host.decisions().is_some());
+        let living = self.hosts.iter().find(|host| host.can_write() && host.decisions().is_some());
         let Some(decisions) = living.and_then(Host::decisions) else { return };
         // Members whose disks were lost are gone, even if their processes live.
         let votes = |id| living.is_some_and(|host| host.knows_voter(id));
-        let present = self.hosts.iter().filter(|host| host.is_up && host.id().is_some_and(votes)).count();
+        let present = self.hosts.iter().filter(|host| host.can_write() && host.id().is_some_and(votes)).count();
         let is_majority_there = decisions.members.keys().filter(|id| votes(**id)).count() < 2 * present;
         if !is_majority_there || !living.is_some_and(Host::is_led) {
             if is_majority_there {
@@ -615,7 +632,7 @@ impl Council {
             self.coverage.hit("path: quorum serves after a death");
             let is_served = (0..self.plan.clusters).any(|cluster| {
                 let host = &self.hosts[cluster];
-                host.answers(number, self.now).is_some() && host.copies[number].is_served(self.now)
+                host.can_write() && host.answers(number, self.now).is_some() && host.copies[number].is_served(self.now)
             });
             *silent = if is_served { 0 } else { *silent + 1 };
             // One that is just moving is served a moment later.

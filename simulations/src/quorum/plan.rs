@@ -26,6 +26,8 @@ pub(super) struct Plan {
     pub(super) faults: Vec<(Duration, Fault)>,
     /// Whoever has voted is restarted at once.
     pub(super) restarts_voters: bool,
+    /// If the member that dies in the end is a cluster, only its store does: so long after the others began to stall.
+    pub(super) store_dies: Option<Duration>,
     /// Until everything is mended.
     pub(super) duration: Duration,
 }
@@ -114,7 +116,10 @@ impl Plan {
             let at = voters.duration(Range(Duration::from_secs(3), duration));
             faults.extend((0..members).map(|member| (at, Fault::Crash(member, Duration::from_millis(1)))));
         }
+        let mut last = Random::of(seed, "quorum's last fault", 0);
+        let store_dies = last.chance(400_000).then(|| last.duration(Range::millis(0, 5_000)));
         Self {
+            store_dies,
             members,
             clusters,
             namespaces: 1 + random.index(2),

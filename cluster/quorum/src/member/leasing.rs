@@ -28,16 +28,24 @@ impl Member {
             number: self.lease.ask(self.now),
             applied: self.outbox.decided.index,
         };
-        if self.me.versions.is_some() && self.is_voter(self.me.id) && self.would_promise(&renewal) {
+        let asks = self.wants_lease();
+        if asks && self.is_voter(self.me.id) && self.would_promise(&renewal) {
             self.promises.give(&self.me.name, renewal.applied, self.now);
             self.lease.grant(self.me.id, renewal.number, self.now);
         }
         for other in others {
-            if self.me.versions.is_some() && self.is_voter(other) {
+            if asks && self.is_voter(other) {
                 self.tell(other, Body::Renewal(renewal.clone()));
             }
             self.tell(other, Body::Report((&self.own).into()));
         }
+    }
+
+    /// A cluster whose store has died cannot follow the log, so it may not understand that it is asked to yield. It lets
+    /// its lease run out. Then the quorum can seize what it has.
+    fn wants_lease(&self) -> bool {
+        let is_dead = self.own.trouble.as_ref().is_some_and(|trouble| trouble.is_down && LEASE <= trouble.lasted);
+        self.me.versions.is_some() && (!is_dead || planted(Defect::LeaseOutlivesTheStore))
     }
 
     pub(super) fn answer(&mut self, from: MemberId, renewal: &wire::Renewal) {
