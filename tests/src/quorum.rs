@@ -2,8 +2,6 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use serde_json::Value;
-
 use crate::{
     cli,
     pair::{self, Keep},
@@ -97,7 +95,11 @@ impl Quorum {
     /// Wait until cluster `b` says that a cluster has the namespace.
     pub fn until_active(&self, cluster: &str) {
         let status = || self.at_b(&["status", "-o", "json"]).json();
-        wait::until_eq(&Value::from(cluster), || status()["namespaces"][0]["active"].clone());
+        wait::until(&format!("{cluster} to have the namespace"), || {
+            let is_active = status()["namespaces"][0]["active"] == cluster;
+            // That says what keeps the namespace where it is.
+            is_active.then_some(()).ok_or_else(|| self.at_b(&["quorum", "status"]))
+        });
     }
 }
 
