@@ -97,7 +97,7 @@ impl Quorum {
         let status = || self.at_b(&["status", "-o", "json"]).json();
         wait::until(&format!("{cluster} to have the namespace"), || {
             let is_active = status()["namespaces"][0]["active"] == cluster;
-            // That says what keeps the namespace where it is.
+            // The quorum's status shows who leads, and what the members complain of.
             is_active.then_some(()).ok_or_else(|| self.at_b(&["quorum", "status"]))
         });
     }

@@ -50,11 +50,11 @@ enum Event {
     Fault(Fault),
     Mended(Fault),
     Operator,
-    /// Everything was mended for a while: one cluster dies for good.
+    /// Everything was mended for a while: one member, or its store, is chosen to die.
     LastFault,
-    /// Or only its store does.
+    /// The store of a cluster dies for good. Its process goes on.
     StoreDies(usize),
-    /// And has been dead for long enough. For how long each namespace was not served.
+    /// The member or its store has been dead for long enough. For how long each namespace was not served.
     Judge(Vec<u32>),
 }
 
@@ -600,7 +600,7 @@ impl Council {
             self.agenda.put(self.now + MENDED, Event::Fault(Fault::Crash(victim, 2 * LAST)));
             return;
         };
-        // So the store may die in the middle of an election.
+        // The others sleep shortly before, so the store may die in the middle of an election.
         let stalls = self.now + MENDED.saturating_sub(later);
         for other in (0..self.hosts.len()).filter(|other| *other != victim) {
             let lasts = self.random.duration(Range::millis(100, 2_500));

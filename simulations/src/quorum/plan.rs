@@ -26,7 +26,7 @@ pub(super) struct Plan {
     pub(super) faults: Vec<(Duration, Fault)>,
     /// Whoever has voted is restarted at once.
     pub(super) restarts_voters: bool,
-    /// If the member that dies in the end is a cluster, only its store does: so long after the others began to stall.
+    /// In the end a cluster loses only its store. This is the time from a short sleep of the other members until then.
     pub(super) store_dies: Option<Duration>,
     /// Until everything is mended.
     pub(super) duration: Duration,
