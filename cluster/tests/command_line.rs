@@ -7,10 +7,6 @@ use std::{
     net::{TcpListener, TcpStream},
     path::Path,
     process::{Child, Command, Output, Stdio},
-    sync::{
-        LazyLock,
-        atomic::{AtomicU16, Ordering},
-    },
     time::{Duration, Instant},
 };
 
@@ -18,6 +14,7 @@ use proto::temporal::api::{
     operatorservice::v1::{ListNexusEndpointsRequest, operator_service_client::OperatorServiceClient},
     workflowservice::v1::{GetSystemInfoRequest, workflow_service_client::WorkflowServiceClient},
 };
+use scratch_ports::free_port;
 use serde_json::Value;
 use tonic::{Code, Request, transport::Endpoint};
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
@@ -68,7 +65,7 @@ impl Dev {
     }
 
     fn start_with_log(clusters: u16, folder: Option<&Path>, log: Stdio) -> Self {
-        let port = free_ports(clusters);
+        let port = free_port(clusters);
         let mut command = Command::new(env!("CARGO_BIN_EXE_meridian"));
         command.args(["dev", "--headless", "-o", "json", "--clusters", &clusters.to_string()]);
         command.args(["--port", &port.to_string()]);
@@ -114,21 +111,6 @@ impl Drop for Dev {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-/// A port such that all ports of that many clusters are free.
-fn free_ports(clusters: u16) -> u16 {
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let all_free = |first: &u16| {
-        let ports = (0..clusters).flat_map(|index| [0, 10, 20].map(|offset| first + 100 * index + offset));
-        ports.into_iter().all(free)
-    };
-    // Tests run side by side, each in stretches of its own: what is free now may be asked for twice.
-    static FIRST: LazyLock<u16> =
-        LazyLock::new(|| TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port());
-    static CALLS: AtomicU16 = AtomicU16::new(0);
-    let stretch = (*FIRST % 200 + 9 * CALLS.fetch_add(1, Ordering::Relaxed)) % 200;
-    (0..200).map(|step| 10_000 + (stretch + step) % 200 * 100 + step % 10).find(all_free).expect("there are free ports")
 }
 
 #[test]
@@ -305,7 +287,7 @@ fn what_cannot_be_is_said_in_a_line() {
     assert!(line.starts_with("meridian: nobody answers at 127.0.0.1:1 (Connection refused"), "{line}");
     let line = refusal(&["dev", "--port", "65530"]);
     assert!(line.ends_with("there are none above 65535"), "{line}");
-    let line = refusal(&["dev", "--port", &free_ports(2).to_string(), "--db-dir", "/dev/null/folder"]);
+    let line = refusal(&["dev", "--port", &free_port(2).to_string(), "--db-dir", "/dev/null/folder"]);
     assert!(line.starts_with("meridian: cannot write to /dev/null/folder ("), "{line}");
     let line = refusal(&["validate-config", "/nowhere.yaml"]);
     assert!(line.starts_with("meridian: /nowhere.yaml: "), "{line}");
@@ -372,7 +354,7 @@ fn what_an_address_wants_is_said_however_it_breaks_off() {
 #[test]
 fn what_cannot_be_written_is_a_failure() {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/cluster-a.yaml");
-    let port = free_ports(1).to_string();
+    let port = free_port(1).to_string();
     for arguments in [
         &["validate-config", example.to_str().unwrap()][..],
         &["--help"],

@@ -9,7 +9,6 @@ use std::{
     convert::Infallible,
     future::Future,
     io::{BufRead, BufReader},
-    net::TcpListener as Port,
     pin::Pin,
     process::{Child, Command, Stdio},
     sync::{Arc, Mutex},
@@ -119,7 +118,7 @@ async fn signal_when_started(channel: Channel, namespace: &str) {
 /// Two clusters in one process, of which the first has its port for gRPC there.
 fn dev(endpoint: &str) -> (Child, u16) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_meridian"));
-    let port = free_port();
+    let port = scratch_ports::free_port(2);
     command.args(["dev", "--headless", "--output", "json", "--clusters", "2", "--port", &port.to_string()]);
     command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint).env("OTEL_SERVICE_NAME", "two-clusters");
     let mut process = command.stdout(Stdio::piped()).spawn().expect("it runs");
@@ -128,13 +127,6 @@ fn dev(endpoint: &str) -> (Child, u16) {
     let end = lines.map_while(Result::ok).find(|line| line == "}");
     assert!(end.is_some(), "the program tells what it started");
     (process, port)
-}
-
-fn free_port() -> u16 {
-    let is_free =
-        |port: &u16| [0, 10, 20, 100, 110, 120].iter().all(|more| Port::bind(("127.0.0.1", port + more)).is_ok());
-    let first = 20_000 + u16::try_from(std::process::id() % 8_000).expect("small");
-    (first..first + 2_000).step_by(7).find(is_free).expect("free ports")
 }
 
 /// Somebody who collects spans, and keeps those of one trace.

@@ -129,7 +129,7 @@ def until(what, look):
     return answer
 
 
-PORTS = iter(range(30_000, 32_700))
+PORTS = iter(range(31_000, 32_700))
 
 
 def free_ports(count):

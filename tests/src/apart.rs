@@ -2,13 +2,13 @@
 
 use std::{fs, net::TcpStream};
 
+use scratch_ports::free_port;
 use serde_json::Value;
 
 use crate::{
     certificates::Authority,
     cli,
     pages::Metrics,
-    ports::free_port,
     server::Server,
     stores::{self, Datastore},
     wait, written,

@@ -24,7 +24,6 @@ pub mod hook;
 pub mod load;
 pub mod pages;
 pub mod pair;
-pub mod ports;
 pub mod process;
 pub mod provision;
 pub mod proxy;

@@ -2,11 +2,11 @@
 
 use std::{fs, path::Path};
 
+use scratch_ports::free_port;
 use scratch_postgres::link::Link;
 
 use crate::{
     cli,
-    ports::free_port,
     proxy::Proxy,
     server::Server,
     stores::{self, Datastore},

@@ -2,10 +2,11 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
+use scratch_ports::free_port;
+
 use crate::{
     cli,
     pair::{self, Keep},
-    ports::free_port,
     process::Process,
     provision,
     proxy::Proxy,

@@ -6,12 +6,13 @@ use std::{
     process::Command,
 };
 
+use scratch_ports::free_port;
+
 use crate::{
     certificates::{Authority, Environment},
     cli,
     pages::Metrics,
     pair::{deployed, moved},
-    ports::free_port,
     provision,
     server::Server,
     wait,

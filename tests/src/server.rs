@@ -8,11 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use scratch_ports::free_port;
 use serde_json::{Value, json};
 
 use crate::{
     pair::{self, Keep},
-    ports::free_port,
     process::Process,
     provision,
     raw::Client,
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// How far apart the ports of two clusters of `meridian dev` are.
-pub(crate) const CLUSTER_STEP: u16 = 100;
+const CLUSTER_STEP: u16 = 100;
 
 /// Settings of the real dev server: limits that are made for production are raised, caches are refreshed soon.
 const TEMPORAL_SETTINGS: [&str; 13] = [

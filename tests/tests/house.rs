@@ -73,6 +73,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "proto",
             "quorum",
             "replicator",
+            "scratch-ports",
             "store",
             "tls",
             "visibility",
@@ -86,10 +87,11 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("conversations", &["proto", "replicator", "simulations"]),
     ("simulate", &["conversations", "mutants", "servers", "simulations"]),
     // Tests drive real processes, so they need nothing of what they test but the wire.
+    ("scratch-ports", &[]),
     ("scratch-postgres", &[]),
     ("scratch-mariadb", &["scratch-postgres"]),
     ("scratch-servers", &["scratch-postgres"]),
-    ("tests", &["proto", "scratch-mariadb", "scratch-postgres", "scratch-servers"]),
+    ("tests", &["proto", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers"]),
     ("bench", &["proto", "scratch-mariadb", "scratch-postgres", "scratch-servers", "tests"]),
     ("powercut", &[]),
     // Everything that parses what comes from outside.

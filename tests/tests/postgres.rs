@@ -56,7 +56,7 @@ fn a_server_refuses_a_database_that_is_not_prepared() {
     let lines = example.lines().map(|line| if line.trim_start().starts_with("sql:") { sql.as_str() } else { line });
     let text = lines.collect::<Vec<_>>().join("\n");
     // Any ports: it refuses before it listens to anybody.
-    let base = tests::ports::free_port(1);
+    let base = scratch_ports::free_port(1);
     let text = text.replace(": 7233", &format!(": {base}")).replace(": 7243", &format!(": {}", base + 10));
     let text = text.replace("\"127.0.0.1:7253\"", &format!("\"127.0.0.1:{}\"", base + 20));
     std::fs::write(&file, text).expect("write the configuration");

@@ -1,0 +1,97 @@
+//! Ports that nobody uses. Several test programs run at the same time, and a server takes a moment to begin. So a port that
+//! is free may already be meant for somebody, and every test that starts Meridian has to ask here.
+//!
+//! | Ports from | Who takes them |
+//! | --- | --- |
+//! | 10,000 | [`free_port`] |
+//! | 30,100 | Cassandra, OpenSearch and S3 (`tests/servers`) |
+//! | 31,000 | The tests of packages (`tests/packaging`) |
+//! | 32,768 | The system, for whoever asks for port 0 |
+
+use std::{
+    fs::{self, File},
+    net::TcpListener,
+    path::Path,
+    process,
+    sync::{Arc, LazyLock, Mutex, PoisonError, Weak},
+};
+
+/// A cluster has so many ports.
+const HUNDRED: u16 = 100;
+/// The hundreds are in so many parts. A process takes one for itself.
+const PARTS: u16 = 4;
+const HUNDREDS: u16 = 200 / PARTS;
+const FIRST: u16 = 10_000;
+
+/// The first port of this process, and the lock by which others know.
+static PART: LazyLock<(u16, Option<File>)> = LazyLock::new(|| {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.provision");
+    fs::create_dir_all(&folder).expect("create tests/.provision");
+    let taken = (0..PARTS).find_map(|part| {
+        let lock = File::create(folder.join(format!("ports-{part}"))).expect("create a lock");
+        lock.try_lock().is_ok().then_some((part, Some(lock)))
+    });
+    let (part, lock) = taken.unwrap_or((u16::try_from(process::id() % u32::from(PARTS)).expect("small"), None));
+    (FIRST + part * HUNDREDS * HUNDRED, lock)
+});
+
+/// The first of `clusters` times a hundred free ports. No other thread gets them while this one lives.
+///
+/// # Panics
+///
+/// When there are none.
+#[must_use]
+pub fn free_port(clusters: u16) -> u16 {
+    static HOLDERS: LazyLock<Mutex<Holders>> = LazyLock::new(|| Mutex::new(Holders::new()));
+    thread_local!(static THREAD: Arc<()> = Arc::default());
+    let first = |place| PART.0 + place * HUNDRED;
+    let is_free = |place| (first(place)..first(place + 1)).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
+    let place = THREAD.with(|it| HOLDERS.lock().unwrap_or_else(PoisonError::into_inner).give(clusters, it, is_free));
+    first(place.expect("no free ports"))
+}
+
+/// Who was given each hundred of this process. They are given in turn, round and round.
+struct Holders {
+    next: u16,
+    all: Vec<Weak<()>>,
+}
+
+impl Holders {
+    fn new() -> Self {
+        Self { next: 0, all: (0..HUNDREDS).map(|_| Weak::new()).collect() }
+    }
+
+    /// The place of the first of so many hundreds in a row.
+    fn give(&mut self, count: u16, to: &Arc<()>, is_free: impl Fn(u16) -> bool) -> Option<u16> {
+        let is_unheld = |place: u16| self.all[usize::from(place)].upgrade().is_none_or(|it| Arc::ptr_eq(&it, to));
+        let fits = |first: &u16| {
+            first + count <= HUNDREDS && (*first..first + count).all(|place| is_unheld(place) && is_free(place))
+        };
+        let first = (self.next..HUNDREDS).chain(0..self.next).find(fits)?;
+        self.next = first + count;
+        self.all[first.into()..self.next.into()].fill(Arc::downgrade(to));
+        Some(first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_that_nobody_listens_on_stay_with_their_test_until_it_ends() {
+        let (mut holders, slow, busy) = (Holders::new(), Arc::default(), Arc::default());
+        assert_eq!(holders.give(5, &slow, |_| true), Some(0));
+        let mut lowest = || (0..HUNDREDS).filter_map(|_| holders.give(4, &busy, |_| true)).min();
+        assert_eq!(lowest(), Some(5));
+        drop(slow);
+        assert_eq!(lowest(), Some(0));
+    }
+
+    #[test]
+    fn ports_that_somebody_listens_on_are_passed_over() {
+        let (mut holders, test) = (Holders::new(), Arc::default());
+        assert_eq!(holders.give(2, &test, |place| place != 1), Some(2));
+        assert_eq!(holders.give(1, &test, |_| false), None);
+    }
+}
