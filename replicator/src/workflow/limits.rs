@@ -118,3 +118,19 @@ impl Grown {
         Self { size: state.local.history_size, count: last.0 }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As `docs/configuration.md` lists them. The simulator's checkers take the limits from here, so they cannot tell.
+    #[test]
+    fn the_usual_limits_are_temporals() {
+        let usual = RunLimits::default();
+        assert_eq!(usual.history_count, HistoryLimit { most: 51_200, warning: 10_240, suggestion: 4_096 });
+        assert_eq!(usual.history_size, HistoryLimit { most: 52_428_800, warning: 10_485_760, suggestion: 4_194_304 });
+        let pending = [usual.pending_activities, usual.pending_children, usual.pending_signals, usual.pending_cancels];
+        assert_eq!((pending, usual.pending_operations, usual.callbacks), ([2_000; 4], 30, 2_000));
+        assert_eq!([usual.blob, usual.memo], [2_097_152; 2]);
+    }
+}
