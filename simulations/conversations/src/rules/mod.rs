@@ -44,6 +44,7 @@ mod settings;
 mod shown;
 mod standalone;
 mod status;
+mod stored;
 mod updates;
 mod versions;
 mod waiting;
@@ -160,6 +161,7 @@ impl Rules {
             Box::new(settings::Settings),
             Box::new(shown::Shown),
             Box::new(standalone::Standalone::default()),
+            Box::new(stored::Stored),
             Box::new(updates::Updates::default()),
             Box::new(versions::Versions),
             Box::new(waiting::Waiting::default()),

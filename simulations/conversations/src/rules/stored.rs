@@ -1,0 +1,60 @@
+//! A write stores nothing that nobody needs. The summary that clusters compare of a run says what the run is.
+
+use replicator::{
+    io::Transaction,
+    workflow::{MutableState, execution::Phase, summary::Summary, ties::What},
+};
+use simulations::checkers::verdict::{Verdict, require, same};
+
+use super::{Moment, Rule, Scene};
+
+pub(super) struct Stored;
+
+impl Rule for Stored {
+    fn promise(&self) -> &'static str {
+        "a store has what is needed of a run, and no more"
+    }
+
+    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
+        let Moment::Committed(transaction, before) = *moment else { return Ok(()) };
+        check_pointer(transaction)?;
+        scene.written(transaction, before).try_for_each(|(_, run)| check_children(run).and(check_summary(scene, run)))
+    }
+}
+
+/// A standby may hear of a run and of its deletion at once. It then removes a pointer that it never had.
+fn check_pointer(transaction: &Transaction) -> Verdict {
+    let stays =
+        transaction.current.as_ref().is_some_and(|pointer| pointer.next.is_some() && pointer.expected == pointer.next);
+    require(!stays, "the pointer to the current run is written only when it moves")
+}
+
+fn check_children(run: &MutableState) -> Verdict {
+    let has_input = run.ties.table.iter().any(|(_, tie)| match &tie.what {
+        What::Child(child) if child.started.is_some() => {
+            let it = &child.attributes;
+            let has_labels = it.memo.is_some() || it.search_attributes.is_some() || child.user_metadata.is_some();
+            it.input.is_some() || it.header.is_some() || has_labels
+        }
+        _ => false,
+    });
+    require(!has_input, "a parent forgets what it gave a child that has started")
+}
+
+fn check_summary(scene: Scene<'_>, run: &MutableState) -> Verdict {
+    let stored = scene.here().store.run(&run.run).ok_or("a written run is not stored")?;
+    let summary = Summary::of(stored.state).map_err(|malformed| malformed.to_string())?;
+    let (phase, status) = match run.execution.phase {
+        Phase::Running => (1, RUNNING),
+        Phase::Zombie => (2, RUNNING),
+        Phase::Closed(_) => (3, run.status().into()),
+    };
+    same("its summary", (summary.state, summary.phase, summary.status), (run.digest(), phase, status))?;
+    let mut branches = Vec::from_iter(run.histories.all().iter().map(|history| history.versions.to_string()));
+    branches.sort();
+    same("its current branch", branches.get(summary.current), Some(&run.histories.current().versions.to_string()))?;
+    same("its branches", Vec::from_iter(summary.branches.into_iter().map(|(versions, _)| versions)), branches)
+}
+
+/// The status of an open run, also while it is paused.
+const RUNNING: i32 = 1;
