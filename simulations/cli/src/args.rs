@@ -41,15 +41,19 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("recorded").args(["files", "costs"]))]
 pub(crate) struct Conversations {
     /// Files of conversations. Without any: those that came with the program.
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
-    /// Play them without faults, and write what is seen into their files.
-    #[arg(long, requires = "files")]
+    /// Count the writes, reads and messages of those that came with the program, and compare them with this table.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) costs: Option<PathBuf>,
+    /// Play them without faults, and write what is seen into their files. With --costs: write the table.
+    #[arg(long, requires = "recorded")]
     pub(crate) record: bool,
     /// Play conversations that seeds draw, in the place of written ones.
-    #[arg(long, conflicts_with = "files")]
+    #[arg(long, conflicts_with = "recorded")]
     pub(crate) drawn: bool,
     /// So many seeds.
     #[arg(long, value_name = "N", default_value_t = 1000)]

@@ -18,6 +18,7 @@ mod steps;
 
 mod rules;
 
+pub mod costs;
 mod faults;
 mod play;
 

@@ -15,6 +15,7 @@ use simulations::{
 };
 
 use crate::{
+    costs::Costs,
     faults::{self, Bears},
     script::{Conversation, Step},
     stage::{Cluster, Stage},
@@ -43,10 +44,7 @@ pub fn of_seed(all: &[Conversation], seed: u64, keeps_lines: bool) -> Outcome {
             None,
             format_args!("{}", step.says),
         );
-        let [is, should] = [seen, &step.sees].map(|lines| lines.join("\n"));
-        let is_same = is == should || was_disturbed && steady(&is) == steady(&should);
-        ensure!(is_same, "it is\n{is}\nand should be\n{should}");
-        Ok(())
+        compare(step, seen, was_disturbed)
     });
     let finding = played.err().map(|wrong| Finding::of_all(format!("{wrong:#}")));
     Outcome {
@@ -59,6 +57,23 @@ pub fn of_seed(all: &[Conversation], seed: u64, keeps_lines: bool) -> Outcome {
         lines: trace.into_lines(),
         endings: Vec::new(),
     }
+}
+
+/// Play a conversation without faults, and answer what its steps cost.
+pub(crate) fn measure(conversation: &Conversation) -> Result<Costs> {
+    let mut costs = Costs::default();
+    play(conversation, None, &mut |stage, step, seen, was_disturbed| {
+        costs = stage.costs;
+        compare(step, seen, was_disturbed)
+    })?;
+    Ok(costs)
+}
+
+fn compare(step: &Step, seen: &[String], was_disturbed: bool) -> Result<()> {
+    let [is, should] = [seen, &step.sees].map(|lines| lines.join("\n"));
+    let is_same = is == should || was_disturbed && steady(&is) == steady(&should);
+    ensure!(is_same, "it is\n{is}\nand should be\n{should}");
+    Ok(())
 }
 
 /// Play a conversation without faults, and put what is seen in the place of what was written.
@@ -142,10 +157,11 @@ mod tests {
     use super::*;
     use crate::script::ALL;
 
+    /// The test of costs plays all of them without faults.
     #[test]
-    fn every_conversation_goes_as_written_and_some_do_with_faults() {
+    fn conversations_go_as_written_with_faults() {
         let count = ALL.len() as u64;
-        let seeds = (0..count).chain((count..2 * count).step_by(8));
+        let seeds = (count..2 * count).step_by(8);
         let broken = seeds.filter_map(|seed| Some((seed, of_seed(&ALL, seed, false).violation?)));
         let broken: Vec<_> = broken.map(|(seed, broken)| format!("seed {seed}: {}", broken.finding.text)).collect();
         assert!(broken.is_empty(), "{}", broken.join("\n\n"));

@@ -3,15 +3,19 @@
 use std::{collections::BTreeSet, fs, io::Write, path::Path};
 
 use anyhow::{Context, ensure};
-use conversations::script::{self, Conversation};
+use conversations::{
+    costs,
+    script::{self, Conversation},
+};
 
 use crate::{Verdict, args::Conversations};
 
 pub(crate) fn conversations(args: &Conversations, out: &mut impl Write) -> anyhow::Result<Verdict> {
-    let wrong = match args.record {
-        true => args.files.iter().map(|file| record(file, out)).sum::<anyhow::Result<_>>()?,
-        false if args.drawn => play_drawn(args, out)?,
-        false => play(args, out)?,
+    let wrong = match &args.costs {
+        Some(table) => count_costs(table, args.record, out)?,
+        None if args.record => args.files.iter().map(|file| record(file, out)).sum::<anyhow::Result<_>>()?,
+        None if args.drawn => play_drawn(args, out)?,
+        None => play(args, out)?,
     };
     Ok(if wrong == 0 { Verdict::Kept } else { Verdict::Broken })
 }
@@ -50,6 +54,22 @@ fn play_drawn(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usiz
     }
     writeln!(out, "{played} drawn conversations, {wrong} broke a promise")?;
     Ok(wrong)
+}
+
+/// Answers how many costs differ from those in a table. It is one, too, if they cannot be counted.
+fn count_costs(file: &Path, records: bool, out: &mut impl Write) -> anyhow::Result<usize> {
+    let now = match costs::table(&script::ALL) {
+        Ok(now) => now,
+        Err(mistakes) => return Ok(writeln!(out, "{mistakes}").map(|()| 1)?),
+    };
+    if records {
+        return fs::write(file, now).map(|()| 0).with_context(|| format!("cannot write {}", file.display()));
+    }
+    let recorded = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let changes = costs::changes(&recorded, &now);
+    changes.iter().try_for_each(|change| writeln!(out, "{change}"))?;
+    writeln!(out, "{} conversations, {} costs have changed", script::ALL.len(), changes.len())?;
+    Ok(changes.len())
 }
 
 /// Answers how many conversations could not be played to their end.

@@ -29,6 +29,8 @@ enum Finder {
     DrawnConversations,
     /// A written conversation went otherwise.
     Conversations,
+    /// Written conversations had their answers, at other costs.
+    Costs,
     /// Unit tests failed.
     Tests,
     /// Nobody.
@@ -79,6 +81,9 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     let talks = ["conversations".into(), format!("--seeds={}", 2 * conversations::script::ALL.len())];
     let talks = Trials::new(&worlds.program, talks.into(), &folder.join("conversations"), worlds.patience())?;
     try_survivors(&mut found, &talks, jobs, &Finder::Conversations)?;
+    let costs = ["conversations".into(), format!("--costs={}", root.join(COSTS).display())];
+    let costs = Trials::new(&worlds.program, costs.into(), &folder.join("costs"), worlds.patience())?;
+    try_survivors(&mut found, &costs, jobs, &Finder::Costs)?;
     if found.values().any(|finder| matches!(finder, Finder::Nobody(_))) && !args.worlds_only {
         let tests = Trials::new(&workshop.unit_tests()?, vec!["-q".into()], &folder.join("tests"), TESTS)?;
         // Tests use all cores already.
@@ -215,16 +220,17 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
     let count = |is_meant: fn(&Finder) -> bool| found.values().filter(|finder| is_meant(finder)).count();
     let (worlds, tests) = (count(|by| matches!(by, Finder::Worlds(_))), count(|by| *by == Finder::Tests));
     let (talks, all) = (count(|by| *by == Finder::Conversations), mutants.len().max(1));
-    let drawn = count(|by| *by == Finder::DrawnConversations);
+    let (drawn, costs) = (count(|by| *by == Finder::DrawnConversations), count(|by| *by == Finder::Costs));
     let percent = |part: usize| part * 100 / all;
     writeln!(
         out,
         "\n{} mutants: drawn conversations find {drawn}, drawn worlds {worlds} more ({} % without written answers), \
-         written conversations {talks} more ({} % by the simulator), unit tests {tests} more ({} % in all)",
+         written conversations {talks} more, their costs {costs} more ({} % by the simulator), \
+         unit tests {tests} more ({} % in all)",
         mutants.len(),
         percent(worlds + drawn),
-        percent(worlds + drawn + talks),
-        percent(worlds + drawn + talks + tests)
+        percent(worlds + drawn + talks + costs),
+        percent(worlds + drawn + talks + costs + tests)
     )?;
     let mut promises: BTreeMap<&str, usize> = BTreeMap::new();
     for finder in found.values() {
@@ -237,6 +243,7 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
     }
     for (title, is_meant) in [
         ("Found by written conversations, and by nothing that is drawn", Finder::Conversations),
+        ("Found by the costs of written conversations, and by no answer", Finder::Costs),
         ("Found by unit tests alone", Finder::Tests),
         ("No promise broken, though worlds took another course", Finder::Nobody(Effect::OtherCourse)),
         ("No promise broken, and every world took the same course", Finder::Nobody(Effect::SameCourse)),
@@ -258,6 +265,9 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
 
 /// Folders of the core that decide something.
 const FOLDERS: &[&str] = &["history", "namespace", "ndc", "shard", "stream", "workflow"];
+
+/// What written conversations cost without a mutant.
+const COSTS: &str = "simulations/conversations/costs.txt";
 
 /// The file with the seeds that every mutant plays.
 const SEEDS: &str = "seeds.txt";

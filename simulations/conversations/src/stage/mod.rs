@@ -30,6 +30,7 @@ use simulations::{checkers::Checkers, plan::BEGIN, store::Store, trace::name};
 
 pub(crate) use self::outputs::CHANNELS;
 use crate::{
+    costs::Costs,
     rules::{Moment, Rules},
     sights::Sights,
 };
@@ -39,6 +40,7 @@ pub(crate) struct Stage {
     pub(crate) clusters: Vec<Cluster>,
     pub(crate) settings: Settings,
     pub(crate) sights: Sights,
+    pub(crate) costs: Costs,
     pub(crate) checkers: Checkers,
     /// What judges a conversation whose answers nobody has written down.
     pub(crate) rules: Option<RefCell<Rules>>,
@@ -108,6 +110,7 @@ impl Stage {
             clusters: (0..count).map(|number| Cluster::new(number, count)).collect(),
             settings: Settings::default(),
             sights: Sights::default(),
+            costs: Costs::default(),
             checkers: Checkers::of_stores(true),
             rules: None,
             callers: BTreeMap::new(),
@@ -204,6 +207,7 @@ impl Stage {
             if let Some((at, output)) = shards.find_map(|(at, cluster)| Some((at, cluster.shard.poll_output()?))) {
                 self.on_output(at, output);
             } else if let Some(cluster) = self.clusters.iter_mut().find(is_due) {
+                self.costs.note_wake();
                 cluster.shard.handle_timeout(self.now);
             } else {
                 return (0..self.clusters.len()).for_each(|at| self.witness(at, &Moment::Settled));

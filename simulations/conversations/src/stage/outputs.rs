@@ -69,6 +69,7 @@ fn is_routine(report: &Report) -> bool {
 impl Stage {
     pub(super) fn on_output(&mut self, at: usize, output: Output) {
         self.witness(at, &Moment::Said(&output));
+        self.costs.note(&output);
         if let Some(channel) = channel(&output)
             && let Some(valve) = self.clusters[at].valves.get_mut(channel)
         {

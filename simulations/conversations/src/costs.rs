@@ -1,0 +1,160 @@
+//! What written conversations cost without faults. No answer shows a write, a read or a message too many, but operators pay
+//! for it. These counts are the same on every machine, so a test can hold them.
+
+use std::{collections::BTreeMap, fmt::Write};
+
+use anyhow::{Result, ensure};
+use prost::Message;
+use replicator::io::{Frame, Output, RunChange, Transaction, VisibilityWrite};
+
+use crate::{play::measure, script::Conversation};
+
+/// What is counted.
+#[derive(Clone, Copy)]
+enum Cost {
+    Writes,
+    /// Those that writes put or remove.
+    Rows,
+    /// Of runs, events, lists and the shard's record. Rows of tasks have bytes only in a database.
+    BytesWritten,
+    Reads,
+    Frames,
+    BytesSent,
+    /// Tasks that matching is offered, and offers that are withdrawn.
+    Offers,
+    /// Of other workflows, Nexus handlers, archives and peers.
+    Calls,
+    /// How often a shard asks to be woken.
+    Wakes,
+}
+
+/// The headings of the table, in the order of [`Cost`].
+const HEADINGS: [&str; 9] = ["writes", "rows", "written", "reads", "frames", "sent", "offers", "calls", "wakes"];
+
+/// Of all clusters together.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Costs([usize; HEADINGS.len()]);
+
+impl Costs {
+    fn add(&mut self, cost: Cost, count: usize) {
+        self.0[cost as usize] += count;
+    }
+
+    pub(crate) fn note_wake(&mut self) {
+        self.add(Cost::Wakes, 1);
+    }
+
+    pub(crate) fn note(&mut self, output: &Output) {
+        match output {
+            Output::Commit(write) => self.note_write(write),
+            Output::Load(..) => self.add(Cost::Reads, 1),
+            Output::Frame(_, frame) => {
+                let bytes = match &**frame {
+                    Frame::Tasks(tasks) => tasks.encoded_len(),
+                    Frame::Ack(ack) => ack.encoded_len(),
+                };
+                self.add(Cost::Frames, 1);
+                self.add(Cost::BytesSent, bytes);
+            }
+            Output::Dispatch(_) | Output::Withdraw(..) => self.add(Cost::Offers, 1),
+            Output::Call(..) | Output::Outbound(..) | Output::Archive(..) | Output::RefreshNamespace { .. } => {
+                self.add(Cost::Calls, 1);
+            }
+            Output::Reply(..) | Output::Notify(_) | Output::Report(_) | Output::Handover(..) => {}
+        }
+    }
+
+    fn note_write(&mut self, write: &Transaction) {
+        let mut sizes = Vec::from_iter(write.history.iter().map(|batch| batch.events.len()));
+        sizes.extend(write.shard_state.iter().map(|record| record.len()));
+        sizes
+            .extend(write.visibility.iter().map(|VisibilityWrite::Put(it)| it.memo.len() + it.search_attributes.len()));
+        let mut others = write.tasks.len() + write.completed.len() + usize::from(write.current.is_some());
+        for run in &write.runs {
+            match &run.change {
+                RunChange::Put { state, upserts, deletes, .. } => {
+                    sizes.push(state.len());
+                    sizes.extend(upserts.iter().map(|(_, item)| item.len()));
+                    others += deletes.len();
+                }
+                RunChange::Delete { branches } => others += 1 + branches.len(),
+            }
+        }
+        self.add(Cost::Writes, 1);
+        self.add(Cost::Rows, sizes.len() + others);
+        self.add(Cost::BytesWritten, sizes.iter().sum());
+    }
+}
+
+/// Play conversations without faults, and answer a table with a line for each of their files.
+///
+/// # Errors
+///
+/// Names every conversation that goes otherwise than it is written.
+pub fn table(all: &[Conversation]) -> Result<String> {
+    let (mut files, mut mistakes) = (BTreeMap::<&str, Costs>::new(), Vec::new());
+    for conversation in all {
+        let sums = files.entry(&conversation.file).or_default();
+        match measure(conversation) {
+            Ok(costs) => sums.0.iter_mut().zip(costs.0).for_each(|(sum, count)| *sum += count),
+            Err(mistake) => mistakes.push(format!("{mistake:#}")),
+        }
+    }
+    ensure!(mistakes.is_empty(), mistakes.join("\n\n"));
+    let heading = ("file", HEADINGS.map(String::from));
+    let lines = files.iter().map(|(file, costs)| (*file, costs.0.map(|count| count.to_string())));
+    let mut text = String::new();
+    for (file, cells) in [heading].into_iter().chain(lines) {
+        write!(text, "{file:<26}")?;
+        cells.iter().try_for_each(|cell| write!(text, " {cell:>9}"))?;
+        text.push('\n');
+    }
+    Ok(text)
+}
+
+/// What differs between a recorded table and another one, a line for each.
+#[must_use]
+pub fn changes(recorded: &str, now: &str) -> Vec<String> {
+    let (recorded, now) = (cells(recorded), cells(now));
+    let gone = recorded.keys().filter(|file| !now.contains_key(*file)).map(|file| format!("{file} is gone"));
+    let mut changes = Vec::from_iter(gone);
+    for (file, is) in &now {
+        match recorded.get(file).filter(|was| was.len() == is.len()) {
+            None => changes.push(format!("{file} is not recorded")),
+            Some(was) => {
+                let changed = HEADINGS.iter().zip(was.iter().zip(is)).filter(|(_, (was, is))| was != is);
+                changes.extend(changed.map(|(heading, (was, is))| format!("{file}: {heading} {is}, and was {was}")));
+            }
+        }
+    }
+    changes
+}
+
+/// Those of each file.
+fn cells(table: &str) -> BTreeMap<&str, Vec<&str>> {
+    let lines = table.lines().skip(1).map(str::split_whitespace);
+    lines.filter_map(|mut words| Some((words.next()?, words.collect()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::script::{ALL, read};
+
+    #[test]
+    fn every_conversation_goes_as_written_and_costs_what_is_recorded() {
+        let now = table(&ALL).unwrap_or_else(|mistakes| panic!("{mistakes}"));
+        let record = "simulate conversations --costs simulations/conversations/costs.txt --record";
+        assert_eq!(changes(include_str!("../costs.txt"), &now), [""; 0], "if that is meant: {record}");
+    }
+
+    #[test]
+    fn a_read_that_changes_no_answer_is_named_with_its_file() {
+        let costs = |file, step| table(&read(file, &format!("== Title\ngiven start\n{step}\ngiven describe"))).unwrap();
+        let usual = costs("f", "given describe");
+        assert_eq!(changes(&usual, &usual), [""; 0]);
+        let changed = changes(&usual, &costs("f", "given evict"));
+        assert!(matches!(&changed[..], [only] if only.starts_with("f: reads ")), "{changed:?}");
+        assert_eq!(changes(&usual, &costs("g", "given describe")), ["f is gone", "g is not recorded"]);
+    }
+}
