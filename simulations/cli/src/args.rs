@@ -86,6 +86,9 @@ pub(crate) struct Run {
     /// This story alone.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["seeds", "seed", "from", "time"])]
     pub(crate) scenario: Option<String>,
+    /// Play only the world of each seed. Its conversations take longer than its world.
+    #[arg(long)]
+    pub(crate) no_conversations: bool,
     /// Worlds at the same time; one for each core if not said.
     #[arg(long, value_name = "J")]
     pub(crate) jobs: Option<NonZeroUsize>,

@@ -13,7 +13,6 @@ pub(crate) enum Case {
     /// A seed: its world, a written conversation, and one or two drawn ones.
     Seed(u64),
     /// The world of a seed alone.
-    #[cfg_attr(not(feature = "defects"), allow(dead_code, reason = "only `simulate power` plays these"))]
     World(u64),
     /// A story.
     Scenario(&'static Scenario),

@@ -19,6 +19,16 @@ fn the_same_seeds_in_two_processes_leave_the_same_trace() {
 }
 
 #[test]
+fn seeds_play_the_same_worlds_without_their_conversations() {
+    let trace = |more: &[&str]| {
+        let output = simulate(&[&["run", "--from", "7", "--seeds", "3", "--format", "json"], more].concat());
+        let result: Value = serde_json::from_str(&kept(&output)).unwrap();
+        result["trace"].as_str().unwrap().to_owned()
+    };
+    assert_eq!(trace(&["--no-conversations"]), trace(&[]));
+}
+
+#[test]
 fn a_run_reports_to_people_and_to_ci() {
     let folder = tempfile::tempdir().unwrap();
     let (junit, json) = (folder.path().join("junit.xml"), folder.path().join("result.json"));

@@ -31,7 +31,8 @@ pub(crate) fn run(args: &Run, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let mut progress = Progress::new(order.goal());
     let mut tally = Tally::default();
     let is_over = |time: Option<Duration>| time.is_some_and(|time| begin.elapsed() >= time);
-    farm::run(args.jobs.unwrap_or_else(farm::cores), order.cases(), |done| {
+    let of_seed = if args.no_conversations { Case::World } else { Case::Seed };
+    farm::run(args.jobs.unwrap_or_else(farm::cores), order.cases(of_seed), |done| {
         progress.advance();
         let is_enough = done.violation.is_some() && !args.keep_going || is_over(args.time);
         tally.add(done);
@@ -138,9 +139,9 @@ impl Order {
         self.time.map_or(Goal::Worlds((self.before.len() as u64).saturating_add(self.count)), Goal::Time)
     }
 
-    fn cases(&self) -> impl Iterator<Item = Case> + Send + use<> {
+    fn cases(&self, of_seed: fn(u64) -> Case) -> impl Iterator<Item = Case> + Send + use<> {
         let first = self.first;
-        self.before.clone().into_iter().chain((0..self.count).map(move |number| Case::Seed(first.wrapping_add(number))))
+        self.before.clone().into_iter().chain((0..self.count).map(move |number| of_seed(first.wrapping_add(number))))
     }
 }
 
