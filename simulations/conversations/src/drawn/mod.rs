@@ -220,6 +220,25 @@ mod tests {
         assert_eq!(broken.collect::<Vec<_>>(), [""; 0]);
     }
 
+    #[track_caller]
+    fn keeps_its_promises(steps: &str) {
+        let turns = Vec::from_iter(steps.split(" & ").map(|says| Turn { says: says.into(), fault: None }));
+        assert_eq!(judge(&turns).err().map(|wrong| wrong.to_string()), None);
+    }
+
+    #[test]
+    fn a_blocked_callback_may_have_had_no_attempt() {
+        keeps_its_promises(
+            "start completion_callbacks=[{nexus.url=http://one} {nexus.url=http://two}] & decide done \
+             & handler is-blocked 1s & handler accepts",
+        );
+    }
+
+    #[test]
+    fn a_signal_may_be_too_much_for_a_run_that_another_one_follows_before_the_reply() {
+        keeps_its_promises("hold writes & start & signal one & start & set bytes 1 1 1");
+    }
+
     #[test]
     fn any_thousand_seeds_in_a_row_begin_with_every_written_conversation() {
         for first in [0, 777, u64::MAX - 1_000] {

@@ -72,6 +72,10 @@ pub(super) fn check(message: &DynamicMessage) -> Verdict {
 
 fn check_but(message: &DynamicMessage, but: &[&str]) -> Verdict {
     let kind = message.descriptor();
+    // A request whose destination is blocked may have had no attempt yet.
+    if kind.name() == "Attempts" && message.has_field_by_name("blocked") && !message.has_field_by_name("count") {
+        return Ok(());
+    }
     let mut required = REQUIRED.get(kind.name()).into_iter().flatten().filter(|name| !but.contains(name));
     if let Some(name) = required.find(|name| !message.has_field_by_name(name)) {
         return Err(format!("{} has no {name}", kind.name()));

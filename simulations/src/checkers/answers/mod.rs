@@ -128,6 +128,10 @@ impl<'a> Exchange<'a> {
 
     fn check_outgrown(&self) -> Verdict {
         let (Some(after), limits) = (self.after, self.setting.limits) else { return Ok(()) };
+        // The run was not stored when the call came. Another one may have followed it before the reply left.
+        if self.before.is_none() && !self.is_alone {
+            return Ok(());
+        }
         // What the call would have written is not known.
         let most = if let Call::CompleteWorkflowTask(_, all) = self.call { 2 * all.commands.len() as i64 } else { 0 };
         let mut is_long = limits.history_count.most < after.next_event_id().0 + most + 3;
