@@ -22,7 +22,7 @@ pub use crate::{
 };
 
 /// The variable of the environment that chooses a mutant by its number.
-pub(crate) const CHOSEN: &str = "MERIDIAN_MUTANT";
+pub const CHOSEN: &str = "MERIDIAN_MUTANT";
 
 /// The variable that names a file. It is there afterwards if the place of the mistake was reached.
 pub(crate) const REACHED: &str = "MERIDIAN_MUTANT_REACHED";

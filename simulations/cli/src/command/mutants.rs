@@ -61,6 +61,9 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     let (count, sample) = (all.len(), draw(all, seed, args.sample));
     writeln!(out, "{count} places for a mistake, of which seed {seed} draws {}", sample.len().min(args.sample))?;
     out.flush()?;
+    if sample.is_empty() {
+        return Ok(Verdict::Kept);
+    }
     let folder = root.join("target/mutants");
     let workshop = Workshop::open(&root, &folder)?;
     let mut mutants = workshop.put(sample)?;
@@ -90,6 +93,8 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
         try_survivors(&mut found, &tests, 1, &Finder::Tests)?;
     }
     report(&mutants, &found, out)?;
+    let program = worlds.program.strip_prefix(&root).unwrap_or(&worlds.program);
+    writeln!(out, "\nTo play one of them: {}=NUMBER {} run", mutants::CHOSEN, program.display())?;
     Ok(Verdict::Kept)
 }
 
@@ -250,14 +255,15 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
         ("No drawn world reached it", Finder::Nobody(Effect::Unreached)),
     ] {
         let here = mutants.iter().filter(|(number, _)| found.get(number) == Some(&is_meant));
-        let mut lines: Vec<_> = here.map(|(_, Site { file, mutant })| (file, mutant.line, &mutant.what)).collect();
+        let mut lines: Vec<_> =
+            here.map(|(number, Site { file, mutant })| (file, mutant.line, &mutant.what, number)).collect();
         if lines.is_empty() {
             continue;
         }
         lines.sort();
         writeln!(out, "\n{title}:")?;
-        for (file, line, what) in lines {
-            writeln!(out, "  {}:{line}  {what}", file.display())?;
+        for (file, line, what, number) in lines {
+            writeln!(out, "  {}:{line}  {what} (mutant {number})", file.display())?;
         }
     }
     Ok(())
