@@ -69,7 +69,7 @@ impl Ledger {
         let mut runs = Vec::new();
         for write in transaction.runs.iter().filter(|write| matches!(write.change, RunChange::Put { .. })) {
             match tables.rows.run(&write.run).map(MutableState::decode) {
-                Some(Ok(state)) => runs.push(state),
+                Some(Ok(state)) => runs.push(state.into()),
                 _ => return self.find("a shard writes what can be read", Finding::of(&write.run, "not so".into())),
             }
         }

@@ -69,10 +69,12 @@ impl Listed {
         same("its memo", &memo.fields, &state.execution.memo)?;
         same("its search attribute", attributes.get(NOTE), state.execution.search_attributes.get(NOTE))?;
         let VisibilityWrite::Put(now) = state.visibility();
-        let now = SearchAttributes::decode(now.search_attributes).unwrap_or_default().indexed_fields;
-        // The marks of builds come with a later write.
-        let differs = |name: &&String| *name != "BuildIds" && attributes.get(*name) != now.get(*name);
-        same("a search attribute that is out of date", now.keys().chain(attributes.keys()).find(differs), None)?;
+        if now.search_attributes != record.search_attributes {
+            let now = SearchAttributes::decode(now.search_attributes).unwrap_or_default().indexed_fields;
+            // The marks of builds come with a later write.
+            let differs = |name: &&String| *name != "BuildIds" && attributes.get(*name) != now.get(*name);
+            same("a search attribute that is out of date", now.keys().chain(attributes.keys()).find(differs), None)?;
+        }
         let is_paused = state.pause().is_some()
             || state.activities.table.iter().any(|(_, activity)| activity.control.pause.is_some());
         same("whether something is paused", attributes.contains_key("TemporalPauseInfo"), is_paused)

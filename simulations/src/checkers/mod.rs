@@ -44,6 +44,7 @@ mod zombies;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -71,7 +72,7 @@ pub enum Seen<'a> {
         /// It.
         transaction: &'a Transaction,
         /// The runs that it wrote, as they rest now.
-        runs: &'a [MutableState],
+        runs: &'a [Arc<MutableState>],
         /// Everything that rests there.
         store: &'a Store,
     },
@@ -101,7 +102,7 @@ pub enum Seen<'a> {
         /// Whose.
         cluster: usize,
         /// The runs that it has.
-        runs: &'a [MutableState],
+        runs: &'a [Arc<MutableState>],
         /// Everything that rests there.
         store: &'a Store,
         /// Workflows of which something is lost for good: no other cluster had it.

@@ -19,7 +19,7 @@ impl Checker for Scheduled {
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         let Seen::Committed { runs, .. } = seen else { return Ok(()) };
-        runs.iter().filter(|run| run.is_schedule()).try_for_each(check)
+        runs.iter().map(AsRef::as_ref).filter(|run| run.is_schedule()).try_for_each(check)
     }
 }
 

@@ -24,7 +24,11 @@ impl Checker for Unstuck {
         if let Seen::Committed { runs, .. } = seen {
             let has_diverged =
                 |state: &&MutableState| 1 < state.histories.all().len() || state.local.gave_way.is_some();
-            let hidden = runs.iter().filter(has_diverged).find(|state| state.local.outstanding.diverged.is_none());
+            let hidden = runs
+                .iter()
+                .map(AsRef::as_ref)
+                .filter(has_diverged)
+                .find(|state| state.local.outstanding.diverged.is_none());
             return hidden
                 .map_or(Ok(()), |state| Err(Finding::of(&state.run, "operators cannot find its conflict".into())));
         }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -47,10 +48,10 @@ impl World {
         here.records = backup.records.clone();
         let others = (0..self.plan.clusters()).filter(|other| *other != cluster && !self.late.contains(other));
         here.unasked = others.collect();
-        let runs: Vec<MutableState> = here.store.runs().map(|run| stored(&here.store, run)).collect();
+        let runs: Vec<_> = here.store.runs().map(|run| Arc::new(stored(&here.store, run))).collect();
         let before = std::mem::take(&mut here.runs);
         here.runs = runs.iter().map(|state| (state.run.clone(), Standing::of(state))).collect();
-        here.states = runs.iter().map(|state| (state.run.clone(), state.clone().into())).collect();
+        here.states = runs.iter().map(|state| (state.run.clone(), state.clone())).collect();
         let seen = Seen::Restored { cluster, runs: &runs, store: &here.store, lost: &lost };
         if let Err((promise, finding)) = self.checkers.see(&seen) {
             self.find(promise, finding);

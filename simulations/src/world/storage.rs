@@ -120,7 +120,7 @@ impl World {
             paths::count_timeouts(&mut self.coverage, transaction, written, &state);
             paths::count(&mut self.coverage, transaction, here.runs.get(&write.run), &state, &standing);
             here.runs.insert(write.run.clone(), standing);
-            runs.push(state);
+            runs.push(Arc::new(state));
         }
         let is_awaited = |task: &HistoryTask| matches!(&task.kind, TaskKind::Tombstone(stone) if stone.removal.is_over);
         if transaction.tasks.iter().any(is_awaited) {
@@ -132,7 +132,7 @@ impl World {
             let Some(state) = here.states.remove(run) else { continue };
             judged = judged.and_then(|()| self.checkers.see(&Seen::Gone { state: &state, now: local }));
         }
-        for after in runs.into_iter().map(Arc::new) {
+        for after in runs {
             let before = here.states.insert(after.run.clone(), after.clone());
             if is_decided_here(cluster, transaction, &after.run) {
                 judged = judged.and_then(|()| self.checkers.decided(before.as_deref(), &after, &here.store));

@@ -40,12 +40,12 @@ impl Node {
         } else if skip(rest, '{') {
             items(rest, '}', Self::field).map(Self::Fields)
         } else {
-            word(rest, " ]}").map(Self::Word)
+            word(rest, b" ]}").map(Self::Word)
         }
     }
 
     fn field(rest: &mut &str) -> Result<(String, Self)> {
-        let name = word(rest, " .=]}")?;
+        let name = word(rest, b" .=]}")?;
         let value = if skip(rest, '.') {
             Self::Fields(vec![Self::field(rest)?])
         } else if skip(rest, '=') {
@@ -72,10 +72,12 @@ fn items<T>(rest: &mut &str, end: char, item: fn(&mut &str) -> Result<T>) -> Res
     }
 }
 
-fn word(rest: &mut &str, ends: &str) -> Result<String> {
+fn word<const N: usize>(rest: &mut &str, ends: &[u8; N]) -> Result<String> {
     let parts = match skip(rest, '\'') {
         true => rest.split_once('\''),
-        false => rest.find(|sign| ends.contains(sign)).filter(|end| 0 < *end).map(|end| rest.split_at(end)),
+        false => {
+            rest.bytes().position(|sign| ends.contains(&sign)).filter(|end| 0 < *end).map(|end| rest.split_at(end))
+        }
     };
     let (word, after) = parts.with_context(|| format!("a word or a bracket is missing before {rest:?}"))?;
     *rest = after;

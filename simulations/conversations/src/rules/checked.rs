@@ -26,12 +26,11 @@ impl Rule for Checked {
             }
             Moment::Answered(exchange) => self.0.see(&Seen::Answered { exchange }),
             Moment::Restored => {
-                let runs: Vec<_> = here.states().cloned().collect();
+                let runs = here.states_of(store.runs());
                 self.0.see(&Seen::Restored { cluster, runs: &runs, store, lost: &[].into() })
             }
             Moment::Committed(transaction, before) => {
-                let runs = transaction.runs.iter().filter_map(|write| here.state(&write.run));
-                let runs: Vec<_> = runs.map(|run| MutableState::clone(run)).collect();
+                let runs = here.states_of(transaction.runs.iter().map(|write| &write.run));
                 let mut decided = runs.iter().filter(|run| scene.has_decided(transaction, &run.run));
                 self.0.see(&Seen::Committed { cluster, transaction, runs: &runs, store }).and_then(|()| {
                     let old = |run: &MutableState| before.iter().find(|old| old.run == run.run).map(AsRef::as_ref);

@@ -28,9 +28,12 @@ impl Fields {
     }
 
     /// The attributes of an event or a command.
-    fn inside(outer: DynamicMessage) -> Self {
-        let own = outer.fields().find(|(field, _)| field.containing_oneof().is_some());
-        Self(own.and_then(|(_, value)| value.as_message()).unwrap_or(&outer).clone(), Some(outer))
+    fn inside(mut outer: DynamicMessage) -> Self {
+        let own = outer.fields().map(|(field, _)| field).find(|field| field.containing_oneof().is_some());
+        match own.and_then(|field| outer.take_field(&field)) {
+            Some(Value::Message(own)) => Self(own, Some(outer)),
+            _ => Self(outer.clone(), Some(outer)),
+        }
     }
 
     /// A field of the message, whether or not it is set.

@@ -45,7 +45,7 @@ impl Rule for Frames {
             Moment::Settled => {
                 (self.roomy, self.has_news) = Default::default();
                 let clusters = 0..scene.stage.clusters.len();
-                for peer in clusters.filter(|peer| !scene.stage.peers(scene.at).contains(peer)) {
+                for peer in clusters.filter(|peer| !scene.stage.are_linked(scene.at, *peer)) {
                     self.last.insert((scene.at, peer), Some(0));
                 }
             }

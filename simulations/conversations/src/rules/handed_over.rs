@@ -59,7 +59,7 @@ impl Rule for HandedOver {
                 let has_waited = scene.is_calm(&[Trouble::Change], 250)
                     || !scene.is_calm(&[Trouble::Change], 1)
                         && !scene.past.is_calm(now, &[Trouble::Cut, Trouble::Restart], 1);
-                if scene.stage.peers(at).contains(from)
+                if scene.stage.are_linked(at, *from)
                     && !scene.past.had(&[Trouble::Hearsay, Trouble::Restore, Trouble::Cut])
                     && !has_waited
                     && *unheard == 0

@@ -206,6 +206,13 @@ fn check_errand(scene: Scene<'_>, run: &MutableState, event: EventId, errand: &E
 
 /// An event, and the earlier ones that it follows from.
 fn check_event(scene: Scene<'_>, run: &MutableState, event: &HistoryEvent) -> Verdict {
+    // Most events are these, and they repeat nothing of earlier ones.
+    if matches!(
+        event.event_type(),
+        Kind::WorkflowTaskScheduled | Kind::WorkflowTaskStarted | Kind::WorkflowTaskCompleted
+    ) {
+        return Ok(());
+    }
     let fields = Fields::of_event(event);
     let earlier = |name: &str| Some(Fields::of_event(scene.event(run, fields.id(name)?)?));
     if let Some(begun) = earlier("initiated_event_id") {

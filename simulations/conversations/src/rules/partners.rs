@@ -79,7 +79,7 @@ impl Partners {
         )?;
         let has_had_time = looked.is_some_and(|time| time + Duration::from_millis(100) <= now) && is_level(scene, 100);
         let is_member = scene.here().records.get(&namespace).is_some_and(|record| record.is_on(to));
-        let is_peer = number(to.as_str()).is_some_and(|to| scene.stage.peers(scene.at).contains(&to));
+        let is_peer = number(to.as_str()).is_some_and(|to| scene.stage.are_linked(scene.at, to));
         require(
             !(has_had_time && is_member && is_peer) || is_buffering || told.is_complete && told.near.contains(to),
             "a partner that has everything is complete, and near",

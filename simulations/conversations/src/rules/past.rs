@@ -124,7 +124,6 @@ impl Past {
         let mut stuck = valves.filter(|(_, it)| it.held.is_some() || it.fault.is_some()).peekable();
         let is_stuck = stuck.peek().is_some();
         let is_inner = stuck.any(|(channel, _)| !["acks", "backlog", "frames", "runs"].contains(channel));
-        let is_cut = (0..stage.clusters.len()).any(|one| stage.peers(one).len() + 1 < stage.clusters.len());
         if let Moment::Committed(transaction, _) = moment {
             self.removed.extend(transaction.removed().map(|run| (at, run.run)));
         }
@@ -196,7 +195,7 @@ impl Past {
             trouble,
             is_stuck.then_some(Trouble::Valve),
             is_inner.then_some(Trouble::InnerValve),
-            is_cut.then_some(Trouble::Cut),
+            stage.has_cut().then_some(Trouble::Cut),
         ];
         self.last.extend(all.into_iter().flatten().map(|kind| (kind, now)));
         true

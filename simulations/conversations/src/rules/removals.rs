@@ -75,7 +75,7 @@ impl Removals {
                 require(!awaits.contains(&id_of(peer)), "nothing is kept for a cluster that never had the run")?;
             }
         }
-        let is_connected = |cluster| scene.stage.peers(scene.at).contains(&number_of(cluster));
+        let is_connected = |cluster| scene.stage.are_linked(scene.at, number_of(cluster));
         let has_moved = writers.iter().any(|writer| *writer != writers[0]);
         require(tombstone.is_some() || !has_moved, "a cluster that sends its part again begins no run")?;
         let may_come_late = has_moved

@@ -60,13 +60,13 @@ impl Rule for Resends {
                     "a cluster is not near while tasks are read for it",
                 )?;
                 let is_known = here.federation.topology.id_of(&to).is_some();
-                let is_linked = number(to.as_str()).is_some_and(|to| scene.stage.peers(at).contains(&to));
+                let is_linked = number(to.as_str()).is_some_and(|to| scene.stage.are_linked(at, to));
                 require(is_known && is_linked, "only a connected cluster is near")?;
                 require(other.is_some() && !is_resent, "a cluster is not near during its full resend")?;
             }
             Moment::Said(Output::Report(report)) => {
                 if let Report::Promoted { namespace: FIRST, unheard: 0, .. } = **report
-                    && let Some(from) = self.followed.get(&at).filter(|from| scene.stage.peers(at).contains(from))
+                    && let Some(from) = self.followed.get(&at).filter(|from| scene.stage.are_linked(at, **from))
                     && !scene.past.had(&[Trouble::Hearsay, Trouble::Restore])
                 {
                     let mut wanted = here.shard.seeding().filter(|(id, _)| *id == FIRST);
@@ -118,7 +118,7 @@ fn check_wanted(scene: Scene<'_>) -> Verdict {
     let has = |id, member: Option<&ClusterName>| here.records.get(&id).zip(member).is_some_and(|(it, of)| it.is_on(of));
     // The stage still links a cluster that was removed.
     let is_heard =
-        |cluster| scene.stage.peers(scene.at).contains(&number_of(cluster)) && topology.name_of(cluster).is_none();
+        |cluster| scene.stage.are_linked(scene.at, number_of(cluster)) && topology.name_of(cluster).is_none();
     let mut wanted = here.shard.seeding().filter(|(id, from)| here.records.contains_key(id) && !is_heard(from.cluster));
     require(
         wanted.all(|(id, from)| has(id, topology.name_of(from.cluster))),

@@ -117,7 +117,7 @@ impl Sent {
         let is_awaited = |(at, to, id): &&(usize, ClusterId, TaskId)| {
             let namespace = self.rows[&(*at, *id)].run.workflow.namespace;
             let new_side = scene.pause(namespace).and_then(|pause| number(pause.to.as_ref()?.as_str()));
-            *at == scene.at && new_side == Some(number_of(*to)) && scene.stage.peers(*at).contains(&number_of(*to))
+            *at == scene.at && new_side == Some(number_of(*to)) && scene.stage.are_linked(*at, number_of(*to))
         };
         same("a task that the new side waits for", self.unsent.iter().find(is_awaited), None)
     }

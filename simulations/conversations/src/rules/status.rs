@@ -148,7 +148,7 @@ fn check<'a>(scene: Scene<'_>, standing: &Standing, rows: impl Iterator<Item = &
     if scene.past.had(&[Trouble::Forgery]) {
         return Ok(());
     }
-    let is_linked = scene.stage.peers(scene.at).contains(&number_of(standing.peer));
+    let is_linked = scene.stage.are_linked(scene.at, number_of(standing.peer));
     same("whether the peer is there", [standing.is_open, standing.heard.is_some_and(|it| it.is_open)], [is_linked; 2])?;
     require(standing.held_back.is_none() || scene.past.had(&[Trouble::Valve]), "nothing holds the stream back")?;
     require(standing.held_back.is_none_or(|(_, since)| Timestamp::ZERO < since), "it says since when")?;

@@ -93,14 +93,19 @@ impl Sights {
     fn event(&self, event: &HistoryEvent) -> String {
         let kind =
             SHORTER.iter().fold(format!("{:?}", event.event_type()), |kind, (long, short)| kind.replace(long, short));
-        let is_whole = self.detail >= if EVERYDAY.contains(&kind.as_str()) { Detail::All } else { Detail::Most };
+        let is_everyday = EVERYDAY.contains(&kind.as_str());
+        let is_whole = self.detail >= if is_everyday { Detail::All } else { Detail::Most };
+        let when = self.when(event.event_time.map_or(Timestamp::ZERO, Timestamp::from));
+        let title = format!("{} {kind}{when}", event.event_id);
+        if is_everyday && !is_whole && self.chosen.is_empty() {
+            return title;
+        }
         let is_wanted = |name: &str| is_whole || TELLING.contains(&name) || self.chosen.contains(name);
         let message = reflect(event);
         let attributes = message.fields().find(|(field, _)| field.containing_oneof().is_some());
         let own = attributes.and_then(|(_, value)| value.as_message()).map(|own| fields(own, &is_wanted));
         let beside = fields(&message, &|name| BESIDE.contains(&name) && is_wanted(name));
-        let when = self.when(event.event_time.map_or(Timestamp::ZERO, Timestamp::from));
-        words([format!("{} {kind}{when}", event.event_id), own.unwrap_or_default(), beside])
+        words([title, own.unwrap_or_default(), beside])
     }
 
     /// A message whose fields matter only now and then, but for a few.
@@ -180,6 +185,7 @@ const SHORTER: [(&str, &str); 4] = [
     ("ActivityTask", "Activity"),
     ("NexusOperation", "Operation"),
 ];
+/// They have none of the fields that are always shown.
 const EVERYDAY: [&str; 3] = ["TaskScheduled", "TaskStarted", "TaskCompleted"];
 /// Fields of events that are always shown.
 const TELLING: [&str; 4] = ["cause", "retry_state", "signal_name", "timeout_type"];

@@ -162,6 +162,15 @@ impl Stage {
         self.links.iter().filter(|(from, _)| *from == at).map(|(_, to)| *to).collect()
     }
 
+    pub(crate) fn are_linked(&self, one: usize, other: usize) -> bool {
+        self.links.contains(&(one, other))
+    }
+
+    /// Whether any two clusters do not hear each other.
+    pub(crate) fn has_cut(&self) -> bool {
+        self.links.len() < self.clusters.len() * (self.clusters.len() - 1)
+    }
+
     /// Open or close all streams between two clusters. What was on its way is lost.
     pub(crate) fn link(&mut self, one: usize, other: usize, is_open: bool) {
         for (at, peer) in [(one, other), (other, one)] {
@@ -279,6 +288,11 @@ impl Cluster {
 
     pub(crate) fn states(&self) -> impl Iterator<Item = &MutableState> {
         self.runs.values().map(AsRef::as_ref)
+    }
+
+    /// Those of some runs that are stored.
+    pub(crate) fn states_of<'a>(&self, runs: impl Iterator<Item = &'a RunKey>) -> Vec<Arc<MutableState>> {
+        runs.filter_map(|run| self.state(run)).cloned().collect()
     }
 
     /// Read a run again after a write.

@@ -7,7 +7,6 @@ use replicator::io::{
     Answer, Call, CommitOutcome, Failure, Frame, Load, LoadId, Loaded, Output, Reply, Report, Request, RequestId,
     Response, StreamEvent, StreamKey, StreamRole, Transaction, VisibilityWrite,
 };
-use replicator::workflow::MutableState;
 use simulations::{
     checkers::{Finding, Seen},
     trace::{name, number},
@@ -132,14 +131,14 @@ impl Stage {
 
     fn commit(&mut self, at: usize, transaction: &Transaction) -> CommitOutcome {
         let here = &mut self.clusters[at];
-        let before: Vec<_> = transaction.runs.iter().filter_map(|write| here.state(&write.run)).cloned().collect();
+        let written = || transaction.runs.iter().map(|write| &write.run);
+        let before = here.states_of(written());
         let outcome = here.store.write(transaction);
         if outcome != CommitOutcome::Committed {
             return outcome;
         }
-        transaction.runs.iter().for_each(|write| here.read(&write.run));
-        let runs = transaction.runs.iter().filter_map(|write| here.state(&write.run));
-        let runs: Vec<_> = runs.map(|run| MutableState::clone(run)).collect();
+        written().for_each(|run| here.read(run));
+        let runs = here.states_of(written());
         for state in &runs {
             self.sights.names.meet(&state.run);
             for batch in &transaction.history {

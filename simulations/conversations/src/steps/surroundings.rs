@@ -172,7 +172,7 @@ impl Speakers {
         let here = &mut self.stage.clusters[self.at];
         here.restore(&store);
         here.records = records;
-        let runs: Vec<_> = here.states().cloned().collect();
+        let runs = here.states_of(store.runs());
         let seen = Seen::Restored { cluster: self.at, runs: &runs, store: &here.store, lost: &[].into() };
         self.stage.checkers.see(&seen).map_err(|(_, finding)| anyhow!(finding.text))?;
         self.stage.witness(self.at, &Moment::Restored);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use proto::temporal::api::{
     enums::v1::{EventType, ResetReapplyExcludeType as Exclude, ResetReapplyType as Reapply},
-    history::v1::history_event::Attributes as E,
+    history::v1::{WorkflowExecutionSignaledEventAttributes as Signaled, history_event::Attributes as E},
     workflow::v1::post_reset_operation::Variant,
     workflowservice::v1::ResetWorkflowExecutionRequest as Reset,
 };
@@ -86,36 +86,49 @@ fn check_ties<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableStat
     require(!exchange.is_alone || news(new).starts_with(&news(base)), "it hears what other workflows have answered")
 }
 
+/// What a reset brings along.
+#[derive(PartialEq)]
+enum Input<'a> {
+    Signal(&'a Signaled),
+    Update(&'a str),
+}
+
+fn signal(event: &E) -> Option<Input<'_>> {
+    match event {
+        E::WorkflowExecutionSignaledEventAttributes(it) => Some(Input::Signal(it)),
+        _ => None,
+    }
+}
+
+fn update(event: &E) -> Option<Input<'_>> {
+    Some(Input::Update(match event {
+        E::WorkflowExecutionUpdateAcceptedEventAttributes(it) => &it.protocol_instance_id,
+        E::WorkflowExecutionUpdateAdmittedEventAttributes(it) => &it.request.as_ref()?.meta.as_ref()?.update_id,
+        _ => return None,
+    }))
+}
+
 fn check_inputs<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableState, new: &'a MutableState) -> Verdict {
     let excludes = |kind: Exclude| wanted.reset_reapply_exclude_types.contains(&kind.into());
     let has_signals = !excludes(Exclude::Signal) && wanted.reset_reapply_type() != Reapply::None;
     let has_updates =
         !excludes(Exclude::Update) && !matches!(wanted.reset_reapply_type(), Reapply::None | Reapply::Signal);
-    let inputs = |state, kind: fn(&E) -> Option<String>| -> Vec<_> {
+    let inputs = |state, kind: fn(&E) -> Option<Input<'_>>| -> Vec<_> {
         // An update may be admitted, and accepted later. One that came before the reset's place does not come again.
         let (mut seen, first) = (BTreeSet::new(), wanted.workflow_task_finish_event_id as usize - 1);
+        let mut is_new = |input: &Input<'a>| match input {
+            Input::Signal(_) => true,
+            Input::Update(id) => seen.insert(*id),
+        };
         let all = exchange.events(state).enumerate().filter_map(|(place, event)| Some((place, kind(event)?)));
-        all.filter(|(place, it)| (!it.starts_with("update") || seen.insert(it.clone())) && first <= *place)
-            .map(|(_, it)| it)
-            .collect()
-    };
-    let signal = |event: &E| match event {
-        E::WorkflowExecutionSignaledEventAttributes(it) => Some(format!("{it:?}")),
-        _ => None,
-    };
-    let update = |event: &E| match event {
-        E::WorkflowExecutionUpdateAcceptedEventAttributes(it) => Some(format!("update {}", it.protocol_instance_id)),
-        E::WorkflowExecutionUpdateAdmittedEventAttributes(it) => {
-            Some(format!("update {}", it.request.as_ref()?.meta.as_ref()?.update_id))
-        }
-        _ => None,
+        all.filter(|(place, it)| is_new(it) && first <= *place).map(|(_, it)| it).collect()
     };
     let added =
         wanted.post_reset_operations.iter().filter(|it| matches!(it.variant, Some(Variant::SignalWorkflow(_)))).count();
     // Later runs of the chain bring more.
     let has_more = base.execution.close().is_some_and(|close| close.next_run.is_some());
     for (what, kind, is_wanted, added) in
-        [("signals", signal as fn(&E) -> _, has_signals, added), ("updates", update, has_updates, 0)]
+        [("signals", signal as fn(&E) -> Option<Input<'_>>, has_signals, added), ("updates", update, has_updates, 0)]
     {
         let (old, new) = (if is_wanted { inputs(base, kind) } else { Vec::new() }, inputs(new, kind));
         require(new.starts_with(&old), &format!("it has the {what} of the old run, in their order"))?;
