@@ -61,9 +61,13 @@ pub(super) fn go_on(
     if progress.complete + progress.failed < before.complete + before.failed {
         return Ok(Response::Done);
     }
-    let has_moved = draft.runs[&run].state.last_write_version() < draft.namespace.failover_version;
-    let anew = Progress { total: progress.total, ..Progress::default() };
-    let progress = if has_moved && planted(Defect::BatchBeginsAnew) { &anew } else { progress };
+    let progress = if planted(Defect::BatchBeginsAnew)
+        && draft.runs[&run].state.last_write_version() < draft.namespace.failover_version
+    {
+        &Progress { total: progress.total, ..Progress::default() }
+    } else {
+        progress
+    };
     let mut transition = draft.transition(run).expect("the run is loaded");
     let upserted_memo = Some(Memo { fields: [(batch::PROGRESS.into(), payload(progress))].into() });
     let modified = WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };
