@@ -250,6 +250,17 @@ mod tests {
     }
 
     #[test]
+    fn a_lane_that_has_to_be_read_again_gives_up_the_rest_of_its_turn() {
+        let mut lanes = Lanes::default();
+        // The first one uses a turn up. The lane is empty before the end of its next turn.
+        lanes.add(row('a', 1, TURN), true);
+        (2..=300).for_each(|id| lanes.add(row('a', id, 0), true));
+        assert_eq!(core::iter::from_fn(|| lanes.take_next()).count(), LANE);
+        lanes.add(row('b', 301, 0), true);
+        assert_eq!(all(&mut lanes), "b301");
+    }
+
+    #[test]
     fn a_loud_namespace_spills_and_a_quiet_one_is_reached() {
         let loud: Vec<BacklogTask> = (1..=1000).map(|id| row('a', id, 1)).collect();
         let mut lanes = Lanes::default();
