@@ -169,6 +169,8 @@ defects! {
     PauseIsNotTold,
     /// A request that joined a run joins it again when it is repeated.
     JoinIsForgotten,
+    /// A shard that has lost its range says that it has counted all that a peer lacks.
+    LostShardKnowsAll,
     /// Callers are told of writes that the cluster which has to confirm them does not have.
     PartnerIsNotWaitedFor,
     /// The quorum names a partner that lacks what was acknowledged before it was one.

@@ -97,8 +97,13 @@ fn stream_blockers(shards: &[(ShardId, Option<Standing>)], to: &ClusterName) -> 
     if !down.is_empty() {
         blockers.push(format!("no stream to {to} from {}", named(&down.into_iter().collect())));
     }
+    let answers = || shards.iter().filter_map(|(id, one)| Some((*id, one.as_ref()?)));
+    let lost: BTreeSet<_> = answers().filter(|(_, one)| !one.has_range()).map(|(id, _)| id).collect();
+    if !lost.is_empty() {
+        blockers.push(format!("the database has not answered {}, so {to} may lack more", named(&lost)));
+    }
     let behind = |standing: &Standing| standing.exposures.values().map(|exposure| exposure.tasks).sum::<u64>();
-    let far = shards.iter().filter_map(|(id, one)| one.as_ref().map(|one| (*id, behind(one), !one.is_counted())));
+    let far = answers().filter(|(_, one)| one.has_range()).map(|(id, one)| (id, behind(one), !one.is_counted()));
     for (shard, tasks, is_more) in far.filter(|(_, tasks, is_more)| *is_more || FAR < *tasks) {
         let more = if is_more { "more than " } else { "" };
         blockers.push(format!("{to} is {more}{tasks} tasks behind in shard {shard}"));
@@ -145,5 +150,7 @@ mod tests {
         check([shard(false, 0, false), None], &["no stream to b from shards 1, 2"]);
         check([shard(true, 1025, false), shard(true, 0, false)], &["b is 1025 tasks behind in shard 1"]);
         check([shard(true, 0, false), shard(true, 7, true)], &["b is more than 7 tasks behind in shard 2"]);
+        let lost = shard(true, 0, false).map(|standing| Standing { next: TaskId(0), ..standing });
+        check([shard(true, 0, false), lost], &["the database has not answered shard 2, so b may lack more"]);
     }
 }

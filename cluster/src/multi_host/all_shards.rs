@@ -36,12 +36,9 @@ pub(crate) struct AllShards {
 }
 
 impl AllShards {
-    /// See [`History::standings`]. Shards that do not answer are missing.
+    /// See [`History::standings`]. A shard that does not answer has no standings.
     pub(crate) async fn standings(&self, limit: usize) -> BTreeMap<ShardId, Vec<Standing>> {
         let mut standings = self.here.standings(limit).await;
-        if self.hosts.is_none() {
-            return standings;
-        }
         let request = GetStandingsRequest { limit: u32::try_from(limit).unwrap_or(u32::MAX) };
         let call = async |mut client: Client, request| client.get_standings(request).await;
         for answer in self.ask_others(&request, call).await {

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::Shard;
 use crate::{
+    defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
     io::{BacklogTask, Limit},
     stream::{Heard, Source, Target},
@@ -23,7 +24,7 @@ pub struct Standing {
     /// If it is so far behind that memory does not hold all: tasks up to and including this one are not counted in
     /// `exposures`.
     pub stored: Option<TaskId>,
-    /// No task has this id or a higher one.
+    /// No task has this id or a higher one; 0 while the shard has no range.
     pub next: TaskId,
     /// What it lacks, by namespace, whether or not it has the namespace.
     pub exposures: BTreeMap<NamespaceId, Exposure>,
@@ -43,7 +44,13 @@ impl Standing {
     /// Whether `exposures` counts every task that the peer lacks.
     #[must_use]
     pub fn is_counted(&self) -> bool {
-        self.stored.is_none() && !self.has_gap
+        (self.has_range() || planted(Defect::LostShardKnowsAll)) && self.stored.is_none() && !self.has_gap
+    }
+
+    /// Whether the shard has a range. Without one it waits for its store, and does not know what was written there.
+    #[must_use]
+    pub fn has_range(&self) -> bool {
+        self.next != TaskId(0)
     }
 }
 

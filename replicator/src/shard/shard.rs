@@ -566,7 +566,6 @@ impl Shard {
         self.calls.clear();
         self.couriers = Couriers::default();
         self.queues_read = false;
-        self.replication.forget_memory(TaskId(0));
         self.handovers.forget_marks();
         for source in self.sources.values_mut() {
             source.rewind();

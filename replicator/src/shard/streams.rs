@@ -363,6 +363,7 @@ impl Shard {
                 }
                 Some(count)
             }
+            None if self.storage.range().is_none() => None,
             // Below the floor there may be rows or none; after a start without writes there are none.
             None if source.acked.next() >= self.storage.readable_end() => Some(0),
             None => None,

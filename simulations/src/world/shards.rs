@@ -265,6 +265,9 @@ impl World {
         {
             self.show(&Seen::BothMayWrite);
         }
+        if let Report::OwnershipLost { .. } = report {
+            self.check_lost(id);
+        }
         self.check_report(report);
         self.show(&Seen::Reported { cluster, report });
     }

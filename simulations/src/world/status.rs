@@ -31,6 +31,13 @@ impl World {
         }
     }
 
+    /// A shard has lost its range. Operators ask what its peers lack just then, because its store is in trouble.
+    pub(super) fn check_lost(&mut self, id: NodeId) {
+        if let Some(text) = self.nodes.get(&id).and_then(|node| self.wrong_standing(node)) {
+            self.find(TRUE, Finding::of_all(text));
+        }
+    }
+
     /// What a forced failover would lose is at least what the peer has not acknowledged.
     fn wrong_standing(&self, node: &Node) -> Option<String> {
         if let Some(lag) = node.core.lags().find(|lag| lag.is_open && !node.streams.contains_key(&lag.stream)) {
