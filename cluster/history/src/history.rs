@@ -251,7 +251,7 @@ impl History {
     pub async fn standings(&self, limit: usize) -> BTreeMap<ShardId, Vec<Standing>> {
         let mut standings = self.ask(Event::Standings).await;
         for (shard, of_shard) in &mut standings {
-            // The store of a shard without a range may not answer for long.
+            // A shard without a range waits for its store. A read would wait, too.
             for standing in of_shard.iter_mut().filter(|standing| standing.has_range()) {
                 self.count_stored(*shard, standing, limit).await;
             }

@@ -290,7 +290,7 @@ impl Cluster {
         self.runs.values().map(AsRef::as_ref)
     }
 
-    /// Those of some runs that are stored.
+    /// The states of these runs. A run that is not stored is left out.
     pub(crate) fn states_of<'a>(&self, runs: impl Iterator<Item = &'a RunKey>) -> Vec<Arc<MutableState>> {
         runs.filter_map(|run| self.state(run)).cloned().collect()
     }
