@@ -3,7 +3,8 @@
 //! [`crate::io`] is the whole seam. `shard` routes. Parts that own their state, and answer what follows from a change:
 //!
 //! - the store: `storage` (with `ownership` and `outbox`), `flight` (what a write's outcome means), `loading`;
-//! - workflows: `slots` and `slot` (which are in memory, and what they wait for), `work`, `turn` (how one decides);
+//! - workflows: `slots` and `slot` (which are in memory, and what they wait for), `work`, `turn` (how one decides),
+//!   `removing` (how a run goes);
 //! - who decides: `gates` with `failover`, `handover`, `recovery` (restored backups), `confirmations` (by another cluster);
 //! - peers: `streams` (what is sent), `arrivals` (what is received), `seeding` and `resending` (full resends),
 //!   `unknown_namespaces`, `reapplications`, `exposure` (what peers lack);
@@ -29,6 +30,7 @@ mod quarantine;
 mod reapplications;
 mod recovery;
 mod redirections;
+mod removing;
 mod request;
 mod resending;
 mod seeding;
