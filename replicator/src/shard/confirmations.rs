@@ -91,6 +91,11 @@ impl Confirmations {
         !self.sent.is_empty()
     }
 
+    /// Whether answers wait until the buffer of a workflow is known to be empty.
+    pub(super) fn waits_at(&self, workflow: &WorkflowKey) -> bool {
+        self.buffered.contains_key(workflow)
+    }
+
     /// Whether a workflow has to stay in memory. Otherwise its answers would wait until its workflow task ends, because
     /// nobody would know that its buffer is empty. That would include the answer that gives the task to a worker.
     pub(super) fn needs(&self, workflow: &WorkflowKey, slot: &Slot) -> bool {
@@ -206,7 +211,7 @@ impl Shard {
         let partner = self.confirmations.partners.get(&workflow.namespace);
         let is_older =
             partner.and_then(|partner| partner.before.as_ref()).is_some_and(|(_, old)| old.contains(workflow));
-        if !is_older && !self.confirmations.buffered.contains_key(workflow) || self.has_buffered(workflow) {
+        if !is_older && !self.confirmations.waits_at(workflow) || self.has_buffered(workflow) {
             return;
         }
         let end = self.storage.drawn_end();
@@ -216,10 +221,17 @@ impl Shard {
         {
             *mark = end;
         }
-        if self.confirmations.buffered.contains_key(workflow) {
-            for waiting in self.confirmations.buffered.remove(workflow).into_iter().flatten() {
-                self.wait_for_partner(workflow.namespace, waiting);
-            }
+        for waiting in self.confirmations.buffered.remove(workflow).into_iter().flatten() {
+            self.wait_for_partner(workflow.namespace, waiting);
+        }
+    }
+
+    /// A turn has written nothing. Answers may have waited for a write before it that failed.
+    pub(super) fn look_at_buffer_again(&mut self, now: Timestamp, workflow: &WorkflowKey) {
+        if self.confirmations.waits_at(workflow) {
+            self.look_at_buffer(workflow);
+            self.look_at_confirmations();
+            self.pump_soon(now);
         }
     }
 

@@ -189,6 +189,9 @@ impl Shard {
         if let Some(refused) = flight.refused.take() {
             self.on_not_quarantined(now, &flight.tasks, refused);
         }
+        if flight.workflow.as_ref().is_some_and(|key| self.confirmations.waits_at(key)) {
+            flight.works.push(Work::Look);
+        }
         let Some(slot) = flight.workflow.and_then(|key| self.slots.get_mut(&key)) else { return };
         // What waited in memory goes with the state that is dropped.
         for request in slot.runs.values_mut().flat_map(|run| run.forget_callers()) {

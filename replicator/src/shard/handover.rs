@@ -287,7 +287,7 @@ impl Shard {
 /// and reads.
 pub(super) fn goes_on(work: &Work) -> bool {
     match work {
-        Work::Incoming(_) | Work::Moved(..) | Work::Seed(..) => true,
+        Work::Incoming(_) | Work::Moved(..) | Work::Seed(..) | Work::Look => true,
         Work::Request(_, request) => {
             matches!(
                 request.call,

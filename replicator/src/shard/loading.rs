@@ -261,7 +261,8 @@ impl Shard {
                 | Work::Moved(..)
                 | Work::Called(..)
                 | Work::Delivered(..)
-                | Work::Call(_) => {}
+                | Work::Call(_)
+                | Work::Look => {}
             }
         }
         self.on_slot_unreadable(now, key, problem);

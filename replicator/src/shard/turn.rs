@@ -308,6 +308,7 @@ impl Shard {
                 says.for_each(|output| self.storage.say(output));
                 self.on_applied(now, &turn.applied);
                 self.on_seeded(now, &turn.seeded);
+                self.look_at_buffer_again(now, key);
                 // Peers confirm ids that were drawn, also those of tasks that are only in memory.
                 if lowest < self.storage.drawn_end() {
                     self.pump_soon(now);
@@ -464,7 +465,7 @@ impl Turn {
                 self.works.push(Work::Delivered(id, delivery));
             }
             // What it wants is looked at after every turn.
-            Work::Call(_) => {}
+            Work::Call(_) | Work::Look => {}
             Work::Seed(run, to) => {
                 placement::end_forgotten(draft, run.run);
                 self.seed(draft, run, to, mode);

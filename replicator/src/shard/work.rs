@@ -28,6 +28,8 @@ pub(super) enum Work {
     Delivered(OutboundId, Box<Delivery>),
     /// Look again at what the run wants of other workflows.
     Call(RunKey),
+    /// Answers wait to learn whether the workflow has buffered events. A turn shows that.
+    Look,
     /// A peer's shard needs all of the run for a full resend.
     Seed(RunKey, StreamKey),
 }
@@ -98,6 +100,7 @@ impl Work {
                 };
                 [arrival.incoming.run.run].into_iter().chain(next).chain(base).collect()
             }
+            Self::Look => Vec::new(),
             Self::Called(id, _) => [id.run.run].into(),
             Self::Delivered(id, _) => [id.run.run].into(),
             Self::Moved(run) | Self::Call(run) | Self::Seed(run, _) => [run.run].into(),
