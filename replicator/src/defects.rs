@@ -171,6 +171,8 @@ defects! {
     JoinIsForgotten,
     /// A shard that has lost its range says that it has counted all that a peer lacks.
     LostShardKnowsAll,
+    /// A closed run stays current although a newer one was deleted.
+    OlderRunStaysCurrent,
     /// Callers are told of writes that the cluster which has to confirm them does not have.
     PartnerIsNotWaitedFor,
     /// The quorum names a partner that lacks what was acknowledged before it was one.

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 
 use super::{
-    clock::RunClock,
+    RunClock,
     policy::{self, Create, Current, Update},
 };
 use crate::{
@@ -58,7 +58,10 @@ pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
 pub fn update(draft: &mut Draft<'_>, id: RunId, rebuilt: bool) {
     let Some(run) = draft.runs.get(&id) else { return };
     let clock = RunClock::of(&run.state);
-    let outlives = run.state.is_open() && draft.buried.is_some_and(|buried| buried <= clock.version);
+    let outlives = match run.state.execution.close() {
+        None => draft.buried.is_some_and(|buried| buried <= clock.version),
+        Some(close) => close.next_run.is_none() && draft.deleted.is_some_and(|deleted| deleted < clock),
+    };
     match policy::update(rebuilt, outlives, clock, current(draft, id)) {
         Update::InVacantPlace => become_current(draft, id, false),
         Update::AsCurrent => {}

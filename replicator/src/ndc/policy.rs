@@ -1,6 +1,6 @@
 //! Which run of a workflow is current after a peer's events were applied to one of them.
 
-use super::clock::RunClock;
+use super::RunClock;
 
 /// The workflow's current run, as another run sees it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -65,7 +65,7 @@ pub fn create(target: RunClock, went_on: bool, current: Option<Current>) -> Crea
 }
 
 /// Place a run that is here and was changed. `target` is how far it has come, `rebuilt` whether another branch of it has
-/// become current, `outlives` whether it is open and has come further than the newest run of the workflow that was deleted.
+/// become current, `outlives` whether it has come further than the newest run of the workflow that was deleted.
 #[must_use]
 pub fn update(rebuilt: bool, outlives: bool, target: RunClock, current: Option<Current>) -> Update {
     match current {

@@ -46,8 +46,10 @@ impl Shard {
         let is_over = matches!(deletion.why, Why::Retention(_));
         let current = self.slots.get(key).and_then(|slot| slot.current);
         let successor = current.filter(|current| is_over && *current != deletion.run);
+        let was_current = deletion.why == Why::Deleted && current == Some(deletion.run);
+        let current_at = run.filter(|_| was_current).map(|state| state.clock);
         let versions = run.map(|state| state.histories.current().versions.clone());
-        let as_it_is = versions.map(|versions| Removal { versions, is_over, successor });
+        let as_it_is = versions.map(|versions| Removal { versions, is_over, successor, current_at });
         self.delete(key, deletion.run, closed);
         if let Some(removal) = deletion.removal.or(as_it_is) {
             self.bury(now, RunKey { workflow: key.clone(), run: deletion.run }, spread, removal, deletion.why, closed);

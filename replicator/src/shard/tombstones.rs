@@ -23,7 +23,8 @@ use super::{Shard, flight::InFlight};
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     io::Transaction,
-    stream::seeds::Place,
+    ndc::RunClock,
+    stream::{Incoming, seeds::Place},
     task::{Category, HistoryTask, Removal, TaskKey, TaskKind, Tombstone},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
@@ -68,6 +69,18 @@ impl Tombstones {
     /// The highest version that removed runs of a workflow had.
     pub(super) fn highest(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
         self.by_run.get(key)?.values().map(|(_, tombstone)| tombstone.removal.last().version).max()
+    }
+
+    /// How far the newest run of a workflow had come that a caller deleted while it was current.
+    pub(super) fn deleted(&self, key: &WorkflowKey) -> Option<RunClock> {
+        self.by_run.get(key)?.values().filter_map(|(_, tombstone)| RunClock::of_deleted(&tombstone.removal)).max()
+    }
+
+    /// Whether a peer's task repeats a deletion that is known here, and adds that the run was the current one.
+    pub(super) fn learns_from(&self, incoming: &Incoming) -> bool {
+        let Some(told) = incoming.removal() else { return false };
+        self.removal(&incoming.run)
+            .is_some_and(|known| !known.is_over && known.last() == told.last() && known.current_at < told.current_at)
     }
 
     /// Whether a task of a run is late: the run had come at least as far when it was removed.

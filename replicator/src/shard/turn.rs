@@ -23,7 +23,7 @@ use crate::{
         Transaction,
     },
     ndc::{
-        placement,
+        RunClock, placement,
         reapplication::{self, Reapplied},
     },
     routing::Routing,
@@ -176,6 +176,7 @@ impl Shard {
             answered: &slot.fetched,
             quarantined: &quarantined,
             buried: self.tombstones.highest(key),
+            deleted: self.tombstones.deleted(key),
             now,
             entropy: &mut self.entropy,
             task_ids: ids,
@@ -201,7 +202,8 @@ impl Shard {
                     let life = self.targets.get(&arrival.stream).and_then(|target| target.life);
                     let is_repeated = matches!(arrival.how, How::Streamed(_))
                         && self.acknowledged.has(arrival.stream, life, arrival.incoming.task);
-                    let is_late = |run, last| is_repeated || self.tombstones.covers(key, run, last);
+                    let adds = self.tombstones.learns_from(&arrival.incoming);
+                    let is_late = |run, last| is_repeated || !adds && self.tombstones.covers(key, run, last);
                     let is_here = draft.runs.contains_key(&arrival.incoming.run.run);
                     // Fetched events are needed for something that is not late.
                     let is_news = !matches!(arrival.how, How::Fetched(_));
@@ -392,7 +394,8 @@ impl Shard {
             self.remove_run(now, key, deletion, &mut closed);
         }
         closed.completed.extend(turn.released.drain(..).map(|key| (Category::Quarantine, key)));
-        if closed.runs.is_empty() && closed.completed.is_empty() && closed.tasks.is_empty() && turn.seeds.is_empty() {
+        let is_same = closed.runs.is_empty() && closed.current.is_none();
+        if is_same && closed.completed.is_empty() && closed.tasks.is_empty() && turn.seeds.is_empty() {
             return None;
         }
         closed.tasks.extend(turn.seeds.iter().map(|row| row.task.clone()));
@@ -583,6 +586,7 @@ impl Turn {
             Received::Duplicate => self.finish_incoming(arrival),
             Received::Deleted(removal) => {
                 self.mode = Mode::Following;
+                draft.deleted = draft.deleted.max(RunClock::of_deleted(&removal));
                 let run = arrival.incoming.run.run;
                 self.deleted.push(Deletion { run, done: None, removal: Some(removal), why: Why::Peer(from) });
                 if let How::Streamed(_) = arrival.how {

@@ -166,8 +166,14 @@ impl Incoming {
     /// The run that followed a removed one at the peer.
     #[must_use]
     pub fn successor(&self) -> Option<RunId> {
+        self.removal()?.successor
+    }
+
+    /// What the peer says of a run that it removed.
+    #[must_use]
+    pub fn removal(&self) -> Option<&Removal> {
         let IncomingKind::Deletion { removal, .. } = &self.kind else { return None };
-        removal.as_ref()?.successor
+        removal.as_deref()
     }
 
     /// Leave out events of runs that were removed here and had come at least as far. The run that the removed one started

@@ -37,7 +37,7 @@ pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>) -> Option<wire::Rep
             None
         }
         TaskKind::Replication(ReplicationTask::History(stretch)) if row.events.is_empty() => {
-            let gone = || Removal { versions: stretch.batch.versions.clone(), is_over: false, successor: None };
+            let gone = || Removal::of(stretch.batch.versions.clone());
             let known = Box::new(removal.cloned().unwrap_or_else(gone));
             let removed = Removed { is_gone: removal.is_none(), ..known.to_wire(row.task.run.run) };
             let mut told = match next_run(row, stretch) {

@@ -5,7 +5,7 @@ use alloc::{string::ToString, vec::Vec};
 use proto::{meridian::replication::v1 as ours, temporal::server::api::history::v1 as wire};
 
 use crate::{
-    ids::{ClusterId, EventId, RunId},
+    ids::{ClusterId, EventId, RunId, TaskId},
     version::{FailoverVersion, VersionHistory, VersionHistoryItem},
 };
 
@@ -20,13 +20,21 @@ pub struct Removal {
     pub is_over: bool,
     /// The run that was current when this one was removed after its retention.
     pub successor: Option<RunId>,
+    /// If a caller deleted the run while it was the current one: the task id of its last event.
+    pub current_at: Option<TaskId>,
 }
 
 impl Removal {
     /// A deletion of which only the run's last event is known.
     #[must_use]
     pub fn after(last: VersionHistoryItem) -> Self {
-        Self { versions: VersionHistory::new(last), is_over: false, successor: None }
+        Self::of(VersionHistory::new(last))
+    }
+
+    /// A deletion of which only the versions of the run's events are known.
+    #[must_use]
+    pub fn of(versions: VersionHistory) -> Self {
+        Self { versions, is_over: false, successor: None, current_at: None }
     }
 
     /// The last event of the run.
@@ -53,6 +61,7 @@ impl Removal {
             is_over: self.is_over,
             is_gone: false,
             successor_run_id: self.successor.map(|run| run.to_string()).unwrap_or_default(),
+            current_task_id: self.current_at.map(|task| task.0),
         }
     }
 
@@ -64,7 +73,8 @@ impl Removal {
             "" => None,
             run => Some(RunId::parse(run).ok()?),
         };
-        Some((RunId::parse(&removed.run_id).ok()?, Self { versions, is_over: removed.is_over, successor }))
+        let current_at = removed.current_task_id.map(TaskId);
+        Some((RunId::parse(&removed.run_id).ok()?, Self { versions, is_over: removed.is_over, successor, current_at }))
     }
 }
 

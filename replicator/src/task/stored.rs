@@ -45,6 +45,7 @@ impl HistoryTask {
                     before,
                     is_over: tombstone.removal.is_over,
                     successor: successor(&tombstone.removal),
+                    current_task_id: tombstone.removal.current_at.map(|task| task.0),
                     awaits: tombstone.awaits.iter().map(|cluster| cluster.0).collect(),
                 })
             }
@@ -57,6 +58,7 @@ impl HistoryTask {
                     before,
                     is_over: removal.is_over,
                     successor: successor(removal),
+                    current_task_id: removal.current_at.map(|task| task.0),
                     to_cluster: to_cluster(*to),
                 })
             }
@@ -142,12 +144,18 @@ impl HistoryTask {
             Kind::TransferDelete(_) => TaskKind::Transfer(TransferTask::Delete),
             Kind::TransferCall(_) => TaskKind::Transfer(TransferTask::Call),
             Kind::Tombstone(t) => TaskKind::Tombstone(Box::new(Tombstone {
-                removal: removal(item(t.event, t.version), &t.before, t.is_over, &t.successor)?,
+                removal: removal(item(t.event, t.version), &t.before, t.is_over, &t.successor, t.current_task_id)?,
                 awaits: t.awaits.into_iter().map(ClusterId).collect(),
             })),
             Kind::ReplicationDeletion(t) => TaskKind::Replication(ReplicationTask::Deletion {
                 written: Timestamp(t.written),
-                removal: Box::new(removal(item(t.event, t.version), &t.before, t.is_over, &t.successor)?),
+                removal: Box::new(removal(
+                    item(t.event, t.version),
+                    &t.before,
+                    t.is_over,
+                    &t.successor,
+                    t.current_task_id,
+                )?),
                 to: one_cluster(t.to_cluster),
             }),
             Kind::Quarantined(t) => TaskKind::Quarantined(Box::new(Quarantined {
@@ -227,12 +235,14 @@ fn removal(
     before: &[history::VersionHistoryItem],
     is_over: bool,
     successor: &[u8],
+    current_at: Option<i64>,
 ) -> Result<Removal, MalformedTask> {
     let successor = match successor {
         [] => None,
         run => Some(RunId::from_bytes(sixteen(run, "successor")?)),
     };
-    Ok(Removal { versions: versions(before, Some(last)).ok_or(MalformedTask("removed run"))?, is_over, successor })
+    let versions = versions(before, Some(last)).ok_or(MalformedTask("removed run"))?;
+    Ok(Removal { versions, is_over, successor, current_at: current_at.map(TaskId) })
 }
 
 fn new_run(new: wire::TaskNewRun) -> Result<(RunId, WrittenBatch), MalformedTask> {
@@ -328,6 +338,7 @@ mod tests {
             versions: VersionHistory::from_items(vec![item, later]).unwrap(),
             is_over: true,
             successor: Some(RunId::from_bytes([7; 16])),
+            current_at: Some(TaskId(12)),
         };
         let awaits = vec![ClusterId(2), ClusterId(3)];
         kinds.push(TaskKind::Tombstone(Box::new(Tombstone { removal: removal.clone(), awaits })));

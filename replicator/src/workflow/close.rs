@@ -7,6 +7,7 @@ use prost::Message;
 use super::{
     MutableState,
     activity::Activity,
+    clock::RunClock,
     draft::{Changes, Draft, Run, TaskIds},
     execution::Phase,
     limits::Grown,
@@ -65,6 +66,7 @@ impl Draft<'_> {
         for run in &order {
             self.finish(*run);
         }
+        self.vacate();
         let carried = self.carried(&order);
 
         let mut closed = Closed {
@@ -85,6 +87,14 @@ impl Draft<'_> {
                 Some(CurrentWrite { workflow: self.key.clone(), expected: self.was_current, next: *self.current });
         }
         closed
+    }
+
+    /// A workflow whose current run was deleted has none. An older run that is closed does not keep or take that place, even
+    /// in a cluster that never had the deleted run.
+    fn vacate(&mut self) {
+        let Some(deleted) = self.deleted.filter(|_| !planted(Defect::OlderRunStaysCurrent)) else { return };
+        let is_past = |run: &Run| !run.state.is_open() && RunClock::of(&run.state) < deleted;
+        self.current.take_if(|current| self.runs.get(current).is_some_and(|run| is_past(run)));
     }
 
     /// At most one run of a workflow runs, and it is the current one.

@@ -14,7 +14,7 @@ use alloc::{
 
 use proto::temporal::api::query::v1::WorkflowQuery;
 
-use super::{MutableState, limits::RunLimits, updates_in_memory::UpdatesInMemory, weight::Stored};
+use super::{MutableState, clock::RunClock, limits::RunLimits, updates_in_memory::UpdatesInMemory, weight::Stored};
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
@@ -71,6 +71,8 @@ pub struct Draft<'a> {
     pub quarantined: &'a BTreeSet<RunId>,
     /// The highest version of the workflow's deleted runs.
     pub buried: Option<FailoverVersion>,
+    /// How far the newest run had come that a caller deleted while it was current. No older run that is closed is current.
+    pub deleted: Option<RunClock>,
     /// Stretches of history that were read for this draft.
     pub read: &'a Stretches,
     /// Replies to earlier requests that this transaction brings (buffered queries).

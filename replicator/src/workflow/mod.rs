@@ -5,6 +5,7 @@ pub mod activity_control;
 pub mod apply;
 pub mod begin;
 pub mod builds;
+pub mod clock;
 pub mod close;
 pub mod contents;
 pub mod digest;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use replicator::{ids::WorkflowKey, workflow::summary::Summary};
+use replicator::workflow::summary::Summary;
 use simulations::{
     checkers::{Finding, Violation},
     coverage::Coverage,
@@ -122,18 +122,11 @@ pub(crate) fn agree(stage: &mut Stage) -> Result<()> {
     stage.wait(Duration::from_millis(333));
     let complaint = stage.sights.take().into_iter().find(|line| line.contains("has another state"));
     ensure!(complaint.is_none(), "in the end {complaint:?}");
-    // After a deletion, one cluster may take an older, closed run for the current one. `docs/supported.md` lists that limit.
-    // A written conversation says so itself.
-    let deleted = stage.rules.as_ref().map(|rules| rules.borrow().past.deleted.clone()).unwrap_or_default();
-    let current = |cluster: &Cluster, workflow: &WorkflowKey| {
-        let is_open = |run| cluster.run(workflow, Some(run)).is_some_and(|state| state.is_open());
-        cluster.store.current(workflow).filter(|run| !deleted.contains(workflow) || is_open(*run))
-    };
     let picture = |cluster: &Cluster| -> Vec<_> {
         let of = |run| {
             let listed = cluster.lists.get(run).map(|listed| (listed.status, listed.close_time, listed.memo.clone()));
             let summary = cluster.store.run(run).map(|stored| Summary::of(stored.state));
-            (run.run, current(cluster, &run.workflow), summary, listed)
+            (run.run, cluster.store.current(&run.workflow), summary, listed)
         };
         cluster.store.runs().map(of).collect()
     };

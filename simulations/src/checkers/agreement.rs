@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicator::{
     ids::{EventId, RunKey, WorkflowKey},
     io::Report,
+    task::Category,
     workflow::{MutableState, execution::Phase, summary::Summary},
 };
 
@@ -18,10 +19,12 @@ use crate::{store::Store, trace::name};
 /// Needs no model: clusters are each other's.
 #[derive(Default)]
 pub(super) struct Agreement {
-    /// Workflows of which runs are deleted. When the current one was, its id names nothing, or a run before it that is over:
-    /// whoever was not told of the last run before it was deleted cannot know that there was one. And a run that was deleted
-    /// in one cluster and written to in another comes back there, without the branches that lost.
+    /// Workflows of which runs are deleted. A run that was deleted in one cluster and written to in another comes back,
+    /// without the branches that lost.
     deleting: BTreeSet<WorkflowKey>,
+    /// Those of them that lost a run without a tombstone. A cluster that joins the namespace later cannot know of that run, and
+    /// takes an older one for the current one.
+    untold: BTreeSet<WorkflowKey>,
 }
 
 impl Checker for Agreement {
@@ -32,6 +35,12 @@ impl Checker for Agreement {
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         if let Seen::Deleting { workflow } = seen {
             self.deleting.insert((*workflow).clone());
+        }
+        if let Seen::Committed { transaction, .. } = seen
+            && let Some(run) = transaction.removed().find(|run| self.deleting.contains(&run.workflow))
+            && transaction.tasks.iter().all(|task| task.kind.category() != Category::Tombstone)
+        {
+            self.untold.insert(run.workflow.clone());
         }
         let Seen::Reported { cluster, report } = seen else { return Ok(()) };
         match report {
@@ -59,7 +68,7 @@ impl Checker for Agreement {
                 world.stores.iter().map(|store| picture(store, run)).collect::<Result<Vec<Picture>, Finding>>()?;
             let was_deleted = self.deleting.contains(&run.workflow);
             for (cluster, picture) in pictures.iter().enumerate().skip(1) {
-                if let Some(part) = pictures[0].difference(picture, was_deleted) {
+                if let Some(part) = pictures[0].difference(picture, was_deleted, self.untold.contains(&run.workflow)) {
                     let text = format!("{part} between {} and {}", name(0), name(cluster));
                     return Err(Finding::of(run, text));
                 }
@@ -82,8 +91,9 @@ struct Picture {
 }
 
 impl Picture {
-    /// `was_deleted`: whether one of the clusters may have less of it, and both be right.
-    fn difference(&self, other: &Self, was_deleted: bool) -> Option<String> {
+    /// `was_deleted`: whether one of the clusters may have less of it, and both be right. `is_untold`: whether one may
+    /// not know that a newer run was deleted.
+    fn difference(&self, other: &Self, was_deleted: bool, is_untold: bool) -> Option<String> {
         if !was_deleted && !self.branches.keys().eq(other.branches.keys()) {
             let names = |picture: &Self| picture.branches.keys().cloned().collect::<Vec<_>>().join(", ");
             return Some(format!("its branches differ, {} and {},", names(self), names(other)));
@@ -106,7 +116,7 @@ impl Picture {
             ("the events of a branch that lost differ", was_deleted || self.branches == other.branches),
             ("its state differs", self.digest == other.digest),
             ("operators are told that it differs", was_deleted || self.summary == other.summary),
-            ("whether its id names it differs", was_deleted || self.is_current == other.is_current),
+            ("whether its id names it differs", is_untold || self.is_current == other.is_current),
         ];
         parts.into_iter().find(|(_, is_equal)| !is_equal).map(|(part, _)| part.to_owned())
     }

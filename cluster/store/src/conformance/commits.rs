@@ -228,7 +228,10 @@ pub async fn a_pointer_goes_with_its_run(fixture: &dyn Fixture) {
     assert_eq!(owner.current(&workflow("w")).await, None);
     assert_eq!(owner.run(&second).await, None);
     owner.commits(start(&first)).await;
-    assert_eq!(owner.current(&workflow("w")).await.map(|found| found.run), Some(first));
+    assert_eq!(owner.current(&workflow("w")).await.map(|found| found.run), Some(first.clone()));
+    owner.commits(Transaction { current: Some(point(&workflow("w"), Some(&first), None)), ..nothing() }).await;
+    assert_eq!(owner.current(&workflow("w")).await, None, "a pointer can go alone, too");
+    assert!(owner.run(&first).await.is_some());
 }
 
 /// A read of a workflow's current run also shows whether there is any other run.

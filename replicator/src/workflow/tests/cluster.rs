@@ -109,6 +109,7 @@ impl Cluster {
             answered: &BTreeMap::new(),
             quarantined: &BTreeSet::new(),
             buried: None,
+            deleted: None,
             now: self.now,
             entropy: &mut self.entropy,
             task_ids: &mut self.task_ids,

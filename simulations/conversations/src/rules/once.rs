@@ -11,7 +11,7 @@ use replicator::{
     history::event::next_run,
     ids::{EventId, RunId},
     io::{Output, Report},
-    ndc::clock::RunClock,
+    ndc::RunClock,
     version::VersionHistory,
     workflow::MutableState,
 };

@@ -1,6 +1,6 @@
 //! Which of two runs of a workflow came later.
 
-use crate::{history::HistoryBatch, ids::TaskId, version::FailoverVersion, workflow::MutableState};
+use crate::{history::HistoryBatch, ids::TaskId, task::Removal, version::FailoverVersion, workflow::MutableState};
 
 /// How far a run has come: the version of its last event, then the number that its cluster drew for it.
 ///
@@ -27,6 +27,12 @@ impl RunClock {
     pub fn of_start(state: &MutableState) -> Self {
         let (version, task) = state.began_under();
         Self { version, task }
+    }
+
+    /// Of a run that a caller deleted while it was the current one.
+    #[must_use]
+    pub fn of_deleted(removal: &Removal) -> Option<Self> {
+        Some(Self { version: removal.last().version, task: removal.current_at? })
     }
 
     /// Of a run whose current branch ends with this batch.
