@@ -25,6 +25,14 @@ pub(super) struct Agreement {
     /// Those of them that lost a run without a tombstone. A cluster that joins the namespace later cannot know of that run, and
     /// takes an older one for the current one.
     untold: BTreeSet<WorkflowKey>,
+    /// Whether a cluster has an earlier release, whose deletions do not say that their run was the current one.
+    has_old_wire: bool,
+}
+
+impl Agreement {
+    pub(super) fn new(has_old_wire: bool) -> Self {
+        Self { has_old_wire, ..Self::default() }
+    }
 }
 
 impl Checker for Agreement {
@@ -67,8 +75,9 @@ impl Checker for Agreement {
             let pictures =
                 world.stores.iter().map(|store| picture(store, run)).collect::<Result<Vec<Picture>, Finding>>()?;
             let was_deleted = self.deleting.contains(&run.workflow);
+            let is_untold = was_deleted && self.has_old_wire || self.untold.contains(&run.workflow);
             for (cluster, picture) in pictures.iter().enumerate().skip(1) {
-                if let Some(part) = pictures[0].difference(picture, was_deleted, self.untold.contains(&run.workflow)) {
+                if let Some(part) = pictures[0].difference(picture, was_deleted, is_untold) {
                     let text = format!("{part} between {} and {}", name(0), name(cluster));
                     return Err(Finding::of(run, text));
                 }

@@ -358,7 +358,7 @@ impl Checkers {
             Box::new(dispatched::Dispatched),
             Box::new(granted::Granted::default()),
             Box::new(planned::Planned::new(plan)),
-            Box::new(agreement::Agreement::default()),
+            Box::new(agreement::Agreement::new(plan.old_wire.contains(&true))),
             Box::new(namespaces::Namespaces),
             Box::new(acknowledged::Acknowledged::new(plan.may_conflict())),
             Box::new(confirmed::Confirmed),
