@@ -240,6 +240,16 @@ mod tests {
     }
 
     #[test]
+    fn the_offer_of_a_task_that_left_the_memory_has_no_timeout() {
+        keeps_its_promises("start & decide sticky & update u & move b & at a evict & wait 5s & move a & signal one");
+    }
+
+    #[test]
+    fn a_query_does_not_wait_for_the_first_task_of_a_zombie() {
+        keeps_its_promises("cut a b & start cron_schedule='@every 3s' & move b & start & join a b & on w#1 query");
+    }
+
+    #[test]
     fn any_thousand_seeds_in_a_row_begin_with_every_written_conversation() {
         for first in [0, 777, u64::MAX - 1_000] {
             let mut openings = Vec::from_iter((first..first + 1_000).flat_map(|seed| STOCK.openings(seed)));

@@ -82,7 +82,10 @@ impl Rule for Offers {
 impl Offers {
     fn check_made(&self, scene: Scene<'_>, run: &MutableState) -> Verdict {
         let mut offers = scene.here().offers.values().filter(|offer| offer.run == run.run);
-        if let Some(offer) = offers.find(|offer| matches!(offer.queue, DispatchQueue::Sticky(..)))
+        // A task for updates is not stored. After a failover it may leave the memory, and its offer is void.
+        let stored = run.workflow_task.pending.as_ref().map(|task| task.scheduled);
+        let counts = |offer: &Dispatch| stored == Some(offer.scheduled) || !scene.past.had(&[Trouble::Change]);
+        if let Some(offer) = offers.find(|offer| matches!(offer.queue, DispatchQueue::Sticky(..)) && counts(offer))
             && let Some(sticky) = run.local.sticky.as_ref().filter(|_| !scene.past.had(&[Trouble::Valve]))
         {
             let end = offer.scheduled_time + sticky.schedule_to_start;

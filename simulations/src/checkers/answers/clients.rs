@@ -163,7 +163,8 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             require(!is_direct || 0 < before.workflow_task.last_completed.0, "only a run that has begun is asked")?;
             let is_ready = 0 < before.workflow_task.last_completed.0
                 && before.workflow_task.pending.as_ref().is_none_or(|task| task.attempt < 3);
-            let begins = before.execution.backoff_pending
+            let begins = runs(before)
+                && before.execution.backoff_pending
                 && before.execution_time() <= *deadline
                 && exchange.setting.is_surely_active;
             require(reply.is_ok() || !is_ready && !begins, "a run that workers can decide is asked")
