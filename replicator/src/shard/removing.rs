@@ -47,9 +47,9 @@ impl Shard {
         let current = self.slots.get(key).and_then(|slot| slot.current);
         let successor = current.filter(|current| is_over && *current != deletion.run);
         let was_current = deletion.why == Why::Deleted && current == Some(deletion.run);
-        let current_at = run.filter(|_| was_current).map(|state| state.clock);
+        let current_task_id = run.filter(|_| was_current).map(|state| state.clock);
         let versions = run.map(|state| state.histories.current().versions.clone());
-        let as_it_is = versions.map(|versions| Removal { versions, is_over, successor, current_at });
+        let as_it_is = versions.map(|versions| Removal { versions, is_over, successor, current_task_id });
         self.delete(key, deletion.run, closed);
         if let Some(removal) = deletion.removal.or(as_it_is) {
             self.bury(now, RunKey { workflow: key.clone(), run: deletion.run }, spread, removal, deletion.why, closed);

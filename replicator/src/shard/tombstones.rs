@@ -79,8 +79,9 @@ impl Tombstones {
     /// Whether a peer's task repeats a deletion that is known here, and adds that the run was the current one.
     pub(super) fn learns_from(&self, incoming: &Incoming) -> bool {
         let Some(told) = incoming.removal() else { return false };
-        self.removal(&incoming.run)
-            .is_some_and(|known| !known.is_over && known.last() == told.last() && known.current_at < told.current_at)
+        self.removal(&incoming.run).is_some_and(|known| {
+            !known.is_over && known.last() == told.last() && known.current_task_id < told.current_task_id
+        })
     }
 
     /// Whether a task of a run is late: the run had come at least as far when it was removed.

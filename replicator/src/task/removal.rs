@@ -21,7 +21,7 @@ pub struct Removal {
     /// The run that was current when this one was removed after its retention.
     pub successor: Option<RunId>,
     /// If a caller deleted the run while it was the current one: the task id of its last event.
-    pub current_at: Option<TaskId>,
+    pub current_task_id: Option<TaskId>,
 }
 
 impl Removal {
@@ -34,7 +34,7 @@ impl Removal {
     /// A deletion of which only the versions of the run's events are known.
     #[must_use]
     pub fn of(versions: VersionHistory) -> Self {
-        Self { versions, is_over: false, successor: None, current_at: None }
+        Self { versions, is_over: false, successor: None, current_task_id: None }
     }
 
     /// The last event of the run.
@@ -61,7 +61,7 @@ impl Removal {
             is_over: self.is_over,
             is_gone: false,
             successor_run_id: self.successor.map(|run| run.to_string()).unwrap_or_default(),
-            current_task_id: self.current_at.map(|task| task.0),
+            current_task_id: self.current_task_id.map(|task| task.0),
         }
     }
 
@@ -73,8 +73,11 @@ impl Removal {
             "" => None,
             run => Some(RunId::parse(run).ok()?),
         };
-        let current_at = removed.current_task_id.map(TaskId);
-        Some((RunId::parse(&removed.run_id).ok()?, Self { versions, is_over: removed.is_over, successor, current_at }))
+        let current_task_id = removed.current_task_id.map(TaskId);
+        Some((
+            RunId::parse(&removed.run_id).ok()?,
+            Self { versions, is_over: removed.is_over, successor, current_task_id },
+        ))
     }
 }
 

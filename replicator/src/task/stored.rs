@@ -45,7 +45,7 @@ impl HistoryTask {
                     before,
                     is_over: tombstone.removal.is_over,
                     successor: successor(&tombstone.removal),
-                    current_task_id: tombstone.removal.current_at.map(|task| task.0),
+                    current_task_id: tombstone.removal.current_task_id.map(|task| task.0),
                     awaits: tombstone.awaits.iter().map(|cluster| cluster.0).collect(),
                 })
             }
@@ -58,7 +58,7 @@ impl HistoryTask {
                     before,
                     is_over: removal.is_over,
                     successor: successor(removal),
-                    current_task_id: removal.current_at.map(|task| task.0),
+                    current_task_id: removal.current_task_id.map(|task| task.0),
                     to_cluster: to_cluster(*to),
                 })
             }
@@ -235,14 +235,14 @@ fn removal(
     before: &[history::VersionHistoryItem],
     is_over: bool,
     successor: &[u8],
-    current_at: Option<i64>,
+    current_task_id: Option<i64>,
 ) -> Result<Removal, MalformedTask> {
     let successor = match successor {
         [] => None,
         run => Some(RunId::from_bytes(sixteen(run, "successor")?)),
     };
     let versions = versions(before, Some(last)).ok_or(MalformedTask("removed run"))?;
-    Ok(Removal { versions, is_over, successor, current_at: current_at.map(TaskId) })
+    Ok(Removal { versions, is_over, successor, current_task_id: current_task_id.map(TaskId) })
 }
 
 fn new_run(new: wire::TaskNewRun) -> Result<(RunId, WrittenBatch), MalformedTask> {
@@ -338,7 +338,7 @@ mod tests {
             versions: VersionHistory::from_items(vec![item, later]).unwrap(),
             is_over: true,
             successor: Some(RunId::from_bytes([7; 16])),
-            current_at: Some(TaskId(12)),
+            current_task_id: Some(TaskId(12)),
         };
         let awaits = vec![ClusterId(2), ClusterId(3)];
         kinds.push(TaskKind::Tombstone(Box::new(Tombstone { removal: removal.clone(), awaits })));

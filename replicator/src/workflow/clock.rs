@@ -32,7 +32,7 @@ impl RunClock {
     /// Of a run that a caller deleted while it was the current one.
     #[must_use]
     pub fn of_deleted(removal: &Removal) -> Option<Self> {
-        Some(Self { version: removal.last().version, task: removal.current_at? })
+        Some(Self { version: removal.last().version, task: removal.current_task_id? })
     }
 
     /// Of a run whose current branch ends with this batch.
