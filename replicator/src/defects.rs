@@ -173,6 +173,8 @@ defects! {
     LostShardKnowsAll,
     /// A closed run stays current although a newer one was deleted.
     OlderRunStaysCurrent,
+    /// A run that survives a deletion is not sent back, so the cluster that deleted it lacks its losing branches.
+    SurvivorIsNotSentBack,
     /// Callers are told of writes that the cluster which has to confirm them does not have.
     PartnerIsNotWaitedFor,
     /// The quorum names a partner that lacks what was acknowledged before it was one.

@@ -29,7 +29,7 @@ use crate::{
     routing::Routing,
     stream::{
         receive::{self, Conflict, Received},
-        tail,
+        survivor, tail,
         whole_run::{self, Seed},
     },
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
@@ -69,7 +69,7 @@ struct Turn {
     released: Vec<TaskKey>,
     /// Peers' tasks whose run has tasks in quarantine: they go there, too.
     behind: Vec<Arrival>,
-    /// Replication tasks for full resends, with their events.
+    /// Replication tasks that send events again, with those events.
     seeds: Vec<BacklogTask>,
     /// Runs for full resends that are written with this, or need no tasks.
     seeded: Vec<(StreamKey, RunKey)>,
@@ -261,6 +261,7 @@ impl Shard {
             slot.unload();
             return self.give_up(now, *arrival, reason);
         }
+        turn.seeds.extend(survivor::pass_on(&mut draft));
         told.doubt(draft.runs);
         let closed = draft.close();
         // An earlier offer may be pointless after what came later in the turn.
@@ -478,7 +479,7 @@ impl Turn {
 
     /// Write the tasks that send all of a run to a peer.
     fn seed(&mut self, draft: &mut Draft<'_>, run: RunKey, to: StreamKey, mode: Mode) {
-        match whole_run::seed(draft, run.run, to) {
+        match whole_run::seed(draft, run.run, to.cluster) {
             Seed::Tasks(tasks) => {
                 self.mode = mode;
                 self.seeds.extend(tasks);
@@ -594,6 +595,7 @@ impl Turn {
                 }
                 self.finish_incoming(arrival);
             }
+            Received::Survives(last) => self.send_back(draft, arrival, last),
             Received::Missing { after, before } => self.stop = Some(Stop::Missing(arrival, (after, before))),
             Received::Unheard { run, after } => self.stop = Some(Stop::Unheard(arrival, run, after)),
             Received::Needs(stretch) => {
@@ -601,6 +603,19 @@ impl Turn {
             }
             Received::Later => self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival))),
             Received::Refused(reason) => self.stop = Some(Stop::Refused(arrival, reason)),
+        }
+    }
+
+    /// A peer's deletion is acknowledged with the write that sends its run back.
+    fn send_back(&mut self, draft: &mut Draft<'_>, arrival: Box<Arrival>, last: VersionHistoryItem) {
+        match survivor::send_back(draft, arrival.incoming.run.run, last) {
+            Seed::Tasks(tasks) => {
+                self.mode = Mode::Following;
+                self.seeds.extend(tasks);
+                self.finish_incoming(arrival);
+            }
+            Seed::Later => self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival))),
+            Seed::Needs(stretch) => self.stop = Some(Stop::Needs(Work::Incoming(arrival), Need::Stretch(stretch))),
         }
     }
 

@@ -12,6 +12,7 @@ pub mod queue;
 pub mod receive;
 pub mod seeds;
 pub mod source;
+pub mod survivor;
 pub mod tail;
 pub mod target;
 pub mod whole_run;

@@ -2,7 +2,10 @@
 
 use alloc::{format, string::String, vec::Vec};
 
-use super::incoming::{Incoming, IncomingHistory, IncomingKind, IncomingRun};
+use super::{
+    incoming::{Incoming, IncomingHistory, IncomingKind, IncomingRun},
+    survivor,
+};
 use crate::{
     history::{Branch, HistoryBatch, Stretch},
     ids::{EventId, RunId, RunKey},
@@ -36,6 +39,8 @@ pub enum Received {
     Duplicate,
     /// The run has to be removed. This is how far it had come where it was removed first.
     Deleted(Removal),
+    /// A peer removed the run after this event. It has come further here, so it stays, and peers have to get it back.
+    Survives(VersionHistoryItem),
     /// Events between the two are missing and must be fetched first.
     Missing {
         /// Last event that is here; `None`: the run is not known.
@@ -92,10 +97,10 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
             Err(reason) => Received::Refused(reason),
         },
         IncomingKind::Deletion { is_gone: true, .. } if !draft.runs.contains_key(&id) => Received::Duplicate,
-        IncomingKind::Deletion { removal, .. } => match removal.as_deref() {
+        IncomingKind::Deletion { removal, is_gone } => match removal.as_deref() {
             Some(removal) if removal.is_over => receive_end(draft, id, removal),
             Some(removal) if !draft.runs.contains_key(&id) => remove(draft, id, removal),
-            removal => receive_deletion(draft, id, removal),
+            removal => receive_deletion(draft, id, removal, *is_gone),
         },
         IncomingKind::Reference { versions, last, new_run } => {
             receive_reference(draft, id, versions, *last, new_run.as_deref())
@@ -151,11 +156,16 @@ fn ask_children(draft: &mut Draft<'_>, id: RunId) {
 ///
 /// A peer may not say how far the run had come. Then the deletion only counts for a closed run whose namespace is not
 /// active here.
-fn receive_deletion(draft: &mut Draft<'_>, id: RunId, removal: Option<&Removal>) -> Received {
+///
+/// `is_gone`: the task only stands for events that are gone. The deletion itself comes later.
+fn receive_deletion(draft: &mut Draft<'_>, id: RunId, removal: Option<&Removal>, is_gone: bool) -> Received {
     let run = draft.runs.get(&id);
     let here = run.map(|run| run.state.histories.current().versions.last());
     match (removal, run.zip(here)) {
         (Some(removal), Some((_, here))) if removal.covers(here) => remove(draft, id, removal),
+        (Some(removal), Some((run, _))) if !is_gone && !survivor::was_removed(&run.state, removal.last()) => {
+            Received::Survives(removal.last())
+        }
         (None, Some((run, here))) if !run.state.is_open() && draft.require_active().is_err() => {
             Received::Deleted(Removal::after(here))
         }

@@ -7,12 +7,16 @@ use prost::Message;
 
 use crate::{
     history::{HistoryBatch, Stretch},
-    ids::{EventId, RunId},
-    io::{BacklogTask, StreamKey},
+    ids::{ClusterId, EventId, RunId},
+    io::BacklogTask,
     task::{HistoryStretch, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
     version::{VersionHistoryItem, histories::BranchHistory},
-    workflow::{MutableState, draft::Draft, sync_activity},
+    workflow::{
+        MutableState,
+        draft::{Draft, TaskIds},
+        sync_activity,
+    },
 };
 
 /// The outcome of gathering a run for a full resend.
@@ -27,7 +31,7 @@ pub enum Seed {
 
 /// The tasks that send all of a run: every branch, and the attempts of activities, which have no events.
 #[must_use]
-pub fn seed(draft: &mut Draft<'_>, id: RunId, key: StreamKey) -> Seed {
+pub fn seed(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Seed {
     let Some(run) = draft.runs.get(&id) else { return Seed::Tasks(Vec::new()) };
     if run.changes.is_touched() {
         return Seed::Later;
@@ -51,33 +55,41 @@ pub fn seed(draft: &mut Draft<'_>, id: RunId, key: StreamKey) -> Seed {
         let Some(batches) = draft.read.get(&stretch) else { return Seed::Needs(stretch) };
         let is_told = history.branch == current.branch && attempted.is_empty() && state.is_comparable();
         let digest = is_told.then(|| state.digest());
-        tasks.extend(history_tasks(state, history, batches, digest, draft.now, key));
+        tasks.extend(history_tasks(state, history, batches, digest, draft.now, to));
     }
     for scheduled in attempted {
         let Some(attempt) = sync_activity::message(state, scheduled) else { continue };
         let attributes = attempt.encode_to_vec().into();
-        let task = ReplicationTask::SyncActivity { written: draft.now, scheduled, attributes, to: Some(key.cluster) };
+        let task = ReplicationTask::SyncActivity { written: draft.now, scheduled, attributes, to: Some(to) };
         tasks.push((task, Vec::new()));
     }
-    tasks.extend(state.news_of_callbacks(draft.now, Some(key.cluster)).map(|task| (task, Vec::new())));
-    let (run, version) = (state.run.clone(), current.versions.last().version);
+    tasks.extend(state.news_of_callbacks(draft.now, Some(to)).map(|task| (task, Vec::new())));
+    Seed::Tasks(rows(state, tasks, draft.task_ids))
+}
+
+/// A task of a run, and its events.
+type Unnumbered = (ReplicationTask, Vec<bytes::Bytes>);
+
+/// Give tasks their places in the queue.
+pub(super) fn rows(state: &MutableState, tasks: Vec<Unnumbered>, ids: &mut TaskIds) -> Vec<BacklogTask> {
+    let (run, version) = (&state.run, state.last_write_version());
     let tasks = tasks.into_iter().map(|(task, events)| {
-        let place = TaskKey { fire_time: Timestamp::ZERO, id: draft.task_ids.next() };
+        let place = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
         let task = HistoryTask { key: place, run: run.clone(), version, kind: TaskKind::Replication(task) };
         BacklogTask { task, events, new_run_events: None }
     });
-    Seed::Tasks(tasks.collect())
+    tasks.collect()
 }
 
 /// A branch, or the rest of one, as tasks of a moderate size.
-fn history_tasks(
+pub(super) fn history_tasks(
     state: &MutableState,
     history: &BranchHistory,
     batches: &[HistoryBatch],
     digest: Option<u64>,
     now: Timestamp,
-    key: StreamKey,
-) -> Vec<(ReplicationTask, Vec<bytes::Bytes>)> {
+    to: ClusterId,
+) -> Vec<Unnumbered> {
     let mut tasks = Vec::new();
     let mut rest = batches;
     while let Some(first) = rest.first() {
@@ -101,7 +113,7 @@ fn history_tasks(
             reset_request_id: if begins { state.reset_request_id.clone() } else { Default::default() },
             digest: digest.filter(|_| rest.is_empty()),
         };
-        let stretch = HistoryStretch { written: now, batch, new_run: None, base: None, to: Some(key.cluster) };
+        let stretch = HistoryStretch { written: now, batch, new_run: None, base: None, to: Some(to) };
         let events = these.iter().map(|batch| batch.bytes().clone()).collect();
         tasks.push((ReplicationTask::History(Box::new(stretch)), events));
     }

@@ -26,7 +26,7 @@ use crate::{
     history::event::HistoryEvent,
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     time::Timestamp,
-    version::{FailoverVersion, VersionHistories},
+    version::{FailoverVersion, VersionHistories, VersionHistoryItem},
 };
 
 /// The summary of one run. Each sub-state owns its fields; this type only routes.
@@ -97,6 +97,8 @@ pub struct Local {
     pub reset_run: Option<RunId>,
     /// Whether a caller had the run deleted. It is gone for callers; a task removes it.
     pub is_deleted: bool,
+    /// The last event that a peer had when it deleted the run, if the run had come further here.
+    pub survived: Option<VersionHistoryItem>,
     /// The shard's next task id when this cluster first wrote the run; zero if it is not known, or if the run
     /// won over an older one that another cluster has open.
     pub born: TaskId,

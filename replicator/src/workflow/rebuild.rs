@@ -53,6 +53,7 @@ impl Run {
             gave_way: old.local.gave_way,
             contents: old.local.contents.clone(),
             reset_run: old.local.reset_run,
+            survived: old.local.survived,
             born: old.local.born,
             // The cluster that wrote the winning branch did not know of the deletion.
             is_deleted: false,

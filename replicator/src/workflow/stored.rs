@@ -106,6 +106,8 @@ impl MutableState {
             reset_request_id: self.reset_request_id.clone(),
             reset_run: local.reset_run.map_or_else(Bytes::new, |run| Bytes::copy_from_slice(run.as_bytes())),
             is_deleted: local.is_deleted,
+            survived_event: local.survived.map_or(0, |last| last.event_id.0),
+            survived_version: local.survived.map_or(0, |last| last.version.0),
             born: local.born.0,
             told: local.told.0,
             priority: execution.options.priority.clone(),
@@ -207,6 +209,7 @@ impl MutableState {
                 digest: record.digest,
                 reset_run: run_id(&record.reset_run),
                 is_deleted: record.is_deleted,
+                survived: item(record.survived_event, record.survived_version),
                 born: TaskId(record.born),
                 told: TaskId(record.told),
                 sticky: record.sticky.map(|sticky| Sticky {
@@ -283,9 +286,12 @@ fn close_from_wire(close: &wire::Close) -> Result<Close, MalformedRun> {
 
 fn gave_way_from_wire(winner: &wire::GaveWay) -> Result<GaveWay, MalformedRun> {
     let run = run_id(&winner.run).ok_or(MalformedRun("run that won"))?;
-    let shared = event(winner.kept_event)
-        .map(|event_id| VersionHistoryItem { event_id, version: FailoverVersion(winner.kept_version) });
+    let shared = item(winner.kept_event, winner.kept_version);
     Ok(GaveWay { run, version: FailoverVersion(winner.version), time: Timestamp(winner.time), shared })
+}
+
+fn item(id: i64, version: i64) -> Option<VersionHistoryItem> {
+    event(id).map(|event_id| VersionHistoryItem { event_id, version: FailoverVersion(version) })
 }
 
 fn workflow_tasks_to_wire(tasks: &WorkflowTasks) -> wire::WorkflowTasks {

@@ -19,8 +19,7 @@ use crate::{store::Store, trace::name};
 /// Needs no model: clusters are each other's.
 #[derive(Default)]
 pub(super) struct Agreement {
-    /// Workflows of which runs are deleted. A run that was deleted in one cluster and written to in another comes back,
-    /// without the branches that lost.
+    /// Workflows of which runs are deleted.
     deleting: BTreeSet<WorkflowKey>,
     /// Those of them that lost a run without a tombstone. A cluster that joins the namespace later cannot know of that run, and
     /// takes an older one for the current one.
@@ -77,7 +76,7 @@ impl Checker for Agreement {
             let was_deleted = self.deleting.contains(&run.workflow);
             let is_untold = was_deleted && self.has_old_wire || self.untold.contains(&run.workflow);
             for (cluster, picture) in pictures.iter().enumerate().skip(1) {
-                if let Some(part) = pictures[0].difference(picture, was_deleted, is_untold) {
+                if let Some(part) = pictures[0].difference(picture, is_untold) {
                     let text = format!("{part} between {} and {}", name(0), name(cluster));
                     return Err(Finding::of(run, text));
                 }
@@ -100,10 +99,9 @@ struct Picture {
 }
 
 impl Picture {
-    /// `was_deleted`: whether one of the clusters may have less of it, and both be right. `is_untold`: whether one may
-    /// not know that a newer run was deleted.
-    fn difference(&self, other: &Self, was_deleted: bool, is_untold: bool) -> Option<String> {
-        if !was_deleted && !self.branches.keys().eq(other.branches.keys()) {
+    /// `is_untold`: whether one of the clusters may not know that a newer run was deleted.
+    fn difference(&self, other: &Self, is_untold: bool) -> Option<String> {
+        if !self.branches.keys().eq(other.branches.keys()) {
             let names = |picture: &Self| picture.branches.keys().cloned().collect::<Vec<_>>().join(", ");
             return Some(format!("its branches differ, {} and {},", names(self), names(other)));
         }
@@ -122,9 +120,9 @@ impl Picture {
             ));
         }
         let parts = [
-            ("the events of a branch that lost differ", was_deleted || self.branches == other.branches),
+            ("the events of a branch that lost differ", self.branches == other.branches),
             ("its state differs", self.digest == other.digest),
-            ("operators are told that it differs", was_deleted || self.summary == other.summary),
+            ("operators are told that it differs", self.summary == other.summary),
             ("whether its id names it differs", is_untold || self.is_current == other.is_current),
         ];
         parts.into_iter().find(|(_, is_equal)| !is_equal).map(|(part, _)| part.to_owned())

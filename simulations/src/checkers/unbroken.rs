@@ -83,12 +83,11 @@ impl Unbroken {
     }
 }
 
-/// Events that a cluster tells to others are its own, and so is their version.
+/// Events that a cluster sends to all peers are its own, and so is their version. Those of others go to one peer at a time.
 fn born_here(cluster: usize, transaction: &Transaction, run: &RunKey, version: i64) -> Result<(), Finding> {
-    let is_told = transaction
-        .tasks
-        .iter()
-        .any(|task| task.run == *run && matches!(task.kind, TaskKind::Replication(ReplicationTask::History(_))));
+    let is_told = transaction.tasks.iter().any(|task| {
+        task.run == *run && matches!(&task.kind, TaskKind::Replication(ReplicationTask::History(it)) if it.to.is_none())
+    });
     let owner = usize::try_from(version % 10 - 1).ok();
     if is_told && owner != Some(cluster) {
         return Err(Finding::of(run, format!("cluster {cluster} writes under version {version}")));

@@ -111,9 +111,7 @@ fn shuffle(mut one: Vec<String>, from: usize, other: &[String], random: &mut Ran
 }
 
 /// From some step on the clusters do not hear each other, and both think that they are active. Some steps are said to both.
-fn apart(mut steps: Vec<String>, random: &mut Random) -> Vec<String> {
-    // A deletion that loses a conflict leaves clusters with other branches. `docs/supported.md` lists that limit.
-    steps.retain(|step| !step.ends_with("delete"));
+fn apart(steps: Vec<String>, random: &mut Random) -> Vec<String> {
     let cut = random.index(steps.len() + 1);
     let join = cut + random.index(steps.len() + 1 - cut);
     let mut all = steps[..cut].to_vec();

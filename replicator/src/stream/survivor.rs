@@ -1,0 +1,64 @@
+//! A run that survives a peer's deletion, because it has come further here.
+//!
+//! Clusters that had removed the run fetch it again, but only its winning branch. They have also dropped late tasks of its other
+//! branches. So this cluster sends them the whole run, and passes on such tasks when they arrive later.
+
+use alloc::vec::Vec;
+
+use super::whole_run::{self, Seed};
+use crate::{
+    defects::{Defect, planted},
+    ids::{ClusterId, RunId},
+    io::BacklogTask,
+    task::Removal,
+    version::VersionHistoryItem,
+    workflow::{MutableState, draft::Draft},
+};
+
+/// Whether a deletion that the run has survived had removed this event, too.
+#[must_use]
+pub fn was_removed(state: &MutableState, event: VersionHistoryItem) -> bool {
+    state.local.survived.is_some_and(|last| Removal::after(last).covers(event))
+}
+
+/// Note that a run has survived a deletion after the event `last`, and gather all of it for every peer.
+#[must_use]
+pub fn send_back(draft: &mut Draft<'_>, id: RunId, last: VersionHistoryItem) -> Seed {
+    let mut all = Vec::new();
+    for peer in peers(draft) {
+        match whole_run::seed(draft, id, peer) {
+            Seed::Tasks(tasks) => all.extend(tasks),
+            first => return first,
+        }
+    }
+    if let Some(run) = draft.runs.get_mut(&id).filter(|_| !all.is_empty()) {
+        run.state.local.survived = Some(last);
+        (run.changes.changed, run.changes.passive, run.changes.uncounted) = (true, true, true);
+    }
+    Seed::Tasks(all)
+}
+
+/// Tasks for the batches that the draft adds to losing branches, if peers may have dropped them with the run.
+#[must_use]
+pub fn pass_on(draft: &mut Draft<'_>) -> Vec<BacklogTask> {
+    let mut rows = Vec::new();
+    for run in draft.runs.values() {
+        for (branch, batch) in &run.changes.backfill {
+            if !was_removed(&run.state, VersionHistoryItem { event_id: batch.last(), version: batch.version() }) {
+                continue;
+            }
+            let (history, batch) = (&run.state.histories.all()[*branch], core::slice::from_ref(batch));
+            for peer in peers(draft) {
+                let tasks = whole_run::history_tasks(&run.state, history, batch, None, draft.now, peer);
+                rows.extend(whole_run::rows(&run.state, tasks, draft.task_ids));
+            }
+        }
+    }
+    rows
+}
+
+/// The other clusters of the namespace.
+fn peers(draft: &Draft<'_>) -> Vec<ClusterId> {
+    let members = draft.namespace.members().filter_map(|name| draft.topology.id_of(name));
+    members.filter(|id| *id != draft.topology.current_id() && !planted(Defect::SurvivorIsNotSentBack)).collect()
+}
