@@ -175,6 +175,8 @@ defects! {
     OlderRunStaysCurrent,
     /// A run that survives a deletion is not sent back, so the cluster that deleted it lacks its losing branches.
     SurvivorIsNotSentBack,
+    /// A reset that loses gives the winner inputs which the winner's own reset had left out.
+    LosingResetOwesItsBase,
     /// Callers are told of writes that the cluster which has to confirm them does not have.
     PartnerIsNotWaitedFor,
     /// The quorum names a partner that lacks what was acknowledged before it was one.

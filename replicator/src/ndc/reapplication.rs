@@ -305,9 +305,10 @@ enum By {
 }
 
 /// The runs that the current one continues, as far as they are kept; and the debtor, unless it lost to another run.
+/// Then its bases may count in its place.
 fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Result<Predecessors, Need> {
     let is_lost = draft.runs.get(&debtor).is_none_or(|run| run.state.local.owed.lost);
-    let mut predecessors: Predecessors = Some((debtor, By::Current)).filter(|_| !is_lost).into_iter().collect();
+    let mut predecessors = if is_lost { bases_that_went_on(draft, debtor)? } else { [(debtor, By::Current)].into() };
     let mut later = current;
     for _ in 0..LONGEST_LOOK_BACK {
         let Some(run) = later.and_then(|run| draft.runs.get(&run)) else { break };
@@ -328,6 +329,24 @@ fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Res
         later = Some(before);
     }
     Ok(predecessors)
+}
+
+/// The runs from which resets made the debtor, and with which another cluster went on instead. That cluster knew their inputs.
+/// It has used them, or a reset of its own has left them out.
+fn bases_that_went_on(draft: &Draft<'_>, debtor: RunId) -> Result<Predecessors, Need> {
+    let mut bases = Predecessors::new();
+    let Some(run) = draft.runs.get(&debtor).filter(|_| !planted(Defect::LosingResetOwesItsBase)) else {
+        return Ok(bases);
+    };
+    let (began, _) = run.state.began_under();
+    let ids = run.state.lineage.resets().iter().rev().take(LONGEST_LOOK_BACK).map(|reset| reset.base);
+    for id in ids.filter(|id| !draft.absent.contains(id)) {
+        let base = &draft.runs.get(&id).ok_or(Need::Run(id))?.state;
+        if began < base.last_write_version() && !base.local.owed.lost {
+            bases.push((id, By::Current));
+        }
+    }
+    Ok(bases)
 }
 
 /// The inputs that had their effect in a run before the current one. One that was applied again there had it as the event

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::temporal::api::enums::v1::{EventType, WorkflowExecutionStatus};
 use replicator::{
     divergence::{Fate, Origin},
-    ids::{EventId, RunId, WorkflowKey},
+    ids::{EventId, WorkflowKey},
 };
 
 use super::{AtRest, Checker, Finding, Seen, is_ordinary};
@@ -18,8 +18,6 @@ pub(super) struct GivenAgain {
     pointless: BTreeSet<Origin>,
     /// Workflows of which a run has a request in the end, or of which a run was removed.
     excused: BTreeSet<WorkflowKey>,
-    /// Runs that were reset. Two runs owe their inputs then, and either may pay first.
-    copied: BTreeSet<RunId>,
     is_restored: bool,
 }
 
@@ -33,7 +31,6 @@ impl Checker for GivenAgain {
             Seen::Restored { .. } => self.is_restored = true,
             Seen::Gone { state, .. } => drop(self.excused.insert(state.run.workflow.clone())),
             Seen::Committed { runs, .. } => {
-                self.copied.extend(runs.iter().filter(|run| run.local.reset_run.is_some()).map(|run| run.run.run));
                 let fates = runs.iter().flat_map(|state| state.local.fates.iter());
                 self.pointless.extend(
                     fates
@@ -44,9 +41,7 @@ impl Checker for GivenAgain {
             Seen::Decided { before: Some(before), after, replay } => {
                 let new = replay.events.iter().filter(|event| before.next_event_id().0 <= event.event_id);
                 let mut last = BTreeMap::new();
-                for origin in
-                    new.filter_map(|event| Origin::named_by(event)).filter(|it| !self.copied.contains(&it.run))
-                {
+                for origin in new.filter_map(|event| Origin::named_by(event)) {
                     if last.insert((origin.run, origin.version), origin.event).is_some_and(|last| origin.event < last) {
                         return Err(Finding::of(&after.run, format!("{origin:?} comes after a later input")));
                     }
