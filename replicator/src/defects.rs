@@ -175,6 +175,8 @@ defects! {
     OlderRunStaysCurrent,
     /// A run that survives a deletion is not sent back, so the cluster that deleted it lacks its losing branches.
     SurvivorIsNotSentBack,
+    /// A cluster that joins a namespace takes a closed run for the current one, although a newer one was deleted before.
+    PastRunIsCurrent,
     /// A reset that loses gives the winner inputs which the winner's own reset had left out.
     LosingResetOwesItsBase,
     /// Callers are told of writes that the cluster which has to confirm them does not have.

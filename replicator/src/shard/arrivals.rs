@@ -350,6 +350,7 @@ fn read(history: &GetWorkflowExecutionRawHistoryV2Response) -> Result<IncomingHi
         digest: None,
         new_run: None,
         base: None,
+        is_past: false,
     })
 }
 

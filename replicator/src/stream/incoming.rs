@@ -83,6 +83,8 @@ pub struct IncomingHistory {
     pub new_run: Option<IncomingRun>,
     /// For a run that a reset made: the run with which it shares the beginning of its history.
     pub base: Option<Base>,
+    /// Whether the run ends with these events, and the peer has removed a newer one. It need not remember which.
+    pub is_past: bool,
 }
 
 /// A run that was started by another one.
@@ -220,6 +222,7 @@ impl From<IncomingRun> for IncomingHistory {
             digest: new.digest,
             new_run: None,
             base: None,
+            is_past: false,
         }
     }
 }
@@ -286,6 +289,7 @@ fn history_task(
         versions,
         batches,
         base,
+        is_past: extension.is_past,
         start_request_id: extension.start_request_id,
         reset_request_id: extension.reset_request_id,
         digest: digest(&extension.state_digest),

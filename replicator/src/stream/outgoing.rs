@@ -59,7 +59,8 @@ fn next_run(row: &BacklogTask, stretch: &HistoryStretch) -> Option<BacklogTask> 
     let (run, batch) = stretch.new_run.clone()?;
     let events = [row.new_run_events.clone()?].into();
     let version = batch.versions.last().version;
-    let stretch = HistoryStretch { written: stretch.written, batch, new_run: None, base: None, to: stretch.to };
+    let stretch =
+        HistoryStretch { written: stretch.written, batch, new_run: None, base: None, is_past: false, to: stretch.to };
     let kind = TaskKind::Replication(ReplicationTask::History(Box::new(stretch)));
     let run = RunKey { run, ..row.task.run.clone() };
     Some(BacklogTask { task: HistoryTask { key: row.task.key, run, version, kind }, events, new_run_events: None })
@@ -74,6 +75,7 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
             extension.start_request_id = batch.start_request_id.clone();
             extension.reset_request_id = batch.reset_request_id.clone();
             extension.state_digest = digest(batch);
+            extension.is_past = stretch.is_past;
             let (new_run_id, new_run_events) = match (&stretch.new_run, &row.new_run_events) {
                 (Some((run, new)), Some(events)) => {
                     extension.new_run_start_request_id = new.start_request_id.clone();

@@ -7,6 +7,7 @@ use super::{
     survivor,
 };
 use crate::{
+    defects::{Defect, planted},
     history::{Branch, HistoryBatch, Stretch},
     ids::{EventId, RunId, RunKey},
     ndc::{
@@ -88,7 +89,11 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
     match &incoming.kind {
         IncomingKind::History(history) => match receive_history(draft, id, history) {
             Ok(received) => {
-                if matches!(received, Received::Applied { .. }) && draft.require_active().is_ok() {
+                let is_applied = matches!(received, Received::Applied { .. });
+                if is_applied && history.is_past && !planted(Defect::PastRunIsCurrent) {
+                    draft.deleted = draft.deleted.max(history.batches.last().map(|end| RunClock::after(end).next()));
+                }
+                if is_applied && draft.require_active().is_ok() {
                     let next = history.new_run.as_ref().map(|new| new.run);
                     next.into_iter().chain([id]).for_each(|run| ask_children(draft, run));
                 }

@@ -56,6 +56,10 @@ pub fn seed(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Seed {
         let is_told = history.branch == current.branch && attempted.is_empty() && state.is_comparable();
         let digest = is_told.then(|| state.digest());
         tasks.extend(history_tasks(state, history, batches, digest, draft.now, to));
+        if let Some((ReplicationTask::History(last), _)) = tasks.last_mut() {
+            last.is_past =
+                history.branch == current.branch && state.execution.close().is_some() && draft.current.is_none();
+        }
     }
     for scheduled in attempted {
         let Some(attempt) = sync_activity::message(state, scheduled) else { continue };
@@ -113,7 +117,7 @@ pub(super) fn history_tasks(
             reset_request_id: if begins { state.reset_request_id.clone() } else { Default::default() },
             digest: digest.filter(|_| rest.is_empty()),
         };
-        let stretch = HistoryStretch { written: now, batch, new_run: None, base: None, to: Some(to) };
+        let stretch = HistoryStretch { written: now, batch, new_run: None, base: None, is_past: false, to: Some(to) };
         let events = these.iter().map(|batch| batch.bytes().clone()).collect();
         tasks.push((ReplicationTask::History(Box::new(stretch)), events));
     }

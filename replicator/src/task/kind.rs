@@ -186,6 +186,8 @@ pub struct HistoryStretch {
     pub new_run: Option<(RunId, WrittenBatch)>,
     /// With the first batch of a run that a reset made: the run whose history it shares up to there.
     pub base: Option<Base>,
+    /// In a resend: whether the run ends with this batch, and its workflow has no current run.
+    pub is_past: bool,
     /// The one cluster that it is for; `None`: every peer.
     pub to: Option<ClusterId>,
 }

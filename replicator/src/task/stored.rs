@@ -101,6 +101,7 @@ impl HistoryTask {
                     version: base.last.version.0,
                     request_id: base.request_id.clone(),
                 }),
+                is_past: stretch.is_past,
                 to_cluster: to_cluster(stretch.to),
             }),
             TaskKind::Replication(ReplicationTask::SyncActivity { written, scheduled, attributes, to }) => {
@@ -189,6 +190,7 @@ impl HistoryTask {
                 batch: batch_from_wire(t.batch)?,
                 new_run: t.new_run.map(new_run).transpose()?,
                 base: t.base.map(base).transpose()?,
+                is_past: t.is_past,
                 to: one_cluster(t.to_cluster),
             }))),
             Kind::ReplicationActivity(t) => TaskKind::Replication(ReplicationTask::SyncActivity {
@@ -321,9 +323,10 @@ mod tests {
             reset_request_id: "first reset".into(),
             digest: Some(u64::MAX),
         };
-        let stretch = |new_run| HistoryStretch { written, batch: batch.clone(), new_run, base: None, to: None };
+        let stretch =
+            |new_run| HistoryStretch { written, batch: batch.clone(), new_run, base: None, is_past: false, to: None };
         let base = Base { run: entropy.run_id(), last: item, request_id: "reset".into() };
-        let shares = HistoryStretch { base: Some(base), ..stretch(None) };
+        let shares = HistoryStretch { base: Some(base), is_past: true, ..stretch(None) };
         let mut kinds: Vec<_> = [
             TransferTask::Workflow { scheduled, attempt },
             TransferTask::Activity { scheduled, attempt },

@@ -41,4 +41,10 @@ impl RunClock {
         let task = batch.events().last().map_or(0, |event| event.task_id);
         Self { version: batch.version(), task: TaskId(task) }
     }
+
+    /// The lowest clock of a newer run.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self { task: TaskId(self.task.0.saturating_add(1)), ..self }
+    }
 }

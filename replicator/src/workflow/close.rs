@@ -306,7 +306,7 @@ impl Closed {
             if base.is_some() {
                 batch_told.start_request_id = state.execution.start.request_id.clone();
             }
-            let stretch = HistoryStretch { written: now, batch: batch_told, new_run, base, to: None };
+            let stretch = HistoryStretch { written: now, batch: batch_told, new_run, base, is_past: false, to: None };
             tell(batch.version(), ReplicationTask::History(Box::new(stretch)));
         }
         if changes.ended_callback

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicator::{
     ids::{EventId, RunKey, WorkflowKey},
     io::Report,
-    task::Category,
     workflow::{MutableState, execution::Phase, summary::Summary},
 };
 
@@ -21,9 +20,6 @@ use crate::{store::Store, trace::name};
 pub(super) struct Agreement {
     /// Workflows of which runs are deleted.
     deleting: BTreeSet<WorkflowKey>,
-    /// Those of them that lost a run without a tombstone. A cluster that joins the namespace later cannot know of that run, and
-    /// takes an older one for the current one.
-    untold: BTreeSet<WorkflowKey>,
     /// Whether a cluster has an earlier release, whose deletions do not say that their run was the current one.
     has_old_wire: bool,
 }
@@ -42,12 +38,6 @@ impl Checker for Agreement {
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         if let Seen::Deleting { workflow } = seen {
             self.deleting.insert((*workflow).clone());
-        }
-        if let Seen::Committed { transaction, .. } = seen
-            && let Some(run) = transaction.removed().find(|run| self.deleting.contains(&run.workflow))
-            && transaction.tasks.iter().all(|task| task.kind.category() != Category::Tombstone)
-        {
-            self.untold.insert(run.workflow.clone());
         }
         let Seen::Reported { cluster, report } = seen else { return Ok(()) };
         match report {
@@ -73,8 +63,7 @@ impl Checker for Agreement {
         for run in all {
             let pictures =
                 world.stores.iter().map(|store| picture(store, run)).collect::<Result<Vec<Picture>, Finding>>()?;
-            let was_deleted = self.deleting.contains(&run.workflow);
-            let is_untold = was_deleted && self.has_old_wire || self.untold.contains(&run.workflow);
+            let is_untold = self.has_old_wire && self.deleting.contains(&run.workflow);
             for (cluster, picture) in pictures.iter().enumerate().skip(1) {
                 if let Some(part) = pictures[0].difference(picture, is_untold) {
                     let text = format!("{part} between {} and {}", name(0), name(cluster));
