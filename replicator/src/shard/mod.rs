@@ -4,7 +4,7 @@
 //!
 //! - the store: `storage` (with `ownership` and `outbox`), `flight` (what a write's outcome means), `loading`;
 //! - workflows: `slots` and `slot` (which are in memory, and what they wait for), `work`, `turn` (how one decides),
-//!   `removing` (how a run goes);
+//!   `deciding` (what each kind of work does), `removing` (how a run goes);
 //! - who decides: `gates` with `failover`, `handover`, `recovery` (restored backups), `confirmations` (by another cluster);
 //! - peers: `streams` (what is sent), `arrivals` (what is received), `seeding` and `resending` (full resends),
 //!   `unknown_namespaces`, `reapplications`, `exposure` (what peers lack);
@@ -18,6 +18,7 @@ mod calls;
 mod confirmations;
 mod copies;
 mod couriers;
+mod deciding;
 mod exposure;
 mod failover;
 mod flight;

@@ -9,105 +9,26 @@ use alloc::{
 
 use super::{
     Shard,
+    deciding::{Mode, Stop, Turn},
     flight::InFlight,
     redirections::Told,
-    removing::{Deletion, Why},
     slot::{Fetch, Phase},
-    work::{Arrival, How, Work},
+    work::{How, Work},
 };
 use crate::{
     defects::{Defect, planted},
     ids::{RunId, RunKey, TaskId, WorkflowKey},
-    io::{
-        BacklogTask, CallId, Dispatch, Load, OutboundId, Output, Reply, Report, RequestId, Response, StreamKey,
-        Transaction,
-    },
-    ndc::{
-        RunClock, placement,
-        reapplication::{self, Reapplied},
-    },
+    io::{BacklogTask, Dispatch, Load, Output, Response, Transaction},
     routing::Routing,
-    stream::{
-        receive::{self, Conflict, Received},
-        survivor, tail,
-        whole_run::{self, Seed},
-    },
-    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
+    stream::{receive, survivor, tail},
+    task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
-    version::{Gap, VersionHistoryItem},
     workflow::{
         close::Closed,
         dispatch,
         draft::{Draft, Need, Run},
-        due::{self, Fired},
-        errand, failover, nexus,
-        request::{self, Handled},
     },
 };
-
-/// What a turn produces beside the draft.
-#[derive(Default)]
-struct Turn {
-    /// Answers to the requests that were decided.
-    replies: Vec<(RequestId, Reply)>,
-    /// Offers to matching.
-    dispatches: Vec<Dispatch>,
-    /// Peers' tasks that were applied or need nothing: they are acknowledged afterwards.
-    applied: Vec<(StreamKey, TaskId)>,
-    /// Happenings.
-    reports: Vec<Report>,
-    /// What was decided, to be decided again if the write fails. Requests are not among it.
-    works: Vec<Work>,
-    /// Timers that fired: they leave their queue with what they led to.
-    fired: Vec<TaskKey>,
-    /// Runs to be removed.
-    deleted: Vec<Deletion>,
-    /// Whether the draft decides or follows peers; it never does both. So what a peer wrote is not sent on to others,
-    /// and when a peer's task breaks the draft, no reply is lost with it.
-    mode: Mode,
-    /// Tasks that leave quarantine.
-    released: Vec<TaskKey>,
-    /// Peers' tasks whose run has tasks in quarantine: they go there, too.
-    behind: Vec<Arrival>,
-    /// Replication tasks that send events again, with those events.
-    seeds: Vec<BacklogTask>,
-    /// Runs for full resends that are written with this, or need no tasks.
-    seeded: Vec<(StreamKey, RunKey)>,
-    /// Calls of the workflow's runs that were answered.
-    called: Vec<CallId>,
-    /// The same of requests to Nexus handlers and to the receivers of callbacks.
-    delivered: Vec<OutboundId>,
-    /// Calls and requests of both kinds that begin.
-    calls: Vec<Output>,
-    /// What stops the turn.
-    stop: Option<Stop>,
-}
-
-/// What a draft does.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Mode {
-    /// Nothing yet.
-    #[default]
-    Open,
-    /// It decides.
-    Own,
-    /// It follows a peer.
-    Following,
-}
-
-/// What stops a turn.
-enum Stop {
-    /// This turn has to be written before the work.
-    AfterWrite(Work),
-    /// Something has to be read before the work.
-    Needs(Work, Need),
-    /// Missing events have to be fetched first: those between the two ends of the gap.
-    Missing(Box<Arrival>, Gap),
-    /// The end of another run of the workflow has to be fetched first: what follows the event.
-    Unheard(Box<Arrival>, RunId, VersionHistoryItem),
-    /// A peer's task broke the draft: decide everything else again without it.
-    Refused(Box<Arrival>, String),
-}
 
 impl Shard {
     /// Let the workflow go on, if it can.
@@ -422,234 +343,10 @@ impl Shard {
     }
 }
 
-impl Turn {
-    /// Decide one piece of work, or note what has to be done first.
-    fn decide(&mut self, draft: &mut Draft<'_>, work: Work) {
-        let mode = if is_incoming(&work) { Mode::Following } else { Mode::Own };
-        if self.mode != Mode::Open && self.mode != mode {
-            self.stop = Some(Stop::AfterWrite(work));
-            return;
-        }
-        match work {
-            Work::Request(id, request) => {
-                self.mode = mode;
-                if let Some(run) = request::quietly_deleted(draft, &request) {
-                    self.deleted.push(Deletion { run, done: None, removal: None, why: Why::Removed });
-                    self.replies.push((id, Ok(Response::Done)));
-                    return;
-                }
-                match request::handle(draft, id, &request) {
-                    Ok(Handled::Answered(response)) => self.replies.push((id, Ok(response))),
-                    Ok(Handled::Later) => {}
-                    Ok(Handled::Needs(need)) => self.stop = Some(Stop::Needs(Work::Request(id, request), need)),
-                    Ok(Handled::AfterWrite) => self.stop = Some(Stop::AfterWrite(Work::Request(id, request))),
-                    Err(failure) => self.replies.push((id, Err(failure))),
-                }
-            }
-            Work::Task(task) => {
-                self.mode = mode;
-                self.decide_task(draft, task);
-            }
-            Work::Incoming(arrival) => self.decide_incoming(draft, arrival),
-            Work::Moved(run) => {
-                self.mode = mode;
-                decide_moved(draft, run.run);
-                self.works.push(Work::Moved(run));
-            }
-            Work::Called(id, answer) => {
-                self.mode = mode;
-                errand::conclude(draft, id.run.run, id.event, id.is_left, answer);
-                self.called.push(id.clone());
-                self.works.push(Work::Called(id, answer));
-            }
-            Work::Delivered(id, delivery) => {
-                self.mode = mode;
-                nexus::conclude(draft, &id, delivery.as_ref().clone());
-                self.delivered.push(id.clone());
-                self.works.push(Work::Delivered(id, delivery));
-            }
-            // What it wants is looked at after every turn.
-            Work::Call(_) | Work::Look => {}
-            Work::Seed(run, to) => {
-                placement::end_forgotten(draft, run.run);
-                self.seed(draft, run, to, mode);
-            }
-        }
-    }
-
-    /// Write the tasks that send all of a run to a peer.
-    fn seed(&mut self, draft: &mut Draft<'_>, run: RunKey, to: StreamKey, mode: Mode) {
-        match whole_run::seed(draft, run.run, to.cluster) {
-            Seed::Tasks(tasks) => {
-                self.mode = mode;
-                self.seeds.extend(tasks);
-                self.seeded.push((to, run.clone()));
-                self.works.push(Work::Seed(run, to));
-            }
-            Seed::Later => {
-                self.mode = mode;
-                self.stop = Some(Stop::AfterWrite(Work::Seed(run, to)));
-            }
-            Seed::Needs(stretch) => self.stop = Some(Stop::Needs(Work::Seed(run, to), Need::Stretch(stretch))),
-        }
-    }
-
-    fn decide_task(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
-        // Each cluster removes runs by its own clock, when their retention is over.
-        let is_local = matches!(
-            task.kind,
-            TaskKind::Timer(TimerTask::Retention | TimerTask::Archive) | TaskKind::Transfer(TransferTask::Delete)
-        );
-        let may_decide = draft.require_active_for(task.run.run).is_ok() && !draft.namespace.is_removed();
-        if !may_decide && !is_local {
-            return;
-        }
-        match task.kind {
-            TaskKind::Transfer(TransferTask::Delete) => {
-                let run = draft.runs.get(&task.run.run).filter(|run| run.state.local.is_deleted);
-                let done = Some((Category::Transfer, task.key)).filter(|_| run.is_none());
-                if run.is_some() || !draft.runs.contains_key(&task.run.run) {
-                    self.deleted.push(Deletion { run: task.run.run, done, removal: None, why: Why::Deleted });
-                }
-                self.works.push(Work::Task(task));
-            }
-            TaskKind::Transfer(TransferTask::Reapply) => self.reapply(draft, task),
-            TaskKind::Transfer(_) => {
-                let run = draft.runs.get(&task.run.run);
-                self.dispatches.extend(run.and_then(|run| dispatch::dispatch(&run.state, &task)));
-                // If the write of this turn fails, the task has to be offered again.
-                self.works.push(Work::Task(task));
-            }
-            TaskKind::Timer(_) => {
-                match due::fire(draft, &task) {
-                    Fired::Delete => self.deleted.push(Deletion {
-                        run: task.run.run,
-                        done: Some((Category::Timer, task.key)),
-                        removal: None,
-                        why: Why::Retention(task.key.id),
-                    }),
-                    Fired::Changed | Fired::Stale => self.fired.push(task.key),
-                }
-                self.works.push(Work::Task(task));
-            }
-            TaskKind::Replication(_)
-            | TaskKind::Quarantined(_)
-            | TaskKind::Diverged
-            | TaskKind::Tombstone(_)
-            | TaskKind::Visibility(_) => {}
-        }
-    }
-
-    fn reapply(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
-        match reapplication::pay(draft, task.run.run) {
-            Reapplied::Nothing => {
-                let run = draft.runs.get_mut(&task.run.run);
-                if let Some(run) = run.filter(|run| run.state.local.outstanding.reapply == Some(task.key)) {
-                    run.changes.changed = true;
-                }
-            }
-            Reapplied::NotActive => {}
-            Reapplied::Needs(need) => self.stop = Some(Stop::Needs(Work::Task(task), need)),
-            Reapplied::AfterWrite => self.stop = Some(Stop::AfterWrite(Work::Task(task))),
-            Reapplied::Done { into, given, known, lost } => {
-                let from = task.run.clone();
-                self.reports.push(Report::Reapplied { from, into, given, known, lost });
-                self.works.push(Work::Task(task));
-            }
-        }
-    }
-
-    fn decide_incoming(&mut self, draft: &mut Draft<'_>, arrival: Box<Arrival>) {
-        if draft.namespace.is_removed() && !planted(Defect::RemovedNamespaceTakesTasks) {
-            return self.finish_incoming(arrival);
-        }
-        let from = arrival.stream.cluster;
-        match receive::receive(draft, &arrival.incoming) {
-            Received::Applied { digest_differs, conflict, lost } => {
-                self.mode = Mode::Following;
-                let run = || arrival.incoming.run.clone();
-                // Tasks that leave quarantine may be applied in another order than they came, and the state of an
-                // activity may still be missing.
-                if digest_differs && !matches!(arrival.how, How::Quarantined(_)) {
-                    self.reports.push(Report::DigestDiffers { run: run(), from });
-                }
-                if let Some(Conflict { won, lost }) = conflict {
-                    self.reports.push(Report::Conflict { run: run(), won, lost });
-                }
-                if lost.events > 0 {
-                    self.reports.push(Report::Lost { run: run(), events: lost.events, bytes: lost.bytes });
-                }
-                if let How::Streamed(_) = arrival.how {
-                    self.reports.push(Report::Applied { from, written: arrival.incoming.written });
-                }
-                self.finish_incoming(arrival);
-            }
-            Received::Duplicate => self.finish_incoming(arrival),
-            Received::Deleted(removal) => {
-                self.mode = Mode::Following;
-                draft.deleted = draft.deleted.max(RunClock::of_deleted(&removal));
-                let run = arrival.incoming.run.run;
-                self.deleted.push(Deletion { run, done: None, removal: Some(removal), why: Why::Peer(from) });
-                if let How::Streamed(_) = arrival.how {
-                    self.reports.push(Report::Applied { from, written: arrival.incoming.written });
-                }
-                self.finish_incoming(arrival);
-            }
-            Received::Survives(last) => self.send_back(draft, arrival, last),
-            Received::Missing { after, before } => self.stop = Some(Stop::Missing(arrival, (after, before))),
-            Received::Unheard { run, after } => self.stop = Some(Stop::Unheard(arrival, run, after)),
-            Received::Needs(stretch) => {
-                self.stop = Some(Stop::Needs(Work::Incoming(arrival), Need::Stretch(stretch)));
-            }
-            Received::Later => self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival))),
-            Received::Refused(reason) => self.stop = Some(Stop::Refused(arrival, reason)),
-        }
-    }
-
-    /// A peer's deletion is acknowledged with the write that sends its run back.
-    fn send_back(&mut self, draft: &mut Draft<'_>, arrival: Box<Arrival>, last: VersionHistoryItem) {
-        match survivor::send_back(draft, arrival.incoming.run.run, last) {
-            Seed::Tasks(tasks) => {
-                self.mode = Mode::Following;
-                self.seeds.extend(tasks);
-                self.finish_incoming(arrival);
-            }
-            Seed::Later => self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival))),
-            Seed::Needs(stretch) => self.stop = Some(Stop::Needs(Work::Incoming(arrival), Need::Stretch(stretch))),
-        }
-    }
-
-    fn finish_incoming(&mut self, arrival: Box<Arrival>) {
-        self.applied.extend(arrival.acknowledges());
-        if let How::Quarantined(key) = arrival.how {
-            self.released.push(key);
-        }
-        // A duplicate may repeat what this very turn applied. If the write fails, it has to be decided again.
-        self.works.push(Work::Incoming(arrival));
-    }
-}
-
 /// Offers for the tasks that a turn added.
 fn dispatches_of(closed: &Closed, runs: &BTreeMap<RunId, Box<Run>>, active: bool) -> Vec<Dispatch> {
     let added = closed.tasks.iter().chain(&closed.unwritten).filter(|_| active);
     added.filter_map(|task| dispatch::dispatch(&runs.get(&task.run.run)?.state, task)).collect()
-}
-
-/// The namespace became active elsewhere while a workflow task was started. Write the events that were buffered behind
-/// that task under the version that the namespace had then, so that the new active cluster gets them. If the run has
-/// events of a later version since, the buffered ones stay, and this cluster writes them when it is active again.
-fn decide_moved(draft: &mut Draft<'_>, run: RunId) {
-    let stays = draft.require_active().is_ok() && draft.namespace.replication_state.pause().is_none();
-    let Some(mut transition) = draft.transition(run).filter(|_| !stays) else { return };
-    let Some(buffered_under) = failover::version_of_buffered(&transition.run.state) else { return };
-    if buffered_under < transition.run.state.last_write_version() {
-        return;
-    }
-    if transition.run.state.execution.is_zombie() {
-        return placement::end_forgotten(draft, run);
-    }
-    transition.version = buffered_under;
-    failover::demote(&mut transition);
 }
 
 fn rows(transaction: &Transaction, seeds: Vec<BacklogTask>) -> Vec<BacklogTask> {
@@ -663,10 +360,6 @@ fn rows(transaction: &Transaction, seeds: Vec<BacklogTask>) -> Vec<BacklogTask> 
 
 fn is_of_update(output: &Output) -> bool {
     matches!(output, Output::Reply(_, reply) if matches!(**reply, Ok(Response::Updated(_))))
-}
-
-fn is_incoming(work: &Work) -> bool {
-    matches!(work, Work::Incoming(_))
 }
 
 fn ids_run_low(draft: &Draft<'_>) -> bool {
