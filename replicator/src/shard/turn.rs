@@ -125,7 +125,14 @@ impl Shard {
                         && self.acknowledged.has(arrival.stream, life, arrival.incoming.task);
                     let adds = self.tombstones.learns_from(&arrival.incoming);
                     let is_late = |run, last| is_repeated || !adds && self.tombstones.covers(key, run, last);
-                    let is_here = draft.runs.contains_key(&arrival.incoming.run.run);
+                    let run = &arrival.incoming.run;
+                    // An earlier task may bring the run back. Then this one is not late, and waits behind it.
+                    let may_return = !is_repeated
+                        && matches!(arrival.how, How::Streamed(_))
+                        && !arrival.incoming.is_deletion()
+                        && self.tombstones.removal(run).is_some_and(|removal| !removal.is_over)
+                        && (fetch_for(&mut slot.fetching, run).is_some() || self.quarantine.holds(run));
+                    let is_here = may_return || draft.runs.contains_key(&run.run);
                     // Fetched events are needed for something that is not late.
                     let is_news = !matches!(arrival.how, How::Fetched(_));
                     if is_news && arrival.incoming.forget_deleted(is_here, is_late) {
@@ -149,10 +156,7 @@ impl Shard {
             };
             if let Work::Incoming(arrival) = &work {
                 let run = &arrival.incoming.run;
-                let is_awaited = |(fetched, fetch): &(&RunId, &mut Fetch)| {
-                    **fetched == run.run || fetch.waiting.iter().any(|arrival| arrival.incoming.run == *run)
-                };
-                if let Some((_, fetch)) = slot.fetching.iter_mut().find(is_awaited) {
+                if let Some(fetch) = fetch_for(&mut slot.fetching, run) {
                     fetch.waiting.push_back(arrival.as_ref().clone());
                     continue;
                 }
@@ -341,6 +345,12 @@ impl Shard {
         };
         Some((transaction, after))
     }
+}
+
+/// The fetch behind which a run's tasks wait.
+fn fetch_for<'a>(fetching: &'a mut BTreeMap<RunId, Fetch>, run: &RunKey) -> Option<&'a mut Fetch> {
+    let holds = |fetch: &Fetch| fetch.waiting.iter().any(|arrival| arrival.incoming.run == *run);
+    fetching.iter_mut().find(|(fetched, fetch)| **fetched == run.run || holds(fetch)).map(|(_, fetch)| fetch)
 }
 
 /// Offers for the tasks that a turn added.
