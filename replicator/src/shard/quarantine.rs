@@ -452,6 +452,7 @@ impl Shard {
             if !self.quarantine.holds(&run) {
                 self.resend_released(now, &run, &quarantined, self.quarantine.has_inherited);
             }
+            self.reapply_released(now, &run.workflow);
             self.quarantine.has_inherited &= !self.quarantine.runs.is_empty();
             self.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
             self.chores.ack.get_or_insert(now);

@@ -9,7 +9,7 @@ use core::time::Duration;
 use super::{Shard, loading::REST};
 use crate::{
     ids::{NamespaceId, WorkflowKey},
-    task::{HistoryTask, TaskKind, TransferTask},
+    task::{HistoryTask, TaskKey, TaskKind, TransferTask},
     time::Timestamp,
 };
 
@@ -19,8 +19,15 @@ pub(super) struct Reapplications {
     /// For the full resend of a namespace.
     until: BTreeMap<NamespaceId, Timestamp>,
     /// For a workflow's tasks in quarantine.
-    behind: BTreeMap<WorkflowKey, Timestamp>,
+    behind: BTreeMap<WorkflowKey, Behind>,
     patience: Duration,
+}
+
+/// The tasks of one workflow that wait behind its quarantine.
+#[derive(Debug)]
+struct Behind {
+    until: Timestamp,
+    tasks: BTreeMap<TaskKey, HistoryTask>,
 }
 
 impl Default for Reapplications {
@@ -42,9 +49,13 @@ impl Reapplications {
     }
 
     /// Tasks of the workflow are in quarantine, or not any more. Answers whether to wait for them.
-    fn wait_behind(&mut self, now: Timestamp, workflow: &WorkflowKey, holds: bool) -> bool {
+    fn wait_behind(&mut self, now: Timestamp, task: &HistoryTask, holds: bool) -> bool {
+        let workflow = &task.run.workflow;
         if holds {
-            return now < *self.behind.entry(workflow.clone()).or_insert(now + self.patience);
+            let first = Behind { until: now + self.patience, tasks: BTreeMap::new() };
+            let behind = self.behind.entry(workflow.clone()).or_insert(first);
+            behind.tasks.insert(task.key, task.clone());
+            return now < behind.until;
         }
         self.behind.remove(workflow);
         false
@@ -72,12 +83,21 @@ impl Shard {
         }
         let workflow = &task.run.workflow;
         let holds = self.quarantine.holds_of(workflow);
-        let waits = self.reapplications.wait_behind(now, workflow, holds)
+        let waits = self.reapplications.wait_behind(now, task, holds)
             || self.is_being_seeded(workflow.namespace) && self.reapplications.wait(now, workflow.namespace);
         if waits {
             self.chores.reapply.get_or_insert(now + REST);
         }
         waits
+    }
+
+    /// A task of the workflow has left quarantine. If it was the last one, inputs that waited for it go on now.
+    pub(super) fn reapply_released(&mut self, now: Timestamp, workflow: &WorkflowKey) {
+        if !self.quarantine.holds_of(workflow)
+            && let Some(behind) = self.reapplications.behind.remove(workflow)
+        {
+            behind.tasks.into_values().for_each(|task| self.offer(now, task));
+        }
     }
 
     /// Look again at all inputs of losing branches that are still to be applied.
@@ -97,15 +117,25 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entropy::Entropy;
+    use crate::{
+        entropy::Entropy,
+        ids::{RunKey, TaskId},
+        version::FailoverVersion,
+    };
 
     #[test]
     fn a_workflow_that_owed_nothing_in_between_waits_anew() {
         let workflow = WorkflowKey { namespace: NamespaceId(Entropy::new(1).uuid()), workflow: "order".into() };
+        let task = HistoryTask {
+            key: TaskKey { fire_time: Timestamp::ZERO, id: TaskId(1) },
+            run: RunKey { workflow, run: Entropy::new(2).run_id() },
+            version: FailoverVersion(1),
+            kind: TaskKind::Transfer(TransferTask::Reapply),
+        };
         let (mut waits, later) = (Reapplications::default(), Timestamp::ZERO + PATIENCE);
-        assert!(waits.wait_behind(Timestamp::ZERO, &workflow, true));
-        assert!(!waits.wait_behind(later, &workflow, true));
+        assert!(waits.wait_behind(Timestamp::ZERO, &task, true));
+        assert!(!waits.wait_behind(later, &task, true));
         waits.keep_only(&[]);
-        assert!(waits.wait_behind(later, &workflow, true));
+        assert!(waits.wait_behind(later, &task, true));
     }
 }

@@ -250,6 +250,14 @@ mod tests {
     }
 
     #[test]
+    fn inputs_are_applied_as_soon_as_their_workflow_has_left_quarantine() {
+        keeps_its_promises(
+            "start & cut a b & move b & at a delete & delete & at a start \
+             & at a namespace hear failover_version=2 replication_config.active_cluster_name=b & move a",
+        );
+    }
+
+    #[test]
     fn any_thousand_seeds_in_a_row_begin_with_every_written_conversation() {
         for first in [0, 777, u64::MAX - 1_000] {
             let mut openings = Vec::from_iter((first..first + 1_000).flat_map(|seed| STOCK.openings(seed)));
