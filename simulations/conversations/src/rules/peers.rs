@@ -167,7 +167,7 @@ fn check_level(scene: Scene<'_>) -> Verdict {
                 })
             })
         };
-        // A deletion that loses a conflict leaves clusters with other branches, and a cluster that was away forgets closed runs.
+        // A deleted run may be on its way back, and a cluster that was away forgets closed runs.
         for ours in here.states().filter(is_shared).filter(|run| !scene.past.deleted.contains(&run.run.workflow)) {
             let Some(theirs) = other.state(&ours.run) else {
                 require(!ours.is_open(), "every cluster has an open run")?;
