@@ -331,7 +331,7 @@ fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Res
     Ok(predecessors)
 }
 
-/// The runs from which resets made the debtor, and with which another cluster went on instead. That cluster knew their inputs.
+/// The base runs of a losing reset to which another cluster wrote under a higher version. That cluster knew their inputs.
 /// It has used them, or a reset of its own has left them out.
 fn bases_that_went_on(draft: &Draft<'_>, debtor: RunId) -> Result<Predecessors, Need> {
     let mut bases = Predecessors::new();

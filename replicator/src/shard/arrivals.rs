@@ -324,8 +324,8 @@ impl Shard {
     }
 }
 
-/// Whether a task is of a branch that has lost, and that its sender has forgotten: it deleted the run, and got it back with
-/// the winner alone. Then nobody can fill the gap. A task with inputs or a next run does not count: operators should see it.
+/// Whether a task is of a branch that has lost, and that its sender has forgotten: it deleted the run, and got it back
+/// without that branch. So it cannot fill the gap. A task with inputs or a next run does not count: operators should see it.
 fn is_of_forgotten_branch(task: &Incoming, (_, before): Gap, answer: &Loaded) -> bool {
     let (IncomingKind::History(history), Loaded::PeerHistory(answer)) = (&task.kind, answer) else { return false };
     let theirs = answer.version_history.as_ref().and_then(|theirs| incoming::versions(&theirs.items).ok());

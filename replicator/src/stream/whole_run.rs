@@ -1,5 +1,5 @@
-//! A run as a whole, for a full resend: every branch of its history, and the attempts of its activities, which have no
-//! events.
+//! A run as a whole, for a full resend or after it has survived a deletion: every branch of its history, and the attempts
+//! of its activities, which have no events.
 
 use alloc::{boxed::Box, vec::Vec};
 

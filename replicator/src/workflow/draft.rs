@@ -72,6 +72,7 @@ pub struct Draft<'a> {
     /// The highest version of the workflow's deleted runs.
     pub buried: Option<FailoverVersion>,
     /// How far the newest run had come that a caller deleted while it was current. No older run that is closed is current.
+    /// If a resend only says that a run is past, this is the next clock after that run.
     pub deleted: Option<RunClock>,
     /// Stretches of history that were read for this draft.
     pub read: &'a Stretches,
