@@ -10,6 +10,7 @@ use std::{
     process::Command,
 };
 
+use prost_build::{Service, ServiceGenerator};
 use protox::{
     Compiler,
     file::{ChainFileResolver, GoogleFileResolver, IncludeFileResolver},
@@ -44,16 +45,53 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.file.retain(|file| !OPTIONS.contains(&file.package()));
     let mut config = prost_build::Config::new();
     config.enable_type_names().type_name_domain(["."], "type.googleapis.com").bytes(["."]).btree_map(["."]);
-    tonic_prost_build::configure()
-        .build_transport(false)
-        // An RPC that is not built answers UNIMPLEMENTED; the frontend adds its name.
-        .generate_default_stubs(true)
-        .client_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
-        .server_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
-        .emit_rerun_if_changed(false)
-        .include_file("packages.rs")
-        .compile_fds_with_config(files, config)?;
-    Ok(())
+    config.service_generator(Box::new(Services::new())).include_file("packages.rs").compile_fds(files)?;
+    share_event_decoder(&out.join("temporal.api.history.v1.rs"))
+}
+
+/// Generates a client for every service, and a server for all but `WorkflowService`, which the frontend routes itself.
+struct Services {
+    with_server: Box<dyn ServiceGenerator>,
+    client_only: Box<dyn ServiceGenerator>,
+}
+
+impl Services {
+    fn new() -> Self {
+        let generator = |has_server| {
+            tonic_prost_build::configure()
+                .build_transport(false)
+                .build_server(has_server)
+                // An RPC that is not built answers UNIMPLEMENTED; the frontend adds its name.
+                .generate_default_stubs(true)
+                .client_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
+                .server_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
+                .service_generator()
+        };
+        Self { with_server: generator(true), client_only: generator(false) }
+    }
+}
+
+impl ServiceGenerator for Services {
+    fn generate(&mut self, service: Service, code: &mut String) {
+        let generator = if service.name == "WorkflowService" { &mut self.client_only } else { &mut self.with_server };
+        generator.generate(service, code);
+    }
+
+    fn finalize(&mut self, code: &mut String) {
+        self.with_server.finalize(code);
+        self.client_only.finalize(code);
+    }
+}
+
+/// Let `HistoryEvent` decode its attributes with `src/event_attributes.rs`. prost calls functions of whatever path a `oneof`
+/// names, and has no option that changes the path.
+fn share_event_decoder(file: &Path) -> Result<(), Box<dyn Error>> {
+    const GENERATED: &str = r#"oneof = "history_event::Attributes""#;
+    let code = fs::read_to_string(file)?;
+    if code.matches(GENERATED).count() != 1 {
+        return Err(format!("{} does not have {GENERATED} exactly once", file.display()).into());
+    }
+    Ok(fs::write(file, code.replace(GENERATED, r#"oneof = "crate::event_attributes""#))?)
 }
 
 /// The folder of the published definitions. Only cargo knows where the sources of a package are.

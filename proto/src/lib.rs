@@ -8,6 +8,8 @@
 
 #![cfg_attr(not(feature = "grpc"), no_std)]
 
+mod event_attributes;
+
 pub use packages::*;
 
 #[allow(clippy::all, missing_docs, unreachable_pub, reason = "generated")]
