@@ -2,11 +2,11 @@
 
 use std::{fs, path::PathBuf, time::SystemTime};
 
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use ring::{
+use aws_lc_rs::{
     rand::SystemRandom,
     signature::{Ed25519KeyPair, KeyPair as _},
 };
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use serde_json::json;
 
 use crate::provision;

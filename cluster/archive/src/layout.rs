@@ -1,7 +1,7 @@
 //! The names of objects. Other programs rely on them: docs/archival.md is the contract.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use replicator::{ids::RunKey, time::Timestamp};
-use ring::digest::{SHA256, digest};
 
 /// A text of a user as the name of a folder.
 pub(crate) fn name(text: &str) -> String {

@@ -1,9 +1,9 @@
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use proptest::prelude::*;
-use ring::{
+use aws_lc_rs::{
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair},
 };
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
@@ -223,7 +223,7 @@ impl Signer {
     fn p256(id: &str) -> Self {
         let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
         let made = EcdsaKeyPair::generate_pkcs8(kind, &random).unwrap();
-        let key = EcdsaKeyPair::from_pkcs8(kind, made.as_ref(), &random).unwrap();
+        let key = EcdsaKeyPair::from_pkcs8(kind, made.as_ref()).unwrap();
         let (x, y) = key.public_key().as_ref()[1..].split_at(32);
         let [x, y] = [x, y].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
         Self {

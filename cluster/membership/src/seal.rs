@@ -12,7 +12,7 @@ use std::{
     net::SocketAddr,
 };
 
-use ring::hmac;
+use aws_lc_rs::hmac;
 
 /// The keys of gossip. The first one signs datagrams; all are accepted.
 #[derive(Clone, Debug)]

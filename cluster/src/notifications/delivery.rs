@@ -2,11 +2,11 @@
 
 use std::{fs, process::Stdio, time::Duration};
 
+use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use config::Receiver;
 use proto::meridian::persistence::v1::Notice;
 use replicator::time::Timestamp;
-use ring::hmac;
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
 use crate::web::{self, Question};

@@ -10,7 +10,7 @@ use std::{
 use config::{Pem, PemSource, Problem, TlsIdentity};
 use rustls::{
     RootCertStore,
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::CertifiedKey,
 };
@@ -90,7 +90,7 @@ impl Texts {
 
 /// The cryptography that is used everywhere here.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(aws_lc_rs::default_provider())
 }
 
 fn read(source: &PemSource) -> Result<Vec<u8>, String> {

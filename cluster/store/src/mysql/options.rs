@@ -78,7 +78,6 @@ impl Options {
 
     /// How a connection is made.
     pub(crate) fn connecting(&self) -> MySqlConnectOptions {
-        crate::server::choose_cryptography();
         self.connect.clone().statement_cache_capacity(PREPARED).disable_statement_logging()
     }
 }

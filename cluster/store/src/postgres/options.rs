@@ -79,7 +79,6 @@ impl Options {
     /// Options for connecting. Other settings are sent afterwards (`session`), because poolers refuse connections with
     /// settings that they do not know.
     pub(crate) fn connecting(&self) -> PgConnectOptions {
-        crate::server::choose_cryptography();
         let connect = self.connect.clone().application_name("meridian").statement_cache_capacity(PREPARED);
         connect.extra_float_digits(None)
     }

@@ -278,8 +278,3 @@ impl<D: Database> Store for ServerStore<D> {
         })
     }
 }
-
-/// The driver of Cassandra brings a second library for TLS. With two, sqlx panics under `verify-ca` unless one is chosen.
-pub(crate) fn choose_cryptography() {
-    _ = rustls::crypto::ring::default_provider().install_default();
-}

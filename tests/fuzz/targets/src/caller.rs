@@ -3,9 +3,9 @@
 use std::{sync::LazyLock, time::Duration};
 
 use authorization::{Decision, Guard, Role};
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use config::Authorization;
-use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use crate::chunks::Chunks;
 
