@@ -5,6 +5,8 @@
 //! which tasks follow, what is sent to other clusters, and what their messages change here. One [`shard::Shard`] is the
 //! endpoint of the protocol; everything else is a part of it.
 //!
+//! It builds on [`replicator_types`], whose modules it exports as its own.
+//!
 //! The modules are in reading order: each depends on those above it.
 
 #![no_std]
@@ -13,35 +15,10 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
-pub mod defects;
-mod fingerprint;
-pub mod time;
-
-pub mod search;
-
-pub mod activity;
-pub mod batch;
-pub mod nexus;
-
-pub mod schedule;
-
-pub mod ids;
-
-pub mod routing;
-
-pub mod entropy;
-
-pub mod history;
-
-pub mod version;
-
-pub mod divergence;
-
-pub mod task;
-
-pub mod io;
-
-pub mod namespace;
+pub use replicator_types::{
+    activity, batch, defects, divergence, entropy, history, ids, io, namespace, nexus, routing, schedule, search, task,
+    time, version,
+};
 
 pub mod workflow;
 

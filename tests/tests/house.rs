@@ -19,24 +19,25 @@ mod order;
 /// Which packages of ours a package may depend on, for whatever purpose. ARCHITECTURE.md says why.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("proto", &[]),
-    ("replicator", &["proto"]),
+    ("replicator-types", &["proto"]),
+    ("replicator", &["proto", "replicator-types"]),
     ("config", &[]),
     ("authorization", &["config"]),
     ("tls", &["config"]),
     ("watch", &[]),
-    ("matching", &["proto", "replicator"]),
-    ("store", &["proto", "replicator", "scratch-mariadb", "scratch-postgres"]),
+    ("matching", &["proto", "replicator-types"]),
+    ("store", &["proto", "replicator-types", "scratch-mariadb", "scratch-postgres"]),
     ("web", &["config", "tls"]),
     (
         "visibility",
         &["config", "proto", "replicator", "scratch-mariadb", "scratch-postgres", "scratch-servers", "store", "web"],
     ),
     ("archive", &["config", "proto", "replicator", "store", "web"]),
-    ("quorum", &["proto", "replicator"]),
-    ("membership", &["config", "proto", "replicator", "store", "watch"]),
-    ("metadata", &["proto", "replicator", "store", "watch"]),
+    ("quorum", &["proto", "replicator-types"]),
+    ("membership", &["config", "proto", "replicator-types", "store", "watch"]),
+    ("metadata", &["proto", "replicator-types", "store", "watch"]),
     ("history", &["membership", "metadata", "proto", "replicator", "store", "watch"]),
-    ("hosts", &["membership", "proto", "replicator", "watch"]),
+    ("hosts", &["membership", "proto", "replicator-types", "watch"]),
     (
         "frontend",
         &[
@@ -55,7 +56,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         ],
     ),
     ("http_api", &["proto"]),
-    ("nexus", &["proto", "replicator"]),
+    ("nexus", &["proto", "replicator-types"]),
     (
         "cluster",
         &[
@@ -102,7 +103,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
 ];
 
 /// Everything that the core links. None of it has a clock, a thread, a socket or a runtime.
-const CORE_LINKS: &[&str] = &["bytes", "jiff", "prost", "prost-types", "proto", "uuid"];
+const CORE_LINKS: &[&str] = &["bytes", "jiff", "prost", "prost-types", "proto", "replicator-types", "uuid"];
 
 /// Everything that messages link.
 const MESSAGES_LINK: &[&str] = &["bytes", "prost", "prost-types"];
@@ -142,7 +143,7 @@ fn core_and_messages_link_nothing_that_waits() {
         always.cloned().collect::<Vec<Dependency>>()
     };
     let mut findings = Vec::new();
-    for (package, allowed) in [("replicator", CORE_LINKS), ("proto", MESSAGES_LINK)] {
+    for (package, allowed) in [("replicator", CORE_LINKS), ("replicator-types", CORE_LINKS), ("proto", MESSAGES_LINK)] {
         for Dependency { name, default_features, .. } in linked(package) {
             if !allowed.contains(&name.as_str()) {
                 findings.push(format!(
@@ -162,6 +163,7 @@ fn core_and_messages_do_without_std() {
     let mut findings = Vec::new();
     for (file, attribute) in [
         ("replicator/src/lib.rs", "#![no_std]"),
+        ("replicator/types/src/lib.rs", "#![no_std]"),
         ("proto/src/lib.rs", r#"#![cfg_attr(not(feature = "grpc"), no_std)]"#),
     ] {
         if !text(&root().join(file)).lines().any(|line| line == attribute) {
@@ -169,7 +171,7 @@ fn core_and_messages_do_without_std() {
                 .push(format!("{file} must say {attribute}: with std a clock, a thread or a seeded hasher compiles"));
         }
     }
-    for file in rust().into_iter().filter(|file| file.starts_with("replicator/src")) {
+    for file in rust().into_iter().filter(|file| file.starts_with("replicator")) {
         let text = text(&root().join(&file));
         let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         for (index, _) in lines.iter().enumerate().filter(|(_, line)| line.starts_with("extern crate std")) {
@@ -218,8 +220,12 @@ fn nothing_points_outside_the_repository() {
 #[test]
 fn no_ordinary_build_has_planted_defects() {
     const FEATURE: &str = "defects";
-    const FORWARD: &[(&str, &[&str])] =
-        &[("replicator", &[]), ("simulations", &["replicator/defects"]), ("simulate", &["simulations/defects"])];
+    const FORWARD: &[(&str, &[&str])] = &[
+        ("replicator-types", &[]),
+        ("replicator", &["replicator-types/defects"]),
+        ("simulations", &["replicator/defects"]),
+        ("simulate", &["simulations/defects"]),
+    ];
     let mut findings = Vec::new();
     for package in metadata()["packages"].as_array().expect("packages") {
         let name = package["name"].as_str().expect("a name");

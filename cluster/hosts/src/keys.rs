@@ -1,7 +1,7 @@
 //! Keys by which hosts own things. All hosts of a cluster must find the same owner, whatever their release. So these
 //! may never change.
 
-use replicator::ids::{NamespaceId, ShardId};
+use replicator_types::ids::{NamespaceId, ShardId};
 
 /// Of a history shard.
 pub(crate) fn shard(shard: ShardId) -> [u8; 4] {

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use membership::{Member, Presence, Service, View, stir};
-use replicator::ids::{EventId, NamespaceId, RunKey};
+use replicator_types::ids::{EventId, NamespaceId, RunKey};
 use uuid::Uuid;
 
 use crate::{

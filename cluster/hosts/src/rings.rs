@@ -6,7 +6,7 @@ use std::{
 };
 
 use membership::{Member, Membership, Service, View};
-use replicator::ids::{NamespaceId, ShardId, WorkflowKey, shard_of};
+use replicator_types::ids::{NamespaceId, ShardId, WorkflowKey, shard_of};
 use tonic::transport::Channel;
 use uuid::Uuid;
 

@@ -1,7 +1,7 @@
 //! Internal messages between hosts about single tasks. Everything else is forwarded as it came.
 
 use proto::meridian::internal::v1::{self as wire, Kind, change};
-use replicator::{
+use replicator_types::{
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::{Dispatch, DispatchQueue},
     routing::{Affinity, Directions, Version},

@@ -9,7 +9,7 @@ use std::{
 };
 
 use proto::temporal::api::{common::v1::Priority, taskqueue::v1::TaskQueueConfig};
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 
 use crate::{
     limiter::Permit,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proto::temporal::api::enums::v1::TaskQueueType;
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     io::{Dispatch, DispatchQueue},
     routing::Version,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 
 /// A token bucket: tokens come at `per_second`, and a task takes one.
 ///

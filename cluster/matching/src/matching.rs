@@ -15,7 +15,7 @@ use proto::{
         workflowservice::v1::RespondQueryTaskCompletedRequest,
     },
 };
-use replicator::{
+use replicator_types::{
     ids::{EventId, NamespaceId, RunKey},
     io::{DirectQuery, Dispatch},
     routing::Routing,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use proto::temporal::api::{common::v1::WorkerVersionCapabilities, deployment::v1::WorkerDeploymentOptions};
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 
 /// What a poller says about itself.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 
 use crate::{
     backlog::{Age, Backlog, Rank},

@@ -1,6 +1,6 @@
 //! How often something has happened lately.
 
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 
 /// Counts what happened in each of the last seconds.
 ///

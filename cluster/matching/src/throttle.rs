@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use proto::temporal::api::taskqueue::v1::{RateLimitConfig, TaskQueueConfig};
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 
 use crate::{
     backlog::Rank,

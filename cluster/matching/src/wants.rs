@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 
 use crate::key::QueueKey;
 
@@ -118,7 +118,7 @@ const ON_THE_WAY: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {
-    use replicator::ids::NamespaceId;
+    use replicator_types::ids::NamespaceId;
     use uuid::Uuid;
 
     use super::*;

@@ -12,7 +12,7 @@ use std::{
 
 use matching::{Clock, Match, MatchedTask, Matching, PollRefused, Poller, QueryError, Question, QueueKey, QueueKind};
 use proto::temporal::api::{query::v1::WorkflowQuery, workflowservice::v1::RespondQueryTaskCompletedRequest};
-use replicator::{
+use replicator_types::{
     entropy::Entropy,
     history::Branch,
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},

@@ -11,7 +11,7 @@ use proto::{
         taskqueue::v1::{RateLimit, RateLimitConfig, TaskQueueConfig},
     },
 };
-use replicator::{
+use replicator_types::{
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::{Dispatch, DispatchQueue},
     routing::{Affinity, Directions, Routing, Version},

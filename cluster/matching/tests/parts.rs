@@ -9,7 +9,7 @@ use std::{
 };
 
 use matching::{HostId, Matched, Output, Poller, PollerId, QueryId, QueueKey, QueueKind, TaskName, TaskQueues};
-use replicator::{
+use replicator_types::{
     entropy::Entropy,
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::{Dispatch, DispatchQueue},

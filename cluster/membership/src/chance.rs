@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use rand::TryRng;
-use replicator::entropy::Entropy;
+use replicator_types::entropy::Entropy;
 
 /// Draws random numbers from a seed.
 #[derive(Debug)]

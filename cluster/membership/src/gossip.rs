@@ -16,7 +16,7 @@ use std::{
 };
 
 use foca::{Foca, NoCustomBroadcast, Notification, PeriodicParams, State, Timer};
-use replicator::entropy::Entropy;
+use replicator_types::entropy::Entropy;
 use uuid::Uuid;
 
 use crate::{

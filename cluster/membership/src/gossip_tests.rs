@@ -5,7 +5,7 @@ use std::{
 };
 
 use config::Services;
-use replicator::{entropy::Entropy, time::Timestamp};
+use replicator_types::{entropy::Entropy, time::Timestamp};
 use uuid::Uuid;
 
 use crate::{

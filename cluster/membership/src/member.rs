@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use config::Services;
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 use uuid::Uuid;
 
 /// One process of a cluster, with whatever services it runs.

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use replicator::entropy::Entropy;
+use replicator_types::entropy::Entropy;
 use store::Unavailable;
 use tokio::{
     sync::{mpsc, oneshot},

@@ -2,7 +2,7 @@
 
 use std::{future::Future, io, net::SocketAddr, pin::Pin, sync::Arc};
 
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 use store::{Answer, MemberRecord, Spawner, Store, Unavailable};
 use tokio::net::UdpSocket;
 use uuid::Uuid;

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use prost::Message as _;
 use proto::meridian::membership::v1 as wire;
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 use store::{MemberRecord, Unavailable};
 use tokio::{
     sync::{Mutex, mpsc},

@@ -109,7 +109,7 @@ pub fn stir(mut z: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use config::Services;
-    use replicator::time::Timestamp;
+    use replicator_types::time::Timestamp;
     use uuid::Uuid;
 
     use super::*;

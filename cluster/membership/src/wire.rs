@@ -11,7 +11,7 @@ use config::Service;
 use foca::{Message, State};
 use prost::{DecodeError, EncodeError, Message as _};
 use proto::meridian::membership::v1 as wire;
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 use uuid::Uuid;
 
 use crate::{

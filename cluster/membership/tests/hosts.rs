@@ -13,7 +13,7 @@ use std::{
 };
 
 use membership::{JoinError, Member, Membership, Options, Ports, Presence, Received, Rows, Service, Services, Socket};
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 use store::{Answer, MemberRecord, Unavailable};
 use tokio::{
     sync::mpsc,

@@ -8,7 +8,7 @@ use proto::temporal::server::api::{
     adminservice::v1::{DescribeClusterRequest, DescribeClusterResponse, admin_service_client::AdminServiceClient},
     persistence::v1::ClusterMetadata,
 };
-use replicator::{
+use replicator_types::{
     ids::ClusterId,
     namespace::{Federation, archival::Offer},
     version::{ClusterName, Topology, failover::TopologyError},

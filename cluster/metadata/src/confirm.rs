@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proto::temporal::server::api::adminservice::v1::{GetNamespaceRequest, get_namespace_request::Attributes};
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     version::{ClusterName, FailoverVersion},
 };

@@ -12,7 +12,7 @@ use proto::temporal::server::api::{
     enums::v1::NamespaceOperation,
     replication::v1::{ReplicationMessages, ReplicationTask, replication_task::Attributes},
 };
-use replicator::namespace::{Namespace, NamespaceState, replication};
+use replicator_types::namespace::{Namespace, NamespaceState, replication};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 

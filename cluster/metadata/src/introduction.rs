@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use proto::temporal::server::api::persistence::v1::ClusterMetadata;
-use replicator::{ids::ClusterId, version::ClusterName};
+use replicator_types::{ids::ClusterId, version::ClusterName};
 use tonic::{
     Request, Status,
     metadata::{Ascii, MetadataMap, MetadataValue},

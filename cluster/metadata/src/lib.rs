@@ -1,5 +1,5 @@
 //! This crate runs no workflow and knows no shard. It decides nothing about a namespace: the rules are in
-//! [`replicator::namespace`], and this crate writes and sends the results. It does not poll for changes where it can be
+//! [`replicator_types::namespace`], and this crate writes and sends the results. It does not poll for changes where it can be
 //! told of them: every change is pushed to those who wait for it.
 //!
 //! It holds the namespaces ([`Namespaces`]), the clusters ([`Clusters`]) and the Nexus endpoints ([`NexusEndpoints`]). It
@@ -47,7 +47,7 @@ use std::{
 };
 
 use futures_util::future::join;
-use replicator::{
+use replicator_types::{
     ids::{ClusterId, Life, NamespaceId},
     namespace::{Collision, Namespace, NamespaceState},
     version::{ClusterName, FailoverVersion},
@@ -204,7 +204,7 @@ impl Metadata {
     }
 
     /// Fetch a namespace from a peer that has a newer record. Shards ask for this with
-    /// [`replicator::io::Output::RefreshNamespace`]. Listeners get it like any change. Another request for the
+    /// [`replicator_types::io::Output::RefreshNamespace`]. Listeners get it like any change. Another request for the
     /// same namespace does nothing meanwhile.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Checks whether a name belongs to the same namespace in other clusters ([`replicator::namespace::collision`]).
+//! Checks whether a name belongs to the same namespace in other clusters ([`replicator_types::namespace::collision`]).
 //!
 //! No cluster sends its local namespaces to others, so others have to be asked: before a change puts a namespace there,
 //! and again as soon as a cluster can be reached, because it may be unreachable before. The question is a call that
@@ -17,7 +17,7 @@ use proto::temporal::server::api::{
     },
     replication::v1::NamespaceTaskAttributes,
 };
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     namespace::{
         Collision, Namespace, NamespaceState,

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use prost::Message;
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
-use replicator::{
+use replicator_types::{
     entropy::Entropy,
     ids::{Life, NamespaceId},
     namespace::{

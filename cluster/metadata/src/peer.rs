@@ -3,7 +3,7 @@
 use std::fmt;
 
 use proto::temporal::server::api::adminservice::v1::admin_service_client::AdminServiceClient;
-use replicator::{ids::ClusterId, version::ClusterName};
+use replicator_types::{ids::ClusterId, version::ClusterName};
 use tonic::{
     Request, Status,
     service::{Interceptor, interceptor::InterceptedService},

@@ -2,7 +2,7 @@
 
 use std::{future::Future, pin::Pin, sync::Arc};
 
-use replicator::{time::Timestamp, version::ClusterName};
+use replicator_types::{time::Timestamp, version::ClusterName};
 use store::{Spawner, Store};
 use tonic::{metadata::MetadataMap, transport::Channel};
 

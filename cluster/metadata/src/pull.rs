@@ -11,7 +11,7 @@ use proto::temporal::server::api::{
     enums::v1::ReplicationTaskType,
     replication::v1::{ReplicationMessages, ReplicationTask, replication_task::Attributes},
 };
-use replicator::version::ClusterName;
+use replicator_types::version::ClusterName;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Status, metadata::MetadataValue};

@@ -1,5 +1,5 @@
 //! After the store was restored from a backup, asks other clusters what they know of namespaces
-//! ([`replicator::namespace::recovery`]).
+//! ([`replicator_types::namespace::recovery`]).
 //!
 //! Every peer is asked for all its namespaces: what it sent after the backup is lost here, and it would not send that
 //! again. A namespace goes on when all its other clusters have answered. Clusters that an operator has removed from the
@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use replicator::{ids::Life, namespace::recovery, version::ClusterName};
+use replicator_types::{ids::Life, namespace::recovery, version::ClusterName};
 use tokio_util::sync::CancellationToken;
 
 use crate::{clusters::Clusters, namespaces::Namespaces};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use proto::temporal::server::api::adminservice::v1::{GetNamespaceRequest, get_namespace_request::Attributes};
-use replicator::{
+use replicator_types::{
     ids::{ClusterId, NamespaceId},
     namespace::replication::task_of_answer,
 };

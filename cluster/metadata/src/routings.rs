@@ -15,7 +15,7 @@ use proto::meridian::routing::v1::{
     Index, Record, TellRoutingsRequest, TellRoutingsResponse, routing_service_client::RoutingServiceClient,
     routing_service_server::RoutingService,
 };
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     routing::{self, Routing},
 };

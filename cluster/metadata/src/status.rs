@@ -6,7 +6,7 @@ use proto::{
     google::rpc,
     temporal::api::errordetails::v1::{NamespaceAlreadyExistsFailure, NamespaceNotFoundFailure, NotFoundFailure},
 };
-use replicator::namespace::Refusal;
+use replicator_types::namespace::Refusal;
 use store::Unavailable;
 use tonic::{Code, Status};
 

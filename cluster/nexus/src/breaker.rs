@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use replicator::{ids::NamespaceId, time::Timestamp};
+use replicator_types::{ids::NamespaceId, time::Timestamp};
 
 /// An endpoint or the origin of a URL, for the callers of one namespace.
 pub type Destination = (NamespaceId, String);

@@ -15,7 +15,7 @@ use proto::{
         nexus::v1::{self as api, request::Variant},
     },
 };
-use replicator::{io::Delivery, nexus::LONGEST_TOKEN};
+use replicator_types::{io::Delivery, nexus::LONGEST_TOKEN};
 use serde_json::Value;
 
 use crate::{

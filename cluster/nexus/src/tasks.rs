@@ -18,7 +18,7 @@ use proto::{
         },
     },
 };
-use replicator::{io::Delivery, nexus::LONGEST_TOKEN};
+use replicator_types::{io::Delivery, nexus::LONGEST_TOKEN};
 
 use crate::{
     failures::{self, handler_error},

@@ -14,7 +14,7 @@ use proto::{
         history::v1::NexusOperationScheduledEventAttributes as Scheduled,
     },
 };
-use replicator::io::Delivery;
+use replicator_types::io::Delivery;
 
 use crate::{
     calling,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use replicator::{
+use replicator_types::{
     ids::{ClusterId, NamespaceId},
     time::Timestamp,
     version::{ClusterName, FailoverVersion, failover::next_version},

@@ -1,6 +1,6 @@
 //! What was decided, for people.
 
-use replicator::{
+use replicator_types::{
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replicator::{ids::NamespaceId, time::Timestamp, version::ClusterName};
+use replicator_types::{ids::NamespaceId, time::Timestamp, version::ClusterName};
 
 use crate::{
     decisions::{Decisions, Governed},

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use replicator::{
+use replicator_types::{
     defects::{Defect, planted},
     version::ClusterName,
 };

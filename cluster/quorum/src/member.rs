@@ -18,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use proto::meridian::quorum::v1::{self as wire, packet::Body};
 use raft::{Config, RawNode, StateRole, eraftpb::Entry};
-use replicator::{
+use replicator_types::{
     entropy::Entropy,
     ids::NamespaceId,
     time::Timestamp,

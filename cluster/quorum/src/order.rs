@@ -1,6 +1,6 @@
 //! Entries of the log.
 
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replicator::version::ClusterName;
+use replicator_types::version::ClusterName;
 
 use crate::decisions::Decisions;
 

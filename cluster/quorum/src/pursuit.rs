@@ -1,6 +1,6 @@
 //! Moves that are wanted, until they are decided or given up. Only the member that leads pursues them.
 
-use replicator::{
+use replicator_types::{
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };

@@ -6,7 +6,7 @@ use std::{
 };
 
 use proto::meridian::quorum::v1 as wire;
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     time::{duration, proto_duration},
     version::ClusterName,

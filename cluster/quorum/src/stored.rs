@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message as _;
 use proto::meridian::quorum::v1 as wire;
-use replicator::{
+use replicator_types::{
     defects::{Defect, planted},
     ids::NamespaceId,
     version::FailoverVersion,

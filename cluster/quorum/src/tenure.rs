@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     version::{ClusterName, FailoverVersion},
 };

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use proto::meridian::quorum::v1 as wire;
-use replicator::{
+use replicator_types::{
     ids::{ClusterId, NamespaceId},
     time::{Timestamp, duration, proto_duration},
     version::{ClusterName, FailoverVersion},

@@ -8,10 +8,11 @@ use std::{
     time::Duration,
 };
 
+use replicator::{io::StoredRun, workflow::MutableState};
 use serde::Serialize;
 use store::{
     Failed, cassandra,
-    copy::{self, Whole},
+    copy::{self, RunOutline, Whole},
     mysql, postgres, sqlite,
 };
 use tokio::time::Instant;
@@ -104,10 +105,15 @@ async fn copy(from: Arc<dyn Whole>, to: &Named) -> Result<u64, Failed> {
             let _ = writeln!(io::stderr(), "{runs} runs so far");
         }
     };
-    let runs = copy::copy(&*from, &*to, progress).await;
+    let runs = copy::copy(&*from, &*to, decode_run, progress).await;
     from.close().await;
     to.close().await;
     runs
+}
+
+fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
+    let state = MutableState::decode(stored).map_err(|malformed| Failed(malformed.to_string()))?;
+    Ok(RunOutline { visibility: state.visibility(), histories: state.histories })
 }
 
 /// The file gets its name when it is whole.

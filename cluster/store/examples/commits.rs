@@ -20,7 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     entropy::Entropy,
     history::Branch,
     ids::{EventId, NamespaceId, RangeId, RecordVersion, RunKey, ShardId, TaskId, WorkflowKey},

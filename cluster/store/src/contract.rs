@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, future::Future, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{EventId, Life, NamespaceId, RecordVersion, RunId, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},

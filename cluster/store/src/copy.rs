@@ -6,13 +6,16 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use prost::Message as _;
 use proto::temporal::server::api::persistence::v1::ClusterMetadata;
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{
         BranchId, EventId, NamespaceId, RangeId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowKey, shard_of,
     },
-    io::{CommitOutcome, CurrentWrite, HistoryWrite, Load, Loaded, RunChange, RunWrite, Transaction, TransactionId},
-    workflow::MutableState,
+    io::{
+        CommitOutcome, CurrentWrite, HistoryWrite, Load, Loaded, RunChange, RunWrite, StoredRun, Transaction,
+        TransactionId, VisibilityWrite,
+    },
+    version::VersionHistories,
 };
 
 use crate::{
@@ -41,6 +44,18 @@ pub struct Inventory {
     /// Changes with every write, in a store that cannot keep servers out.
     pub writes: i64,
 }
+
+/// What a copy has to know of a run's state.
+#[derive(Debug)]
+pub struct RunOutline {
+    /// Its visibility record.
+    pub visibility: VisibilityWrite,
+    /// Its branches.
+    pub histories: VersionHistories,
+}
+
+/// Decodes a stored run, which only the core can do.
+pub type DecodeRun = fn(StoredRun) -> Result<RunOutline, Failed>;
 
 /// Numbers that peers know of, so that they must not begin anew.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +106,12 @@ pub async fn check_finished(store: &dyn Store) -> Result<(), Failed> {
 /// # Errors
 ///
 /// [`Failed`]. The source is unchanged, and no server starts on a part of a copy.
-pub async fn copy(from: &dyn Whole, to: &dyn Whole, mut progress: impl FnMut(u64)) -> Result<u64, Failed> {
+pub async fn copy(
+    from: &dyn Whole,
+    to: &dyn Whole,
+    decode: DecodeRun,
+    mut progress: impl FnMut(u64),
+) -> Result<u64, Failed> {
     check_finished(from).await?;
     let inventory = from.inventory().await?;
     let identity = inventory.identity.ok_or_else(|| Failed("no cluster has started on the source".into()))?;
@@ -102,7 +122,7 @@ pub async fn copy(from: &dyn Whole, to: &dyn Whole, mut progress: impl FnMut(u64
     if is_used || to.put_document(UNFINISHED, None, Bytes::from_static(b"yes")).await?.is_none() {
         return Err(Failed("the target is not empty".into()));
     }
-    let mut copy = Copy { from, to, shards, ranges: BTreeMap::new() };
+    let mut copy = Copy { from, to, decode, shards, ranges: BTreeMap::new() };
     for (shard, (range, state)) in &inventory.shards {
         copy.shard(*shard, *range, state.clone()).await?;
     }
@@ -132,6 +152,7 @@ async fn shard_count(store: &dyn Store, identity: Identity) -> Result<u32, Faile
 struct Copy<'a> {
     from: &'a dyn Whole,
     to: &'a dyn Whole,
+    decode: DecodeRun,
     shards: u32,
     /// In the target.
     ranges: BTreeMap<ShardId, RangeId>,
@@ -251,7 +272,7 @@ impl Copy<'_> {
             Loaded::Run(Some(stored)) => stored,
             other => return Err(unread(other)),
         };
-        let state = MutableState::decode(stored.clone()).map_err(|malformed| Failed(malformed.to_string()))?;
+        let RunOutline { visibility, histories } = (self.decode)(stored.clone())?;
         let write = |expected, upserts| {
             let change =
                 RunChange::Put { record: stored.record, state: stored.state.clone(), upserts, deletes: Vec::new() };
@@ -259,9 +280,8 @@ impl Copy<'_> {
         };
         let current =
             is_current.then(|| CurrentWrite { workflow: run.workflow.clone(), expected: None, next: Some(run.run) });
-        self.commit(Transaction { current, visibility: vec![state.visibility()], ..write(None, stored.items.clone()) })
-            .await?;
-        for history in state.histories.all() {
+        self.commit(Transaction { current, visibility: vec![visibility], ..write(None, stored.items.clone()) }).await?;
+        for history in histories.all() {
             let (branch, tree) = (&history.branch, history.branch.tree);
             branches.owned.insert((tree, branch.id));
             for range in branch.ranges(EventId::FIRST, history.versions.last().event_id.next()) {

@@ -8,12 +8,12 @@ macro_rules! forward {
         $crate::forward!(@history $to: read_history read_history_reverse);
         $crate::forward!(@ $to<'a>:
             scan(
-                namespace: replicator::ids::NamespaceId,
-                after: Option<(&'a replicator::ids::WorkflowId, replicator::ids::RunId)>,
+                namespace: $crate::types::ids::NamespaceId,
+                after: Option<(&'a $crate::types::ids::WorkflowId, $crate::types::ids::RunId)>,
                 limit: usize
             ) -> Vec<$crate::ScannedRun>;
             namespaces() -> $crate::NamespaceTable;
-            namespace(id: replicator::ids::NamespaceId) -> Option<$crate::NamespaceRecord>;
+            namespace(id: $crate::types::ids::NamespaceId) -> Option<$crate::NamespaceRecord>;
             write_namespaces(expected: i64, writes: Vec<$crate::NamespaceWrite>, publish: Vec<bytes::Bytes>)
                 -> $crate::NamespacesWritten;
             publish(messages: Vec<bytes::Bytes>) -> i64;
@@ -30,18 +30,18 @@ macro_rules! forward {
             members() -> Vec<$crate::MemberRecord>;
             put_member(member: $crate::MemberRecord) -> ();
             remove_members(ids: Vec<uuid::Uuid>) -> ();
-            life() -> replicator::ids::Life;
+            life() -> $crate::types::ids::Life;
             begin_incarnation(fresh: uuid::Uuid) -> $crate::Identity;
         );
     };
     (@history $to:ident: $($name:ident)*) => {$(
         fn $name<'a>(
             &'a self,
-            shard: replicator::ids::ShardId,
-            workflow: &'a replicator::ids::WorkflowKey,
-            branch: &'a replicator::history::Branch,
-            first: replicator::ids::EventId,
-            end: replicator::ids::EventId,
+            shard: $crate::types::ids::ShardId,
+            workflow: &'a $crate::types::ids::WorkflowKey,
+            branch: &'a $crate::types::history::Branch,
+            first: $crate::types::ids::EventId,
+            end: $crate::types::ids::EventId,
             max_events: usize,
         ) -> $crate::Answer<'a, Result<$crate::HistoryPage, $crate::HistoryError>> {
             self.$to.$name(shard, workflow, branch, first, end, max_events)

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     ids::{RangeId, ShardId},
     io::{CommitOutcome, Transaction},
 };

@@ -3,7 +3,7 @@
 
 use std::future::Future;
 
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{BranchId, EventId, TaskId},
     io::Loaded,

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     ids::{BranchId, RangeId, RecordVersion, RunId, ShardId, TaskId, WorkflowKey},
     io::{CommitOutcome, ItemKind, RunChange, Transaction, VisibilityWrite},
     task::Category,

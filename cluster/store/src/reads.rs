@@ -3,7 +3,7 @@
 
 use std::future::Future;
 
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{Life, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{BacklogTask, CommitOutcome, Load, Loaded, StoredRun, Transaction},

@@ -1,7 +1,7 @@
 //! What the store has to know of tasks. Their bytes belong to the core, but some name batches.
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     ids::RunId,
     io::BacklogTask,
     task::{Category, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},

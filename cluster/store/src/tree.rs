@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replicator::ids::BranchId;
+use replicator_types::ids::BranchId;
 
 /// Branches of a tree that a deletion concerns.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! What an upgrade of the tables does that SQL cannot: earlier releases kept search attributes in the records of lists alone.
 
 use bytes::Bytes;
-use replicator::ids::{NamespaceId, RunId};
+use replicator_types::ids::{NamespaceId, RunId};
 
 use crate::table::{Columns, Key as _, Malformed, Values, attribute, bytes, run::Listed, visibility};
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use replicator::io::{CommitOutcome, RunChange, Transaction};
+use replicator_types::io::{CommitOutcome, RunChange, Transaction};
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, sqlite::SqliteConnectOptions};
 use store::{
     Spawner, Store, Unavailable,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use replicator::ids::Life;
+use replicator_types::ids::Life;
 use store::{
     Answer, Spawner, Store,
     conformance::{Fixture, attributes, model::Owner},

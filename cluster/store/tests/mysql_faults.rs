@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     ids::{RangeId, RunKey},
     io::{CommitOutcome, Transaction},
 };
@@ -213,7 +213,7 @@ async fn a_lock_of_another_program_passes() {
 async fn a_row_at_fault_leaves_its_neighbours_alone() {
     let options = database().await;
     let owner = owner(&options).await;
-    let mut entropy = replicator::entropy::Entropy::new(7);
+    let mut entropy = replicator_types::entropy::Entropy::new(7);
     let long: String = (0..9000).map(|_| char::from(b'!' + (entropy.next_u64() % 90) as u8)).collect();
     let name = |number| if number == 5 { long.clone() } else { format!("w{number}") };
     let runs: Vec<RunKey> = (1..9).map(|number| run(&name(number), number)).collect();
@@ -230,7 +230,7 @@ async fn a_row_at_fault_leaves_its_neighbours_alone() {
 async fn two_hosts_take_many_shards_at_once() {
     let options = database().await;
     let (first, second) = (open(&options).await, open(&options).await);
-    let shards: Vec<_> = (1..=64).map(replicator::ids::ShardId).collect();
+    let shards: Vec<_> = (1..=64).map(replicator_types::ids::ShardId).collect();
     let take = |store: &MysqlStore| {
         let store = store.clone();
         let shards = shards.clone();

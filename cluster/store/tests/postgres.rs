@@ -7,7 +7,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering},
 };
 
-use replicator::ids::Life;
+use replicator_types::ids::Life;
 use store::{
     Answer, Spawner, Store,
     conformance::{Fixture, attributes, model::Owner},

@@ -4,7 +4,7 @@
 
 use std::{os::unix::fs::MetadataExt as _, sync::Arc};
 
-use replicator::ids::Life;
+use replicator_types::ids::Life;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, sqlite::SqliteConnectOptions};
 use store::{Answer, Spawner, Store, conformance::Fixture, sqlite};
 

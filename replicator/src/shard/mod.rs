@@ -32,7 +32,6 @@ mod reapplications;
 mod recovery;
 mod redirections;
 mod removing;
-mod request;
 mod resending;
 mod seeding;
 #[expect(clippy::module_inception, reason = "the type that the module is named after")]

@@ -93,9 +93,11 @@ impl Workshop {
     ///
     /// When the copy does not compile for another reason.
     pub fn put(&self, sites: Vec<Site>) -> anyhow::Result<BTreeMap<u32, Site>> {
-        let library = self.copy.join(CORE).join("src/lib.rs");
-        copy::write(&self.copy.join(CORE).join("src/mutants.rs"), weave::module(sites.len()).as_bytes())?;
-        copy::write(&library, format!("{}\npub mod mutants;\n", fs::read_to_string(&library)?).as_bytes())?;
+        copy::write(&self.copy.join("replicator/types/src/mutants.rs"), weave::module(sites.len()).as_bytes())?;
+        for (library, line) in SWITCH {
+            let library = self.copy.join(library);
+            copy::write(&library, format!("{}\n{line}\n", fs::read_to_string(&library)?).as_bytes())?;
+        }
         let mut left: BTreeMap<u32, Site> = (1..).zip(sites).collect();
         let files: BTreeSet<PathBuf> = left.values().map(|site| site.file.clone()).collect();
         loop {
@@ -131,17 +133,16 @@ impl Workshop {
         program(&built, "simulate")
     }
 
-    /// Build the core's own tests from the copy.
+    /// Build the core's own tests from the copy, a program for each of its packages.
     ///
     /// # Errors
     ///
     /// When that fails.
-    pub fn unit_tests(&self) -> anyhow::Result<PathBuf> {
+    pub fn unit_tests(&self) -> anyhow::Result<Vec<PathBuf>> {
         // They run for seconds each, so they are built quickly.
-        let quickly =
-            ["profile.release.package.replicator.codegen-units=16", "profile.release.package.replicator.opt-level=1"];
-        let built = self.cargo(&["test", "--release", "-p", "replicator", "--lib", "--no-run"], &quickly)?;
-        program(&built, "replicator")
+        let quickly = ["profile.release.package.replicator.opt-level=1"];
+        let built = self.cargo(&["test", "--release", "-p", CORE[0], "-p", CORE[1], "--lib", "--no-run"], &quickly)?;
+        CORE.iter().map(|package| program(&built, &package.replace('-', "_"))).collect()
     }
 
     fn check(&self) -> anyhow::Result<Vec<CompileError>> {
@@ -228,8 +229,14 @@ fn program(messages: &[Value], target: &str) -> anyhow::Result<PathBuf> {
     program.map(PathBuf::from).with_context(|| format!("cargo has built no program {target}"))
 }
 
-/// The folder of the core.
-const CORE: &str = "replicator";
+/// The packages of the core.
+const CORE: [&str; 2] = ["replicator", "replicator-types"];
+
+/// How each of them gets the module that says which mutant is on.
+const SWITCH: [(&str, &str); 2] = [
+    ("replicator/types/src/lib.rs", "pub mod mutants;"),
+    ("replicator/src/lib.rs", "pub use replicator_types::mutants;"),
+];
 
 #[cfg(test)]
 mod tests {

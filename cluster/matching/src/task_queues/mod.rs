@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use replicator::{
+use replicator_types::{
     ids::{EventId, NamespaceId, RunKey},
     io::Dispatch,
     routing::{Directions, Routing, Routings},

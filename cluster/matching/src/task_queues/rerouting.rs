@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     routing::{Directions, Routing, Version},
     time::Timestamp,

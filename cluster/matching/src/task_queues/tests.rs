@@ -1,6 +1,6 @@
 //! What task queues promise.
 
-use replicator::{ids::RunId, io::DispatchQueue};
+use replicator_types::{ids::RunId, io::DispatchQueue};
 use uuid::Uuid;
 
 use super::*;
@@ -31,7 +31,7 @@ fn activity(name: &str) -> QueueKey {
 }
 
 fn name(id: &str) -> TaskName {
-    let workflow = replicator::ids::WorkflowKey { namespace: NAMESPACE, workflow: id.into() };
+    let workflow = replicator_types::ids::WorkflowKey { namespace: NAMESPACE, workflow: id.into() };
     TaskName { run: RunKey { workflow, run: RunId(Uuid::from_u128(2)) }, scheduled: EventId(5) }
 }
 

@@ -21,7 +21,7 @@ use proto::{
         nexus::v1::{Endpoint, EndpointSpec},
     },
 };
-use replicator::entropy::Entropy;
+use replicator_types::entropy::Entropy;
 use store::Unavailable;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};

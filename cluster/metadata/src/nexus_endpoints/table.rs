@@ -7,7 +7,7 @@ use proto::{
     meridian::nexus::v1 as wire,
     temporal::api::nexus::v1::{Endpoint, EndpointSpec},
 };
-use replicator::{nexus, time::Timestamp};
+use replicator_types::{nexus, time::Timestamp};
 
 /// The endpoints at one moment. Those that were deleted stay without their specification, so no peer brings them back.
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use proto::temporal::server::api::{
     cluster::v1::{HostInfo, MembershipInfo, RingInfo},
     persistence::v1::ClusterMetadata,
 };
-use replicator::{ids::NamespaceId, namespace::replication, version::ClusterName};
+use replicator_types::{ids::NamespaceId, namespace::replication, version::ClusterName};
 use tonic::{
     Extensions, Request, Response, Status, Streaming, async_trait,
     codegen::BoxStream,

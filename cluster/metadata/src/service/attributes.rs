@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use replicator::{
+use replicator_types::{
     namespace::Namespace,
     search::{Names, Type, builtin, names},
 };

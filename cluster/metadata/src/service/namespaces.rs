@@ -10,7 +10,7 @@ use proto::temporal::api::{
         UpdateNamespaceRequest, UpdateNamespaceResponse,
     },
 };
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     namespace::{
         Namespace, NamespaceState, Refusal, register,

@@ -9,7 +9,7 @@ use proto::temporal::api::operatorservice::v1::{
     RemoveRemoteClusterResponse, RemoveSearchAttributesRequest, RemoveSearchAttributesResponse,
     operator_service_server::OperatorService,
 };
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     namespace::{Change, Federation, Namespace, Refusal, search_attributes},
     time::{Timestamp, duration},

@@ -10,7 +10,7 @@ use proto::temporal::{
     },
     server::api::adminservice::v1::{self as admin, admin_service_client::AdminServiceClient},
 };
-use replicator::{ids::ClusterId, version::ClusterName};
+use replicator_types::{ids::ClusterId, version::ClusterName};
 use tonic::{Code, Status};
 
 use crate::world::{self, Node, dial, memory::MemoryStore, own, pair, ports};

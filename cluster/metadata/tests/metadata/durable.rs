@@ -7,7 +7,7 @@ use metadata::{
     service::{NamespaceCalls, Offer},
 };
 use proto::temporal::api::workflowservice::v1::UpdateNamespaceRequest;
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 use store::{
     Spawner, Store,
     sqlite::{self, Location},

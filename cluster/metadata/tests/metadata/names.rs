@@ -6,7 +6,7 @@ use metadata::Join;
 use proto::temporal::{
     api::workflowservice::v1::UpdateNamespaceRequest, server::api::adminservice::v1::DescribeClusterRequest,
 };
-use replicator::{namespace::Collision, version::ClusterName};
+use replicator_types::{namespace::Collision, version::ClusterName};
 use tonic::{Code, Status};
 
 use crate::world::{Node, pair, registration};

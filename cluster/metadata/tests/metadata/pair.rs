@@ -6,7 +6,7 @@ use proto::temporal::{
     api::{replication::v1::ClusterReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
     server::api::adminservice::v1::GetNamespaceReplicationMessagesRequest,
 };
-use replicator::{
+use replicator_types::{
     namespace::{Namespace, handover::change},
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
@@ -205,11 +205,14 @@ async fn a_shard_has_a_namespace_fetched() {
     b.metadata.stop();
     a.register("alpha", &["a", "b"]).await.unwrap();
     let id = a.metadata.namespaces().get("alpha").unwrap().id;
-    b.metadata.refresh(id, replicator::ids::ClusterId(1)).await.unwrap();
+    b.metadata.refresh(id, replicator_types::ids::ClusterId(1)).await.unwrap();
     assert_eq!(b.metadata.namespaces().get_by_id(id), a.metadata.namespaces().get("alpha"));
-    let unknown = replicator::ids::NamespaceId(uuid::Uuid::from_u128(9));
-    assert_eq!(b.metadata.refresh(unknown, replicator::ids::ClusterId(1)).await.unwrap_err().code(), Code::NotFound);
-    assert_eq!(b.metadata.refresh(id, replicator::ids::ClusterId(7)).await.unwrap_err().code(), Code::NotFound);
+    let unknown = replicator_types::ids::NamespaceId(uuid::Uuid::from_u128(9));
+    assert_eq!(
+        b.metadata.refresh(unknown, replicator_types::ids::ClusterId(1)).await.unwrap_err().code(),
+        Code::NotFound
+    );
+    assert_eq!(b.metadata.refresh(id, replicator_types::ids::ClusterId(7)).await.unwrap_err().code(), Code::NotFound);
 }
 
 #[tokio::test]

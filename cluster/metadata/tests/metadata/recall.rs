@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use metadata::Join;
-use replicator::{namespace::Namespace, version::FailoverVersion};
+use replicator_types::{namespace::Namespace, version::FailoverVersion};
 
 use crate::world::{Node, memory::MemoryStore, pair};
 

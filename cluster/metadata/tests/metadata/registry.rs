@@ -18,7 +18,7 @@ use proto::{
         },
     },
 };
-use replicator::namespace::stored;
+use replicator_types::namespace::stored;
 use tonic::{Code, Status};
 
 use crate::world::{
@@ -197,7 +197,7 @@ async fn lists_have_pages_and_hide_what_is_deleted() {
 #[tokio::test]
 async fn a_damaged_row_is_named_at_the_start() {
     let store = Arc::new(MemoryStore::default());
-    store.write_behind(replicator::ids::NamespaceId(uuid::Uuid::from_u128(7)), vec![1, 2, 3].into());
+    store.write_behind(replicator_types::ids::NamespaceId(uuid::Uuid::from_u128(7)), vec![1, 2, 3].into());
     let error = Metadata::open(ports(store, 1), own("a", 1, "a:1")).await.map(|_| ()).unwrap_err();
     assert_eq!(
         error,

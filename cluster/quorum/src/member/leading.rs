@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::meridian::quorum::v1::{self as wire, packet::Body};
 use protobuf::Message as _;
-use replicator::ids::NamespaceId;
+use replicator_types::ids::NamespaceId;
 
 use super::{LONGEST_WISH, Member, Output, PRIME};
 use crate::{

@@ -1,7 +1,7 @@
 //! What a member says of itself, and the lease of its cluster.
 
 use proto::meridian::quorum::v1::{self as wire, packet::Body};
-use replicator::{
+use replicator_types::{
     defects::{Defect, planted},
     version::ClusterName,
 };
@@ -174,7 +174,7 @@ impl Member {
 mod tests {
     use std::{sync::Arc, time::Duration};
 
-    use replicator::{
+    use replicator_types::{
         ids::{ClusterId, NamespaceId},
         time::Timestamp,
         version::FailoverVersion,

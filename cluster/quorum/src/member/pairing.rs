@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use replicator::{
+use replicator_types::{
     defects::{Defect, planted},
     ids::NamespaceId,
     version::ClusterName,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use replicator::{
+use replicator_types::{
     ids::{BranchId, NamespaceId, RunId, ShardId, TaskId, WorkflowKey},
     io::ItemKey,
     task::{Category, TaskKey},

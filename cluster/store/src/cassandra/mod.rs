@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{EventId, Life, NamespaceId, RangeId, RunId, ShardId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},

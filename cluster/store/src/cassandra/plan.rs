@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{BranchId, RecordVersion, RunId, ShardId, WorkflowKey},
     io::{CommitOutcome, HistoryWrite, RunChange, Transaction},

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use replicator::{
+use replicator_types::{
     ids::{NamespaceId, RecordVersion, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
     io::{Load, Loaded, StoredRun},
     task::{Category, HistoryTask, TaskKey},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use replicator::ids::NamespaceId;
+use replicator_types::ids::NamespaceId;
 use uuid::Uuid;
 
 use super::{

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use replicator::{
+use replicator_types::{
     ids::{RangeId, ShardId},
     io::{CommitOutcome, RunChange, Transaction},
     task::Category,

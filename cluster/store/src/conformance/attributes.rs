@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::temporal::api::common::v1::{Payload, SearchAttributes};
-use replicator::{
+use replicator_types::{
     ids::RunKey,
     io::{Transaction, VisibilityRecord},
     search::{Names, Type, value::TYPE},

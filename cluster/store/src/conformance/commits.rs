@@ -1,7 +1,7 @@
 //! Conditions, groups, ranges, rows.
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     ids::{EventId, NamespaceId, RangeId, RecordVersion, RunKey, ShardId, TaskId, WorkflowKey},
     io::{CommitOutcome, ItemKind, Load, Loaded, RunChange, RunWrite, Transaction},
     task::{Category, HistoryTask, TaskKey},
@@ -201,7 +201,7 @@ pub async fn items_change_one_by_one(fixture: &dyn Fixture) {
     let activity = |value: &'static str| (item(ItemKind::Activity, "5"), Bytes::from_static(value.as_bytes()));
     let same_key = (item(ItemKind::Timer, "5"), Bytes::from_static(b"timer"));
     let signal = (item(ItemKind::SignalRequest, "request"), Bytes::new());
-    let items = |run: Option<replicator::io::StoredRun>| {
+    let items = |run: Option<replicator_types::io::StoredRun>| {
         let mut items = run.expect("stored").items;
         items.sort();
         items

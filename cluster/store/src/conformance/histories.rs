@@ -1,7 +1,7 @@
 //! Branches: reading, forking, deleting.
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{EventId, RunKey, TaskId},
     io::{Load, Loaded, Transaction},

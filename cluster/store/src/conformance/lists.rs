@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::temporal::api::common::v1::WorkflowExecution;
-use replicator::{
+use replicator_types::{
     ids::NamespaceId,
     io::{Transaction, VisibilityRecord},
     search::Names,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     entropy::Entropy,
     history::Branch,
     ids::{BranchId, EventId, NamespaceId, RangeId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowKey},

@@ -1,7 +1,7 @@
 //! All runs of a namespace, as they rest.
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     ids::{NamespaceId, RunKey},
     io::Transaction,
 };

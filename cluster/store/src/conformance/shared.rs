@@ -1,7 +1,7 @@
 //! What all shards share: namespaces, their queue, clusters, identity.
 
 use bytes::Bytes;
-use replicator::{ids::NamespaceId, time::Timestamp};
+use replicator_types::{ids::NamespaceId, time::Timestamp};
 use uuid::Uuid;
 
 use super::Fixture;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use replicator::ids::{BranchId, RangeId, RecordVersion, RunId, ShardId, WorkflowKey};
+use replicator_types::ids::{BranchId, RangeId, RecordVersion, RunId, ShardId, WorkflowKey};
 use sqlx::{AssertSqlSafe, MySqlConnection, mysql::MySqlRow};
 
 use super::{

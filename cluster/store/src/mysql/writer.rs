@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use replicator::ids::{RangeId, ShardId};
+use replicator_types::ids::{RangeId, ShardId};
 use sqlx::{Connection as _, Executor as _, MySqlConnection};
 use tokio::time::timeout;
 

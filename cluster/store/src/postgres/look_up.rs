@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use replicator::ids::{BranchId, RangeId, RecordVersion, RunId, ShardId, WorkflowKey};
+use replicator_types::ids::{BranchId, RangeId, RecordVersion, RunId, ShardId, WorkflowKey};
 use sqlx::{PgConnection, postgres::PgArguments};
 
 use super::value::{Kind, bind_column};

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use replicator::ids::{RangeId, ShardId};
+use replicator_types::ids::{RangeId, ShardId};
 use sqlx::postgres::PgArguments;
 
 use super::value::{Kind, bind_column};

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use replicator::{
+use replicator_types::{
     ids::{RangeId, ShardId},
     io::CommitOutcome,
 };

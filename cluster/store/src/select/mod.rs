@@ -2,7 +2,7 @@
 
 mod field;
 
-use replicator::{ids::NamespaceId, time::Timestamp};
+use replicator_types::{ids::NamespaceId, time::Timestamp};
 
 use crate::{
     table::{Values, visibility},
@@ -335,7 +335,7 @@ const _: () = assert!(Timestamp::MAX.0 == 9_223_372_036_854_775_807);
 mod tests {
     use std::collections::BTreeMap;
 
-    use replicator::search::Names;
+    use replicator_types::search::Names;
     use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, Row as _, sqlite::SqliteConnectOptions};
 
     use super::*;

@@ -1,7 +1,7 @@
 //! Reads of what runs leave, on connections of their own beside the writer.
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{BranchId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{BacklogTask, Loaded, StoredRun},
@@ -132,7 +132,7 @@ async fn find<D: Database>(
 /// A row of [`RUN`].
 enum Piece {
     Run(StoredRun),
-    Item(replicator::io::ItemKey, Bytes),
+    Item(replicator_types::io::ItemKey, Bytes),
     Another,
 }
 

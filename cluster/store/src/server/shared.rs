@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use replicator::ids::{Life, NamespaceId};
+use replicator_types::ids::{Life, NamespaceId};
 use uuid::Uuid;
 
 use super::{Connection, Database};

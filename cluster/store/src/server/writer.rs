@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use replicator::ids::{RangeId, ShardId};
+use replicator_types::ids::{RangeId, ShardId};
 use tokio::time::{Instant, timeout};
 
 use super::Options;

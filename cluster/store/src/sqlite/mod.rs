@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{EventId, Life, NamespaceId, RunId, ShardId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},

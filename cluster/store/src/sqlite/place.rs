@@ -6,7 +6,7 @@
 
 use std::{os::unix::fs::MetadataExt as _, path::Path};
 
-use replicator::ids::Life;
+use replicator_types::ids::Life;
 use sqlx::SqliteConnection;
 
 use super::{

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use replicator::{
+use replicator_types::{
     history::Branch,
     ids::{BranchId, EventId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{BacklogTask, ItemKey, ItemKind, Loaded, StoredRun},

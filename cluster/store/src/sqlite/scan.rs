@@ -1,7 +1,7 @@
 //! All runs of a namespace, in the order of their names.
 
 use bytes::Bytes;
-use replicator::ids::{NamespaceId, RecordVersion, RunId, WorkflowId};
+use replicator_types::ids::{NamespaceId, RecordVersion, RunId, WorkflowId};
 
 use super::read::{self, Readers};
 use crate::{

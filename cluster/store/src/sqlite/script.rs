@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use replicator::task::Category;
+use replicator_types::task::Category;
 
 use super::statement::Script;
 use crate::{

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::TryStreamExt as _;
-use replicator::ids::{BranchId, RecordVersion, RunId, WorkflowKey};
+use replicator_types::ids::{BranchId, RecordVersion, RunId, WorkflowKey};
 use sqlx::{
     AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, sqlite::SqliteConnectOptions,
 };

@@ -7,7 +7,7 @@
 //! A run whose only attribute says that its workers name no build has no row: see [`PLAIN`].
 
 use bytes::Bytes;
-use replicator::ids::{NamespaceId, RunId};
+use replicator_types::ids::{NamespaceId, RunId};
 
 use super::{Columns, Malformed, Record, Values, column, run::Listed, sixteen, visibility};
 use crate::visibility::index;
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn plain_attributes_are_those_that_the_core_writes() {
-        let marks = replicator::search::value::keywords(["unversioned"].into_iter());
+        let marks = replicator_types::search::value::keywords(["unversioned"].into_iter());
         let attributes = SearchAttributes { indexed_fields: [("BuildIds".into(), marks)].into() };
         assert_eq!(prost::Message::encode_to_vec(&attributes), PLAIN);
     }

@@ -2,7 +2,7 @@
 //!
 //! Key: row number of the tree, branch.
 
-use replicator::ids::BranchId;
+use replicator_types::ids::BranchId;
 
 use super::{Record, Values};
 

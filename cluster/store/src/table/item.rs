@@ -3,7 +3,7 @@
 //! Key: the run's row number, the kind, the item's own key. All items of a run are one stretch.
 
 use bytes::Bytes;
-use replicator::io::{ItemKey, ItemKind};
+use replicator_types::io::{ItemKey, ItemKind};
 
 use super::{Columns, Malformed, Record, Values, bytes, column, malformed};
 

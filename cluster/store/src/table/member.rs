@@ -2,7 +2,7 @@
 //!
 //! Key: the id of the process.
 
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 use uuid::Uuid;
 
 use super::{Columns, Malformed, Record, Values, bytes, column, sixteen};

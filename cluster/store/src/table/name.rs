@@ -4,7 +4,7 @@
 //! writes both, writes one page. An entry may belong to a tree whose run is gone, because another run reads its events.
 
 use bytes::Bytes;
-use replicator::ids::{RunId, WorkflowKey};
+use replicator_types::ids::{RunId, WorkflowKey};
 
 use super::{Record, Values};
 
@@ -48,7 +48,7 @@ impl Record for Row {
 mod tests {
     use super::*;
     use crate::table::{bytes, column, sixteen};
-    use replicator::ids::{NamespaceId, WorkflowId};
+    use replicator_types::ids::{NamespaceId, WorkflowId};
     use uuid::Uuid;
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Key: the namespace's id.
 
-use replicator::ids::NamespaceId;
+use replicator_types::ids::NamespaceId;
 
 use super::{Columns, Malformed, Record, Values, bytes, column, sixteen};
 use crate::NamespaceRecord;

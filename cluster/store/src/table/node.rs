@@ -5,7 +5,7 @@
 //! transaction; entries of a tree are one stretch.
 
 use bytes::Bytes;
-use replicator::ids::BranchId;
+use replicator_types::ids::BranchId;
 
 use super::{Columns, Malformed, Record, Values, bytes, column};
 

@@ -3,7 +3,7 @@
 //! Key: the run's row number. `closed` and `started` are the key of its visibility record, which moves when it closes.
 
 use bytes::Bytes;
-use replicator::ids::{RecordVersion, RunId};
+use replicator_types::ids::{RecordVersion, RunId};
 
 use super::{Columns, Malformed, Record, Values, bytes, column, sixteen};
 

@@ -3,7 +3,7 @@
 //! Key: the shard's number.
 
 use bytes::Bytes;
-use replicator::ids::{RangeId, ShardId};
+use replicator_types::ids::{RangeId, ShardId};
 
 use super::{Columns, Malformed, Record, Values, bytes, column};
 

@@ -1,4 +1,4 @@
-//! `start`: how a run was started ([`replicator::io::ItemKind::Start`]).
+//! `start`: how a run was started ([`replicator_types::io::ItemKind::Start`]).
 //!
 //! Key: the run's row number. Apart from the other items, because it is written once, is the largest, and stays: beside
 //! them it would keep the few items that change often far apart.

@@ -3,7 +3,7 @@
 //! Key: shard, category, fire time, task id: a queue is a stretch, in its order, and grows at its end.
 
 use bytes::Bytes;
-use replicator::{
+use replicator_types::{
     ids::{ShardId, TaskId},
     task::{Category, TaskKey},
     time::Timestamp,

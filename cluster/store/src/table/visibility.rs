@@ -4,7 +4,7 @@
 //! table needs no index, and a run that closes moves.
 
 use proto::temporal::api::common::v1::WorkflowExecution;
-use replicator::{
+use replicator_types::{
     ids::{NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     io::VisibilityRecord,
     time::Timestamp,

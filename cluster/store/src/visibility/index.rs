@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use proto::temporal::api::common::v1::SearchAttributes;
-use replicator::{
+use replicator_types::{
     io::VisibilityRecord,
     search::{
         Names, Type,

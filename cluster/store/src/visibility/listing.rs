@@ -1,6 +1,6 @@
 //! A list or count in a database: the statement, and the page from its rows.
 
-use replicator::ids::NamespaceId;
+use replicator_types::ids::NamespaceId;
 
 use super::{Count, Page, VisibilityError, filter::Query, page_size, token};
 use crate::{

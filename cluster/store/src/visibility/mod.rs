@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use replicator::io::VisibilityRecord;
+use replicator_types::io::VisibilityRecord;
 
 use crate::contract::Unavailable;
 

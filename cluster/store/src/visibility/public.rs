@@ -5,7 +5,7 @@ use proto::temporal::api::{
     common::v1::{Memo, SearchAttributes, WorkflowExecution, WorkflowType},
     workflow::v1::WorkflowExecutionInfo,
 };
-use replicator::{io::VisibilityRecord, time::proto_duration};
+use replicator_types::{io::VisibilityRecord, time::proto_duration};
 
 /// A run in a list.
 #[must_use]

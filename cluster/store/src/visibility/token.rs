@@ -9,7 +9,7 @@
 //! ```
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use replicator::{ids::RunId, io::VisibilityRecord, time::Timestamp};
+use replicator_types::{ids::RunId, io::VisibilityRecord, time::Timestamp};
 
 use super::filter::{Attribute, Order, Query, Value};
 

@@ -90,7 +90,7 @@ impl Acknowledged {
             let run = run(&format!("w{number}"), number);
             let found = owner.current(&run.workflow).await;
             assert_eq!(found.map(|found| found.run), Some(run.clone()));
-            let (first, end) = (replicator::ids::EventId(1), replicator::ids::EventId(4));
+            let (first, end) = (replicator_types::ids::EventId(1), replicator_types::ids::EventId(4));
             let page = owner.store.read_history(SHARD, &run.workflow, &root(&run, number), first, end, 9).await;
             assert_eq!(page.expect("history").batches.len(), 1);
         }

@@ -393,7 +393,7 @@ pub(in crate::workflow) fn normal_queue(name: &str) -> TaskQueue {
 /// A payload with a JSON string. `text` must need no escapes.
 pub(in crate::workflow) fn json_string(text: &str) -> Payloads {
     let metadata = [("encoding".into(), "json/plain".into())].into();
-    let data = crate::search::json::quoted(text).into();
+    let data = crate::search::quoted(text).into();
     Payloads { payloads: [Payload { metadata, data, ..Payload::default() }].into() }
 }
 

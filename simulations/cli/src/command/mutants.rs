@@ -53,7 +53,7 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     let root = env::current_dir()?;
     ensure!(root.join("replicator/src/lib.rs").exists(), "run it in the root folder of the repository");
     let folders: Vec<PathBuf> = match args.folders.is_empty() {
-        true => FOLDERS.iter().map(|name| Path::new("replicator/src").join(name)).collect(),
+        true => FOLDERS.iter().map(|name| Path::new("replicator").join(name)).collect(),
         false => args.folders.clone(),
     };
     let all = sites(&root, &folders, args.changed.as_deref())?;
@@ -88,9 +88,11 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     let costs = Trials::new(&worlds.program, costs.into(), &folder.join("costs"), worlds.patience())?;
     try_survivors(&mut found, &costs, jobs, &Finder::Costs)?;
     if found.values().any(|finder| matches!(finder, Finder::Nobody(_))) && !args.worlds_only {
-        let tests = Trials::new(&workshop.unit_tests()?, vec!["-q".into()], &folder.join("tests"), TESTS)?;
-        // Tests use all cores already.
-        try_survivors(&mut found, &tests, 1, &Finder::Tests)?;
+        for program in workshop.unit_tests()? {
+            let tests = Trials::new(&program, vec!["-q".into()], &folder.join("tests"), TESTS)?;
+            // Tests use all cores already.
+            try_survivors(&mut found, &tests, 1, &Finder::Tests)?;
+        }
     }
     report(&mutants, &found, out)?;
     let program = worlds.program.strip_prefix(&root).unwrap_or(&worlds.program);
@@ -270,7 +272,8 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
 }
 
 /// Folders of the core that decide something.
-const FOLDERS: &[&str] = &["history", "namespace", "ndc", "shard", "stream", "workflow"];
+const FOLDERS: &[&str] =
+    &["types/src/history", "types/src/namespace", "src/ndc", "src/shard", "src/stream", "src/workflow"];
 
 /// What written conversations cost without a mutant.
 const COSTS: &str = "simulations/conversations/costs.txt";

@@ -21,7 +21,7 @@ use proto::temporal::{
     },
     server::api::adminservice::v1::{self as admin, admin_service_server::AdminServiceServer},
 };
-use replicator::{namespace::Namespace, time::Timestamp, version::ClusterName};
+use replicator_types::{namespace::Namespace, time::Timestamp, version::ClusterName};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;

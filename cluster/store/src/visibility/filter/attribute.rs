@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use replicator::{
+use replicator_types::{
     io::VisibilityRecord,
     search::{Names, Type, builtin},
 };

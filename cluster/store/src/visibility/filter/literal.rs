@@ -1,6 +1,6 @@
 //! Values of attributes, as callers write them.
 
-use replicator::search::{Type, datetime, value::real};
+use replicator_types::search::{Type, datetime, value::real};
 
 use super::{
     Value,

@@ -19,9 +19,9 @@
 //! A `KeywordList` equals each of its texts. A `Text` equals a text if they have a word in common, whatever its letters' case
 //! and accents. A run without any equals none, so `!=` is true.
 
-use replicator::{io::VisibilityRecord, time::Timestamp};
+use replicator_types::{io::VisibilityRecord, time::Timestamp};
 
-pub use replicator::search::Value;
+pub use replicator_types::search::Value;
 
 pub mod attribute;
 mod lexer;

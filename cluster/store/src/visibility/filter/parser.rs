@@ -3,7 +3,7 @@
 //! Depth and number of conditions are bounded, so that neither this parser nor anything that walks its result can be made
 //! to run out of stack.
 
-use replicator::search::{Names, Type};
+use replicator_types::search::{Names, Type};
 
 use super::{
     Comparison, Condition, Order, Query, Value,

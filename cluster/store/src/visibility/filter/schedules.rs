@@ -2,7 +2,7 @@
 //! out, and their own lists have nothing else.
 
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
-use replicator::{activity, batch, nexus, schedule, search::Names};
+use replicator_types::{activity, batch, nexus, schedule, search::Names};
 
 use super::{
     Attribute, Column, Comparison, Condition, Query, Value,

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 
-use replicator::search::Names;
+use replicator_types::search::Names;
 
 use super::*;
 

@@ -8,6 +8,7 @@ mod outbound;
 mod output;
 mod report;
 mod request;
+mod request_properties;
 mod storage;
 mod stream;
 

@@ -139,7 +139,7 @@ fn space(text: &str) -> &str {
 
 /// Text as a JSON string.
 #[must_use]
-pub(crate) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for character in text.chars() {
         match character {

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::io::{Call, Request};
+use super::{Call, Request};
 
 impl Request {
     /// About how many bytes of memory it takes while it waits.

@@ -174,10 +174,10 @@ mod tests {
     #[test]
     fn captured_messages_are_told_as_they_were_heard() {
         for (title, bytes) in [
-            ("create", &include_bytes!("../../../tests/golden/ns-create.bin")[..]),
-            ("failover", include_bytes!("../../../tests/golden/ns-failover.bin")),
-            ("update", include_bytes!("../../../tests/golden/ns-update-and-user-data.bin")),
-            ("handover", include_bytes!("../../../tests/golden/ns-cluster-list-and-handover.bin")),
+            ("create", &include_bytes!("../../../../tests/golden/ns-create.bin")[..]),
+            ("failover", include_bytes!("../../../../tests/golden/ns-failover.bin")),
+            ("update", include_bytes!("../../../../tests/golden/ns-update-and-user-data.bin")),
+            ("handover", include_bytes!("../../../../tests/golden/ns-cluster-list-and-handover.bin")),
         ] {
             let answer = GetNamespaceReplicationMessagesResponse::decode(bytes).unwrap();
             let mut seen = 0;
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_captured_answer_is_given_again() {
-        let bytes = &include_bytes!("../../../tests/golden/ns-get-namespace-handover.bin")[..];
+        let bytes = &include_bytes!("../../../../tests/golden/ns-get-namespace-handover.bin")[..];
         let heard = GetNamespaceResponse::decode(bytes).unwrap();
         let attributes = task_of_answer(heard.clone());
         let mut namespace = merge(Known::default(), &attributes, &"x".into()).unwrap().unwrap();

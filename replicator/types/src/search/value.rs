@@ -87,7 +87,7 @@ pub fn each(attributes: &SearchAttributes) -> impl Iterator<Item = (&str, Type, 
 
 /// What removes an attribute.
 #[must_use]
-pub(crate) fn nothing() -> Payload {
+pub fn nothing() -> Payload {
     Payload { metadata: [(ENCODING.to_string(), "binary/null".into())].into(), ..Payload::default() }
 }
 
@@ -100,13 +100,13 @@ pub fn keywords<'a>(words: impl Iterator<Item = &'a str>) -> Payload {
 
 /// A keyword that the server itself gives a run.
 #[must_use]
-pub(crate) fn keyword(word: &str) -> Payload {
+pub fn keyword(word: &str) -> Payload {
     of_server(Type::Keyword, json::quoted(word))
 }
 
 /// A value that the server itself gives a run, as JSON.
 #[must_use]
-pub(crate) fn of_server(kind: Type, json: String) -> Payload {
+pub fn of_server(kind: Type, json: String) -> Payload {
     let metadata = [(ENCODING.to_string(), "json/plain".into()), (TYPE.to_string(), kind.name().into())].into();
     Payload { metadata, data: json.into(), ..Payload::default() }
 }

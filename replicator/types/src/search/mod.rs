@@ -7,7 +7,7 @@
 
 pub mod builtin;
 pub mod datetime;
-pub(crate) mod json;
+mod json;
 pub mod names;
 pub mod value;
 
@@ -18,6 +18,7 @@ pub use self::{
     names::Names,
     value::Value,
 };
+pub use json::quoted;
 
 use proto::temporal::api::enums::v1::IndexedValueType;
 

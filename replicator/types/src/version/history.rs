@@ -154,20 +154,20 @@ fn follows(earlier: VersionHistoryItem, later: VersionHistoryItem) -> bool {
     earlier.version < later.version && earlier.event_id < later.event_id
 }
 
-/// Reads the notation of this module's tests.
-#[cfg(test)]
-pub(crate) mod notation {
+/// Reads the notation of tests, here and in `replicator`.
+#[doc(hidden)]
+pub mod notation {
     use super::*;
 
-    pub(crate) fn branch(items: &str) -> VersionHistory {
+    pub fn branch(items: &str) -> VersionHistory {
         parse(items).unwrap()
     }
 
-    pub(crate) fn parse(items: &str) -> Result<VersionHistory, MalformedVersionHistory> {
+    pub fn parse(items: &str) -> Result<VersionHistory, MalformedVersionHistory> {
         VersionHistory::from_items(items.split_whitespace().map(item).collect())
     }
 
-    pub(crate) fn item(text: &str) -> VersionHistoryItem {
+    pub fn item(text: &str) -> VersionHistoryItem {
         let (event_id, version) = text.split_once('@').unwrap();
         VersionHistoryItem {
             event_id: EventId(event_id.parse().unwrap()),

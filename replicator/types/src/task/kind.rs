@@ -208,7 +208,7 @@ pub struct WrittenBatch {
     /// Request that made the run by a reset. Only the first batch of a full resend has it; else the base has it.
     pub reset_request_id: String,
     /// Digest of the run's state after the transaction
-    /// ([`MutableState::digest`](crate::workflow::MutableState::digest)), for the peer to compare. Only the last task
+    /// (`MutableState::digest`), for the peer to compare. Only the last task
     /// of a transaction has it.
     pub digest: Option<u64>,
 }

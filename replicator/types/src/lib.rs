@@ -1,0 +1,43 @@
+//! The part of the core that stores, matching and the other packages of the server need: ids, times, versions, tasks, what
+//! enters and leaves a shard, and the rules of namespaces, routing and schedules.
+//!
+//! It knows nothing of a run's state or of a shard, so an edit of those rebuilds none of these packages. Like the rest of the
+//! core, it reads no clock, draws no random numbers, never waits, and touches neither disk nor network.
+//!
+//! The modules are in reading order: each depends on those above it.
+
+#![no_std]
+
+extern crate alloc;
+#[cfg(test)]
+extern crate std;
+
+pub mod defects;
+mod fingerprint;
+pub mod time;
+
+pub mod search;
+
+pub mod activity;
+pub mod batch;
+pub mod nexus;
+
+pub mod schedule;
+
+pub mod ids;
+
+pub mod routing;
+
+pub mod entropy;
+
+pub mod history;
+
+pub mod version;
+
+pub mod divergence;
+
+pub mod task;
+
+pub mod io;
+
+pub mod namespace;
