@@ -10,10 +10,11 @@ use frontend::{Allowed, Limits};
 use history::History;
 use matching::Matching;
 use replicator::workflow::limits::{self, HistoryLimit, RunLimits};
+use system::Failed;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use crate::{failed::Failed, metrics::Metrics, ports::Spawner};
+use crate::{metrics::Metrics, ports::Spawner};
 
 /// The latest valid contents of the file.
 #[derive(Clone, Default)]

@@ -2,6 +2,7 @@
 
 use std::{convert::Infallible, future::Future, sync::Arc};
 
+use console::{Answer, Console};
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header::CONTENT_TYPE};
 use http_api::{HttpApi, refusal};
@@ -20,7 +21,6 @@ use tokio_util::task::TaskTracker;
 use tonic::{Code, service::Routes, transport::server::Connected};
 
 use crate::{
-    console::{Answer, Console},
     nexus_calls::{self, NexusService},
     ports::Spawner,
 };

@@ -1,10 +1,9 @@
 //! This crate decides nothing that two clusters must agree on: the core `replicator` does. It is one running cluster:
-//! it connects the core to the world with the crates below `cluster/`, and has the command line.
+//! it connects the core to the world with the crates below `cluster/`, and has the program `meridian`.
 //!
 //! A [`Cluster`] is everything but its sockets, so that a simulator can run it; [`process`] gives clusters sockets,
 //! signals and an end.
 
-mod failed;
 pub mod ports;
 
 pub mod logs;
@@ -33,20 +32,18 @@ mod storage;
 mod web;
 
 mod cluster;
-mod console;
 mod services;
 mod starting;
 
 mod http;
 pub mod listen;
 mod multi_host;
-mod signals;
 
 pub mod dev;
 pub mod process;
 pub mod witness;
 
-pub mod cli;
+pub mod commands;
 
 pub mod program;
 

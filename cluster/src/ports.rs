@@ -9,22 +9,19 @@
 use std::{
     future::Future,
     hash::{BuildHasher, RandomState},
-    io,
     pin::Pin,
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use frontend::{Allowed, Entrance, Limits};
-use hyper_util::rt::TokioIo;
 use membership::Socket;
 use replicator::{time::Timestamp, workflow::limits};
 use rustix::time::{ClockId, clock_gettime};
-use tls::{Client, Quiet, TlsStream, reason};
-use tokio::net::TcpStream;
-use tonic::transport::{Channel, Endpoint, Error, Uri};
-use tower::{Service, service_fn};
-use tracing::{Instrument, Span, warn};
+pub(crate) use system::dial::secured;
+pub use system::dial::{Connector, LARGEST_HEADERS, endpoint};
+use system::wall_clock;
+use tracing::{Instrument, Span};
 
 pub use crate::quorum_member::SteadyClock;
 
@@ -36,9 +33,6 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Runs something in the background.
 pub type Spawner = Arc<dyn Fn(Task) + Send + Sync>;
-
-/// Opens a channel to `host:port`. It connects when it is used, and again when it must.
-pub type Connector = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 
 /// What comes in at the start of a cluster.
 #[derive(Clone)]
@@ -107,108 +101,3 @@ fn steady_clock() -> Duration {
     // Below a thousand million, both are positive.
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
-
-/// The time.
-pub(crate) fn wall_clock() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp::ZERO + since
-}
-
-/// Dials with TLS wherever `caller` returns a client.
-pub(crate) fn secured(caller: impl Fn(&str) -> Option<Client> + Send + Sync + 'static) -> Connector {
-    let quiet = Arc::new(Quiet::default());
-    Arc::new(move |address| match (endpoint(address), caller(address)) {
-        (Ok(endpoint), None) => endpoint.connect_lazy(),
-        (Ok(endpoint), Some(client)) => {
-            let way = Way { client, address: address.to_owned(), quiet: Some(quiet.clone()) };
-            way.origin(endpoint).connect_with_connector_lazy(way.dial())
-        }
-        // Addresses are checked earlier. If one is wrong anyway, it leads to a host that does not exist.
-        (Err(_), _) => Endpoint::from_static("http://invalid.invalid:1").connect_lazy(),
-    })
-}
-
-/// A way by TLS.
-#[derive(Clone)]
-struct Way {
-    client: Client,
-    /// The address that is dialled.
-    address: String,
-    /// Logs failures; `None`: the caller learns of them anyway.
-    quiet: Option<Arc<Quiet>>,
-}
-
-impl Way {
-    /// Let calls name `https` as their scheme.
-    fn origin(&self, endpoint: Endpoint) -> Endpoint {
-        match format!("https://{}", self.address).parse() {
-            Ok(origin) => endpoint.origin(origin),
-            Err(_) => endpoint,
-        }
-    }
-
-    fn dial(
-        &self,
-    ) -> impl Service<Uri, Response = TokioIo<TlsStream<TcpStream>>, Error = io::Error, Future: Send> + Send + use<>
-    {
-        let way = self.clone();
-        service_fn(move |uri: Uri| {
-            let way = way.clone();
-            async move { way.connect(&uri).await.map(TokioIo::new) }
-        })
-    }
-
-    async fn connect(&self, uri: &Uri) -> io::Result<TlsStream<TcpStream>> {
-        let host = uri.host().unwrap_or_default();
-        let stream = TcpStream::connect((host.trim_matches(['[', ']']), uri.port_u16().unwrap_or(443))).await?;
-        stream.set_nodelay(true)?;
-        self.client.connect(host, stream).await.map_err(|error| {
-            let reason = reason(&error);
-            if let Some(withheld) = self.quiet.as_ref().and_then(|quiet| quiet.may_say(reason.as_str())) {
-                warn!(address = self.address, %reason, withheld, "no connection: the other side is refused, or refuses");
-            }
-            io::Error::other(reason.to_string())
-        })
-    }
-}
-
-/// How `host:port` is dialled.
-///
-/// # Errors
-///
-/// When it is no address.
-pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
-    let parts = Uri::builder().scheme("http").authority(address).path_and_query("/").build();
-    // An invalid port would be ignored, and port 80 dialled instead.
-    let uri = parts.ok().filter(|uri| uri.port_u16().is_some_and(|port| port != 0));
-    let endpoint = Endpoint::from_shared(uri.map(|uri| uri.to_string()).unwrap_or_default())?;
-    Ok(endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_max_header_list_size(LARGEST_HEADERS)
-        .keep_alive_while_idle(true)
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE))
-}
-
-/// Connect at once, for callers that need to know whether the server answers.
-pub(crate) async fn connect_now(endpoint: Endpoint, address: &str, by: Option<Client>) -> Result<Channel, Error> {
-    match by {
-        None => endpoint.connect().await,
-        Some(client) => {
-            let way = Way { client, address: address.to_owned(), quiet: None };
-            way.origin(endpoint).connect_with_connector(way.dial()).await
-        }
-    }
-}
-
-/// Bytes of the headers of one call or answer, as HTTP/2 counts them. Credentials and traces can be long; a message may be four
-/// times as large, so headers are not what fills a host's memory.
-pub const LARGEST_HEADERS: u32 = 1 << 20;
-
-/// A peer that does not answer within this is down for now.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// If a peer disappears, that is noticed after twice this time. Temporal's frontends refuse pings that come more often
-/// than every ten seconds.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);

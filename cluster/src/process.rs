@@ -7,6 +7,7 @@
 use std::{collections::BTreeSet, future::ready, io, sync::Arc, time::Duration};
 
 use config::Config;
+use console::Console;
 use frontend::SERVER_VERSION;
 use futures_util::{
     FutureExt, Stream,
@@ -16,6 +17,7 @@ use http::StatusCode;
 use http_api::{HttpApi, Policy};
 use percent_encoding::percent_decode_str;
 use replicator::version::ClusterName;
+use system::{Failed, Signals};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     select,
@@ -30,17 +32,14 @@ use tracing::{Instrument, Span, info, info_span, warn};
 
 use crate::{
     cluster::{Cluster, Whereabouts},
-    console::Console,
     dev,
     dynamic::DynamicConfig,
     entrance,
-    failed::Failed,
     http::{self as pages, Api, Pages, Site, TEXT},
     listen::Listeners,
     nexus_calls::NexusService,
     ports::{LARGEST_HEADERS, Ports},
     security::{self, Security},
-    signals::Signals,
 };
 
 /// Run one cluster until the system asks the process to stop.

@@ -5,7 +5,10 @@
 
 use std::process::ExitCode;
 
-use crate::cli::{Cli, Command, Failed, Workflow, write_failure, write_help, write_usage};
+use cli::{write_failure, write_help, write_usage};
+use system::Failed;
+
+use crate::commands::{Cli, Command};
 
 /// Carry out the command line of this process.
 #[must_use]
@@ -43,17 +46,7 @@ async fn run(cli: &Cli) -> Result<ExitCode, Failed> {
         Command::ValidateConfig(command) => command.run(cli.output)?,
         Command::Schema(command) => command.run(cli.output).await?,
         Command::Store(command) => command.run(cli.output).await?,
-        Command::Visibility(command) => command.run(cli.output).await?,
-        Command::Cluster(command) => command.run(cli.output).await?,
-        Command::Status(command) => command.run(cli.output).await?,
-        Command::Failover(command) => return command.run(cli.output).await,
-        Command::Policy(command) => command.run(cli.output).await?,
-        Command::Apply(command) => command.run(cli.output).await?,
-        Command::Drill(command) => command.run(cli.output).await?,
-        Command::Quorum(command) => command.run(cli.output).await?,
-        Command::Replication(command) => command.run(cli.output).await?,
-        Command::Workflow(Workflow::Tree(command)) => command.run(cli.output).await?,
-        Command::Workflow(Workflow::Divergence(command)) => command.run(cli.output).await?,
+        Command::Remote(command) => return command.run(cli.output).await,
         Command::Completions(command) => command.run()?,
         Command::Manual(command) => command.run()?,
     }

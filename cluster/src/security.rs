@@ -7,6 +7,7 @@ use config::{Config, Problem, Tls, TlsChecks};
 use futures_util::{Stream, StreamExt};
 use membership::{GossipKeys, Sealed, Seals, Socket};
 use replicator::entropy::Entropy;
+use system::Failed;
 use tls::{Client, Clients, Handshakes, Live, Names, Quiet, Reason, Refreshed, Refused, Secured, Server};
 use tokio::{
     net::{TcpListener, UdpSocket},
@@ -16,7 +17,6 @@ use tonic::{Request, Status, service::Interceptor};
 use tracing::{Span, error, info, warn};
 
 use crate::{
-    failed::Failed,
     metrics::Metrics,
     ports::{self, Clock, Connector, Ports, Spawner},
 };

@@ -8,6 +8,7 @@ use proto::meridian::quorum::v1::member_service_server::MemberServiceServer;
 use quorum::{MemberId, Peer};
 use replicator::entropy::Entropy;
 use store::sqlite;
+use system::{Failed, Signals};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{
@@ -20,13 +21,11 @@ use tracing::{Instrument, info, info_span};
 
 use crate::{
     entrance::cluster_tokens,
-    failed::Failed,
     metrics::Metrics,
     ports::Ports,
     process,
     quorum_member::{self, Parts, Service, Ways},
     security::{self, Security},
-    signals::Signals,
     starting,
 };
 

@@ -13,7 +13,7 @@ use proto::{
         failure::v1 as failure,
     },
 };
-use replicator::io::Failure;
+use replicator::io::{Failure, active_cluster_in};
 use tonic::{Code, Status, metadata::MetadataValue};
 use uuid::Uuid;
 
@@ -254,12 +254,7 @@ fn moved() -> Status {
 /// The cluster that a status names as the active one, if the status says that the call went to the wrong cluster.
 #[must_use]
 pub fn active_cluster(status: &Status) -> Option<String> {
-    if status.code() != Code::FailedPrecondition {
-        return None;
-    }
-    let rpc = rpc::Status::decode(status.details()).ok()?;
-    let any = rpc.details.iter().find(|any| any.type_url == detail::NamespaceNotActiveFailure::type_url())?;
-    Some(detail::NamespaceNotActiveFailure::decode(any.value.as_slice()).ok()?.active_cluster)
+    active_cluster_in(status.code().into(), status.details())
 }
 
 /// A method that is not built.

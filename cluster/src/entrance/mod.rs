@@ -11,10 +11,11 @@ use authorization::Guard;
 use config::{Config, Problem};
 use frontend::{Entrance, Origin, Origins};
 use metadata::Clusters;
+use system::Failed;
 use tonic::transport::server::TcpConnectInfo;
 
 use self::{audit::AuditLog, decider::Asked};
-use crate::{failed::Failed, ports::Ports};
+use crate::ports::Ports;
 
 /// Everything that a configuration asks for.
 ///

@@ -10,8 +10,9 @@ use super::{files, none, root, text};
 /// Ends by which a file or a folder is known among other names.
 const ENDS: &[&str] = &["/", ".rs", ".proto", ".sh", ".toml", ".txt", ".md", ".yaml", ".yml"];
 
-/// Programs whose commands are looked up, and the file that has the first of them.
-const PROGRAMS: &[(&str, &str)] = &[("meridian", "cluster/src/cli"), ("simulate", "simulations/cli/src/args.rs")];
+/// Programs whose commands are looked up, and where these are declared.
+const PROGRAMS: &[(&str, &[&str])] =
+    &[("meridian", &["cluster/src/commands", "cluster/cli/src"]), ("simulate", &["simulations/cli/src/args.rs"])];
 
 #[test]
 fn documents_name_files_that_exist() {
@@ -69,8 +70,10 @@ fn links_lead_somewhere() {
 #[test]
 fn documents_name_commands_that_exist() {
     let mut findings = Vec::new();
-    for (program, source) in PROGRAMS {
-        let is_source = |file: &PathBuf| file.starts_with(source) && file.extension().is_some_and(|end| end == "rs");
+    for (program, places) in PROGRAMS {
+        let is_source = |file: &PathBuf| {
+            places.iter().any(|place| file.starts_with(place)) && file.extension().is_some_and(|end| end == "rs")
+        };
         let source: String =
             files().iter().filter(|file| is_source(file)).map(|file| text(&root().join(file))).collect();
         assert!(!commands(&source, "Command").is_empty(), "the commands of {program} were not found");
@@ -186,7 +189,7 @@ fn commands(source: &str, group: &str) -> BTreeMap<String, Option<String>> {
         }
         let (name, held) =
             line.trim_end_matches(',').split_once('(').unwrap_or((line.trim_end_matches([',', ' ', '{']), ""));
-        let held = held.trim_end_matches(')').rsplit("::").next().unwrap_or_default().to_owned();
+        let held = held.trim_end_matches([')', '>']).rsplit("::").next().unwrap_or_default().to_owned();
         if marks.contains("command(flatten)") {
             commands.extend(self::commands(source, &held));
         } else {

@@ -4,6 +4,7 @@
 //! answer a [`Load`], the simulator's too; every driver can move the rest.
 
 mod call;
+mod not_active;
 mod outbound;
 mod output;
 mod report;
@@ -13,6 +14,7 @@ mod storage;
 mod stream;
 
 pub use call::{Answer, CallId, Why};
+pub use not_active::active_cluster_in;
 pub use outbound::{Delivery, Outbound, OutboundId, Purpose};
 pub use output::{Dispatch, DispatchQueue, HandoverProgress, Lag, Limit, Notification, Output, QuarantinedTask};
 pub use report::{Measure, Report};

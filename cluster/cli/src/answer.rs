@@ -1,0 +1,108 @@
+//! How a command prints its result or its failure.
+
+use std::{
+    fmt,
+    io::{self, BufRead, Write},
+};
+
+use serde::Serialize;
+use system::Failed;
+
+use super::text;
+
+/// What is printed to standard output.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+pub enum Output {
+    /// For people.
+    Text,
+    /// For programs: one JSON document.
+    Json,
+}
+
+/// What a command found or did: `Display` for people, `Serialize` for programs.
+pub trait Answer: fmt::Display + Serialize {
+    /// As it is printed, with its last newline.
+    fn render(&self, output: Output) -> String {
+        match output {
+            Output::Text => {
+                let text = self.to_string();
+                text::lines(&if text.ends_with('\n') { text } else { text + "\n" })
+            }
+            Output::Json => {
+                let mut text = serde_json::to_string_pretty(self).expect("answers are plain data");
+                text.push('\n');
+                text::json(&text)
+            }
+        }
+    }
+
+    /// Print it.
+    ///
+    /// # Errors
+    ///
+    /// See [`write_all`].
+    fn write(&self, output: Output) -> Result<(), Failed> {
+        write_all(&self.render(output))
+    }
+}
+
+impl<T: fmt::Display + Serialize> Answer for T {}
+
+/// Print a result.
+///
+/// # Errors
+///
+/// [`Failed`] when it cannot be written. If the reader has closed the pipe, it has seen enough, and the command has not
+/// failed.
+pub fn write_all(text: &str) -> Result<(), Failed> {
+    let mut out = io::stdout().lock();
+    is_written(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
+}
+
+/// Print what the parser of the command line answers by itself: help, or the version.
+///
+/// # Errors
+///
+/// As when any other answer cannot be written.
+pub fn write_help(help: &clap::Error) -> Result<(), Failed> {
+    is_written(help.print().and_then(|()| io::stdout().flush()))
+}
+
+/// Print what is wrong with the command line. The text repeats words of it.
+pub fn write_usage(wrong: &clap::Error) {
+    let is_plain =
+        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).all(|word| text::line(&word) == word);
+    // Only the parser has colours.
+    let _gone = match is_plain {
+        true => wrong.print(),
+        false => write!(io::stderr().lock(), "{}", text::lines(&wrong.render().to_string())),
+    };
+}
+
+fn is_written(written: io::Result<()>) -> Result<(), Failed> {
+    match written {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Failed(format!("cannot write to standard output: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Ask a person whether to go on. Only an explicit yes counts.
+pub(super) fn ask(question: &str) -> bool {
+    let question = text::line(&format!("{question} [y/N] "));
+    let _gone = write!(io::stderr(), "{question}");
+    let mut answer = String::new();
+    let _unread = io::stdin().lock().read_line(&mut answer);
+    matches!(answer.trim(), "y" | "Y" | "yes")
+}
+
+/// Print why nothing was done.
+pub fn write_failure(failed: &Failed) {
+    write_note(&format!("meridian: {failed}"));
+}
+
+/// Print a line for people that is not part of the result.
+pub fn write_note(line: &str) {
+    let _gone = writeln!(io::stderr().lock(), "{}", text::line(line));
+}

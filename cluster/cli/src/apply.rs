@@ -1,0 +1,121 @@
+//! `meridian apply`: policies of namespaces from a file.
+
+use std::{fmt, fs, path::PathBuf};
+
+use config::{Durability, Mode};
+use proto::meridian::quorum::v1::{
+    self as wire, GetQuorumRequest, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
+};
+use replicator_types::time::proto_duration;
+use serde::Serialize;
+
+use super::{Answer, Failed, Output, answer::write_note, connection::Address, policy::name, text::Text};
+
+/// Say of the namespaces in a file when they move by themselves. Others keep their policies.
+#[derive(Debug, clap::Args)]
+pub struct Apply {
+    /// The file.
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+    /// Only say what would change.
+    #[arg(long)]
+    dry_run: bool,
+    /// Why, for the journal.
+    #[arg(long, default_value = "")]
+    reason: String,
+    #[command(flatten)]
+    address: Address,
+}
+
+#[derive(Debug, Serialize)]
+struct Applied {
+    /// Whether nothing was changed, because only that was asked.
+    dry_run: bool,
+    policies: Vec<Line>,
+}
+
+#[derive(Debug, Serialize)]
+struct Line {
+    namespace: Text,
+    mode: &'static str,
+    changed: bool,
+}
+
+impl Apply {
+    /// Do it, in the order of the file.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`]. Policies that come earlier in the file are set.
+    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        let file = self.file.display();
+        let text = fs::read(&self.file).map_err(|error| Failed(format!("cannot read {file}: {error}")))?;
+        let text = config::text(text).map_err(|problem| Failed(format!("{file} {problem}")))?;
+        let (policies, notices) = config::parse_policies(&text).map_err(|problems| {
+            let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
+            Failed(format!("{file} is refused{}", lines.concat()))
+        })?;
+        notices.iter().for_each(|notice| write_note(&format!("{file}: {notice}")));
+        let mut client = QuorumServiceClient::new(self.address.connect().await?);
+        let known = client.get_quorum(GetQuorumRequest {}).await;
+        let known = known.map_err(|status| self.address.failed("read the policies", &status))?.into_inner();
+        let known = known.decisions.unwrap_or_default().namespaces;
+        let mut applied = Applied { dry_run: self.dry_run, policies: Vec::new() };
+        for policy in policies {
+            let wanted = on_wire(&policy);
+            let mode = wanted.mode();
+            let before = known.iter().find(|governed| governed.name == policy.namespace);
+            let is_same = match before.and_then(|governed| governed.policy.as_ref()) {
+                // An order that is not given stays as it is.
+                Some(before) => {
+                    let order = if wanted.order.is_empty() { before.order.clone() } else { wanted.order.clone() };
+                    *before == wire::Policy { order, ..wanted.clone() }
+                }
+                None => policy.mode == Mode::Manual,
+            };
+            if !is_same && !self.dry_run {
+                let (namespace, reason) = (policy.namespace.clone(), self.reason.clone());
+                let request = SetPolicyRequest { namespace, policy: Some(wanted), reason };
+                let doing = format!("set the policy of namespace {}", policy.namespace);
+                client.set_policy(request).await.map_err(|status| self.address.failed(&doing, &status))?;
+            }
+            applied.policies.push(Line { namespace: policy.namespace.into(), mode: name(mode), changed: !is_same });
+        }
+        applied.write(output)
+    }
+}
+
+fn on_wire(policy: &config::Policy) -> wire::Policy {
+    wire::Policy {
+        mode: match policy.mode {
+            Mode::Manual => wire::Mode::Unspecified,
+            Mode::Recommend => wire::Mode::Recommend,
+            Mode::Automatic => wire::Mode::Automatic,
+        }
+        .into(),
+        order: policy.order.clone(),
+        is_fast: policy.is_fast,
+        minimum_stay: Some(proto_duration(policy.minimum_stay)),
+        returns: policy.returns,
+        durability: match policy.durability {
+            Durability::Local => wire::Durability::Unspecified,
+            Durability::Remote => wire::Durability::Remote,
+            Durability::RemoteOrWait => wire::Durability::RemoteOrWait,
+        }
+        .into(),
+    }
+}
+
+impl fmt::Display for Applied {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Line { namespace, mode, changed } in &self.policies {
+            let what = match (changed, self.dry_run) {
+                (false, _) => "as before",
+                (true, true) => "would change",
+                (true, false) => "changed",
+            };
+            writeln!(f, "Namespace {namespace}: {mode}, {what}.")?;
+        }
+        Ok(())
+    }
+}

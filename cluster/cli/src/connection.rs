@@ -1,0 +1,162 @@
+//! Connections of the command line to a server.
+
+use std::{env, time::Duration};
+
+use system::dial;
+use tonic::{
+    Code, Request, Status,
+    metadata::{Ascii, MetadataValue},
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::Channel,
+};
+
+use super::{Failed, encryption::Encryption, spoken::trouble_at};
+
+/// Where to find a server.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Address {
+    /// Where a cluster answers gRPC, as host:port.
+    #[arg(long, env = VARIABLE, default_value = "127.0.0.1:7233", value_name = "HOST:PORT")]
+    pub(crate) address: String,
+    /// The token that shows who calls, for servers that ask for one.
+    #[arg(long, env = "TEMPORAL_API_KEY", hide_env_values = true, value_name = "TOKEN")]
+    pub(crate) api_key: Option<String>,
+    #[command(flatten)]
+    pub(crate) encryption: Encryption,
+}
+
+#[cfg(test)]
+impl From<&str> for Address {
+    fn from(address: &str) -> Self {
+        Self { address: address.to_owned(), api_key: None, encryption: Encryption::default() }
+    }
+}
+
+impl Address {
+    /// Connect. If the server is not there, this gives up after [`PATIENCE`].
+    pub(crate) async fn connect(&self) -> Result<Connection, Failed> {
+        let Self { address, api_key, encryption } = self;
+        let operator = Operator::new(api_key.as_deref())?;
+        let client = encryption.client()?;
+        // By TLS an address without a port has always been that of HTTPS.
+        let is_bare = client.is_some() && !address.contains(':');
+        let whole = if is_bare { format!("{address}:443") } else { address.clone() };
+        let endpoint = dial::endpoint(&whole).map_err(|_| {
+            let origin = self.origin();
+            Failed(format!("{origin} {address:?} is not host:port, with a port from 1 to 65535"))
+        })?;
+        let endpoint = endpoint.timeout(PATIENCE).connect_timeout(PATIENCE);
+        let uri = endpoint.uri().clone();
+        let connected = dial::connect_now(endpoint, &whole, client.clone()).await;
+        // Some servers refuse a client only after its first message, so a connection proves nothing.
+        match trouble_at(&uri, client.as_ref()).await {
+            Some(trouble) => Err(Failed(format!("{address} {}", encryption.explain(&trouble)))),
+            None => {
+                let channel = connected.map_err(|error| {
+                    let cause = root_cause(&error);
+                    Failed(format!(
+                        "nobody answers at {address} ({cause}); start a server there or give another --address"
+                    ))
+                })?;
+                Ok(InterceptedService::new(channel, operator))
+            }
+        }
+    }
+
+    /// What gave the address: the option, or the variable that stands for it.
+    fn origin(&self) -> &'static str {
+        let is_variable = env::var(VARIABLE).is_ok_and(|value| value == self.address);
+        if is_variable { VARIABLE } else { "--address" }
+    }
+
+    /// The failure for an answer that is an error; `doing` as in "cannot ...".
+    pub(crate) fn failed(&self, doing: &str, status: &Status) -> Failed {
+        let address = &self.address;
+        let message = status.message();
+        Failed(match status.code() {
+            Code::DeadlineExceeded | Code::Cancelled => {
+                format!("cannot {doing}: {address} did not answer within {} s; try again", PATIENCE.as_secs())
+            }
+            Code::Unavailable => format!("cannot {doing}: {address} cannot answer now ({message}); try again"),
+            Code::Unimplemented => format!("cannot {doing}: the server at {address} does not know how ({message})"),
+            // What breaks before there is an answer has no other words.
+            Code::Unknown if message == "transport error" => {
+                format!("cannot {doing}: {address} breaks off; {}", self.encryption.advice())
+            }
+            _ => format!("cannot {doing}: {message}"),
+        })
+    }
+}
+
+/// A way to a server. What goes there is marked as an operator's.
+pub(crate) type Connection = InterceptedService<Channel, Operator>;
+
+/// Marks requests as an operator's. The server answers these even when applications have used up their rate limit.
+#[derive(Clone)]
+pub(crate) struct Operator {
+    /// Shows who the operator is.
+    token: Option<MetadataValue<Ascii>>,
+}
+
+impl Operator {
+    fn new(token: Option<&str>) -> Result<Self, Failed> {
+        let header = token.map(|token| format!("Bearer {token}").parse()).transpose();
+        let token = header.map_err(|_| Failed("--api-key has characters that no token has".into()))?;
+        Ok(Self { token })
+    }
+}
+
+impl Interceptor for Operator {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request.metadata_mut().insert("caller-type", MetadataValue::from_static("operator"));
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("authorization", token.clone());
+        }
+        Ok(request)
+    }
+}
+
+/// The first cause of an error; those above it only say "transport error".
+fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut cause = error;
+    while let Some(next) = cause.source() {
+        cause = next;
+    }
+    cause.to_string()
+}
+
+/// Stands for `--address`.
+const VARIABLE: &str = "TEMPORAL_ADDRESS";
+
+/// How long a person waits for an answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_is_not_there() {
+        let nobody = Address::from("127.0.0.1:1");
+        let failed = nobody.connect().await.unwrap_err().to_string();
+        assert!(failed.starts_with("nobody answers at 127.0.0.1:1 (Connection refused"), "{failed}");
+        for address in
+            ["not an address", "127.0.0.1:notaport", "127.0.0.1:65536", "127.0.0.1:0", "127.0.0.1", "::1:7233"]
+        {
+            let failed = Address::from(address).connect().await.unwrap_err().to_string();
+            assert_eq!(failed, format!("--address {address:?} is not host:port, with a port from 1 to 65535"));
+        }
+    }
+
+    #[test]
+    fn refusals_say_what_to_do() {
+        let address = Address::from("h:1");
+        let line = |status| address.failed("look", &status).to_string();
+        assert_eq!(line(Status::not_found("Namespace x is not found.")), "cannot look: Namespace x is not found.");
+        assert_eq!(
+            line(Status::unknown("transport error")),
+            "cannot look: h:1 breaks off; if it is reached by TLS, say so with --tls-ca-path"
+        );
+        assert_eq!(line(Status::unavailable("full")), "cannot look: h:1 cannot answer now (full); try again");
+    }
+}

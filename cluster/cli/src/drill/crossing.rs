@@ -1,0 +1,121 @@
+//! One failover of a drill, and how a namespace is brought home.
+
+use std::time::Duration;
+
+use proto::{
+    meridian::failover::v1::{
+        AbortHandoverRequest, HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient,
+        handover_progress::Stage,
+    },
+    temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
+};
+use replicator_types::time::{duration, proto_duration};
+use system::wall_clock;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::{
+    evidence::Crossing,
+    sites::{Client, Sites},
+};
+use crate::time::moment;
+
+/// Hand a namespace over, losing nothing.
+///
+/// # Errors
+///
+/// Why it is not there, as a sentence.
+pub(super) async fn hand_over(
+    sites: &Sites,
+    namespace: &str,
+    from: &str,
+    to: &str,
+    max_pause: Duration,
+) -> Result<Crossing, String> {
+    let request = HandOverRequest {
+        namespace: namespace.to_owned(),
+        to_cluster: to.to_owned(),
+        max_pause: Some(proto_duration(max_pause)),
+        ..HandOverRequest::default()
+    };
+    // Others may not have heard yet that it is active there.
+    let holder = sites.at(from).unwrap_or_else(|| sites.first());
+    let stream = FailoverServiceClient::new(holder).hand_over(request).await;
+    let mut stream = stream.map_err(|status| status.message().to_owned())?.into_inner();
+    while let Some(progress) = stream.message().await.map_err(|status| status.message().to_owned())? {
+        let Some(Stage::Ended(ended)) = progress.stage else { continue };
+        if ended.result() != HandoverResult::Moved {
+            return Err(format!("it stays in {}: {}", ended.active_cluster, ended.reason));
+        }
+        return Ok(Crossing {
+            at: moment(wall_clock()),
+            from: from.into(),
+            to: to.into(),
+            old_version: ended.old_version,
+            new_version: ended.new_version,
+            writes_paused_seconds: Some(duration(ended.writes_paused.as_ref()).as_secs_f64()),
+            workers: Vec::new(),
+        });
+    }
+    Err("the server stopped telling how the failover goes".to_owned())
+}
+
+/// Make another cluster the active one without asking the one that is.
+///
+/// # Errors
+///
+/// As [`hand_over`].
+pub(super) async fn force(sites: &Sites, namespace: &str, from: &str, to: &str) -> Result<Crossing, String> {
+    let before = sites.describe(namespace).await.map_err(|status| status.message().to_owned())?.failover_version;
+    let request = UpdateNamespaceRequest {
+        namespace: namespace.to_owned(),
+        replication_config: Some(NamespaceReplicationConfig {
+            active_cluster_name: to.to_owned(),
+            ..NamespaceReplicationConfig::default()
+        }),
+        ..UpdateNamespaceRequest::default()
+    };
+    let moved = Client::new(sites.at(to).unwrap_or_else(|| sites.first())).update_namespace(request).await;
+    Ok(Crossing {
+        at: moment(wall_clock()),
+        from: from.into(),
+        to: to.into(),
+        old_version: before,
+        new_version: moved.map_err(|status| status.message().to_owned())?.into_inner().failover_version,
+        writes_paused_seconds: None,
+        workers: Vec::new(),
+    })
+}
+
+/// See to it that a namespace is where it was before the drill, whatever is under way.
+///
+/// # Errors
+///
+/// Where it is instead, and why.
+pub(super) async fn bring_home(sites: &Sites, namespace: &str, home: &str) -> Result<Option<Crossing>, String> {
+    let until = Instant::now() + PATIENCE;
+    let mut crossing = None;
+    let mut last = String::new();
+    while Instant::now() < until {
+        let request = AbortHandoverRequest { namespace: namespace.to_owned() };
+        let aborted = FailoverServiceClient::new(sites.first()).abort_handover(request).await;
+        // Only then nothing is under way.
+        let is_quiet = aborted.is_err_and(|status| status.code() == Code::FailedPrecondition);
+        match sites.active(namespace).await {
+            Ok(active) if active == home && is_quiet => return Ok(crossing),
+            Ok(active) if is_quiet => match hand_over(sites, namespace, &active, home, LONGEST_PAUSE).await {
+                Ok(moved) => crossing = Some(moved),
+                Err(why) => last = why,
+            },
+            Ok(_) => {}
+            Err(status) => status.message().clone_into(&mut last),
+        }
+        sleep(Duration::from_millis(250)).await;
+    }
+    Err(format!("it could not be brought back to {home}: {last}"))
+}
+
+/// How long it may take to bring a namespace home.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);

@@ -1,0 +1,275 @@
+//! What a drill leaves: for people, for programs, and as a page for auditors.
+
+use std::fmt;
+
+use askama::Template;
+use serde::{Deserialize, Serialize};
+
+use crate::{table::Table, text::Text, time::seconds};
+
+/// Everything about a drill.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Evidence {
+    pub(crate) id: String,
+    pub(crate) state: State,
+    pub(crate) began: String,
+    pub(crate) ended: Option<String>,
+    /// Who carried it out, and who allowed it.
+    pub(crate) by: Text,
+    pub(crate) approved_by: Text,
+    pub(crate) reason: Text,
+    pub(crate) to: Text,
+    pub(crate) forced: bool,
+    /// Why it did not pass.
+    pub(crate) finding: Option<Text>,
+    pub(crate) namespaces: Vec<Trial>,
+}
+
+/// How a drill stands.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum State {
+    /// It is under way, or whoever carried it out is gone.
+    Running,
+    /// Everything was as it must be.
+    Passed,
+    /// Something was not.
+    Failed,
+    /// Somebody ended it.
+    Aborted,
+}
+
+/// What happened to one namespace.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Trial {
+    pub(crate) namespace: Text,
+    /// The cluster that had it before.
+    pub(crate) home: Text,
+    pub(crate) wave: usize,
+    pub(crate) checks: Vec<Check>,
+    pub(crate) there: Option<Crossing>,
+    pub(crate) back: Option<Crossing>,
+    pub(crate) signals: Option<Signals>,
+    pub(crate) compared: Option<Compared>,
+    pub(crate) finding: Option<Text>,
+}
+
+/// Something that was looked at before.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Check {
+    pub(crate) check: Text,
+    pub(crate) passed: bool,
+    pub(crate) found: Text,
+}
+
+/// A failover.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Crossing {
+    pub(crate) at: String,
+    pub(crate) from: Text,
+    pub(crate) to: Text,
+    pub(crate) old_version: i64,
+    pub(crate) new_version: i64,
+    /// Unknown when it was forced.
+    pub(crate) writes_paused_seconds: Option<f64>,
+    pub(crate) workers: Vec<Worker>,
+}
+
+/// How workers of a task queue took the failover.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Worker {
+    pub(crate) task_queue: Text,
+    /// From the end of the failover until one of them had a workflow task.
+    pub(crate) first_task_seconds: f64,
+}
+
+/// Signals that were sent to a workflow of the drill all the time.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(crate) struct Signals {
+    pub(crate) acknowledged: usize,
+    pub(crate) lost: usize,
+    pub(crate) doubled: usize,
+}
+
+/// Whether both clusters had the same afterwards.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(crate) struct Compared {
+    pub(crate) runs: i64,
+    pub(crate) different: i64,
+}
+
+impl Evidence {
+    /// How many namespaces moved.
+    fn what(&self) -> String {
+        match self.namespaces.len() {
+            1 => "1 namespace".to_owned(),
+            count => format!("{count} namespaces"),
+        }
+    }
+
+    /// As a page that needs nothing else.
+    pub(super) fn page(&self) -> String {
+        Page { drill: self }.render().expect("the template writes plain data")
+    }
+}
+
+impl State {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Running => "is under way",
+            Self::Passed => "passed",
+            Self::Failed => "failed",
+            Self::Aborted => "was aborted",
+        }
+    }
+}
+
+impl Trial {
+    fn paused(crossing: Option<&Crossing>) -> String {
+        match crossing.map(|crossing| crossing.writes_paused_seconds) {
+            None => "-".to_owned(),
+            Some(None) => "forced".to_owned(),
+            Some(Some(paused)) => time(paused),
+        }
+    }
+
+    fn first_task(crossing: Option<&Crossing>) -> String {
+        let slowest =
+            crossing.into_iter().flat_map(|crossing| &crossing.workers).map(|worker| worker.first_task_seconds);
+        slowest.reduce(f64::max).map_or_else(|| "-".to_owned(), time)
+    }
+
+    fn counted(&self, count: impl Fn(&Signals) -> usize) -> String {
+        self.signals.as_ref().map_or_else(|| "-".to_owned(), |signals| count(signals).to_string())
+    }
+
+    fn different(&self) -> String {
+        self.compared.map_or_else(|| "-".to_owned(), |compared| compared.different.to_string())
+    }
+}
+
+fn time(took: f64) -> String {
+    seconds(std::time::Duration::try_from_secs_f64(took).unwrap_or_default())
+}
+
+impl fmt::Display for Evidence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (id, state, to) = (&self.id, self.state.word(), &self.to);
+        writeln!(f, "Drill {id} {state}: {} to {to} and back.", self.what())?;
+        if let Some(finding) = &self.finding {
+            writeln!(f, "Finding: {finding}")?;
+        }
+        let ended = self.ended.as_deref().unwrap_or("not yet");
+        writeln!(f, "Began {}, ended {ended}. By {}, allowed by {}.", self.began, self.by, self.approved_by)?;
+        if !self.reason.as_str().is_empty() {
+            writeln!(f, "Reason: {}", self.reason)?;
+        }
+        let mut table = Table::new(&[
+            "NAMESPACE",
+            "WAVE",
+            "HOME",
+            "PAUSED",
+            "FIRST TASK",
+            "PAUSED BACK",
+            "FIRST TASK BACK",
+            "SIGNALS",
+            "LOST",
+            "DOUBLED",
+            "DIFFERENT RUNS",
+        ]);
+        for trial in &self.namespaces {
+            table.row([
+                trial.namespace.cell(),
+                trial.wave.to_string(),
+                trial.home.cell(),
+                Trial::paused(trial.there.as_ref()),
+                Trial::first_task(trial.there.as_ref()),
+                Trial::paused(trial.back.as_ref()),
+                Trial::first_task(trial.back.as_ref()),
+                trial.counted(|signals| signals.acknowledged),
+                trial.counted(|signals| signals.lost),
+                trial.counted(|signals| signals.doubled),
+                trial.different(),
+            ]);
+        }
+        write!(f, "\n{table}")?;
+        for trial in &self.namespaces {
+            let failed = trial.checks.iter().filter(|check| !check.passed);
+            failed.into_iter().try_for_each(|Check { check, found, .. }| {
+                writeln!(f, "Namespace {}: check {check} failed: {found}", trial.namespace)
+            })?;
+            if let Some(finding) = &trial.finding {
+                writeln!(f, "Namespace {}: {finding}", trial.namespace)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Template)]
+#[template(path = "drill.html")]
+struct Page<'a> {
+    drill: &'a Evidence,
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn evidence() -> Evidence {
+        let crossing = |from: &str, to: &str| Crossing {
+            at: "2026-12-21T10:15:00Z".into(),
+            from: from.into(),
+            to: to.into(),
+            old_version: 1,
+            new_version: 2,
+            writes_paused_seconds: Some(0.03),
+            workers: vec![Worker { task_queue: "q".into(), first_task_seconds: 0.2 }],
+        };
+        let trial = Trial {
+            namespace: "<script>alert(1)</script>".into(),
+            home: "a".into(),
+            wave: 1,
+            checks: vec![Check { check: "workers of q".into(), passed: true, found: "2".into() }],
+            there: Some(crossing("a", "b")),
+            back: Some(crossing("b", "a")),
+            signals: Some(Signals { acknowledged: 90, lost: 0, doubled: 0 }),
+            compared: Some(Compared { runs: 7, different: 0 }),
+            finding: None,
+        };
+        Evidence {
+            id: "1".into(),
+            state: State::Passed,
+            began: "2026-12-21T10:15:00Z".into(),
+            ended: Some("2026-12-21T10:15:09Z".into()),
+            by: "op".into(),
+            approved_by: "lead".into(),
+            reason: "the quarter's drill".into(),
+            to: "b".into(),
+            forced: false,
+            finding: None,
+            namespaces: vec![trial],
+        }
+    }
+
+    #[test]
+    fn what_people_read() {
+        let text = evidence().to_string();
+        assert!(text.starts_with("Drill 1 passed: 1 namespace to b and back.\n"), "{text}");
+        assert!(text.contains("30 ms   200 ms      30 ms        200 ms           90       0     0        0"), "{text}");
+    }
+
+    #[test]
+    fn names_stay_text_on_the_page() {
+        let page = evidence().page();
+        assert!(!page.contains("<script>") && page.contains("alert(1)"), "{page}");
+        assert!(page.contains("allowed by lead"), "{page}");
+    }
+
+    #[test]
+    fn what_is_kept_can_be_read_again() {
+        let text = serde_json::to_string(&evidence()).unwrap();
+        let again: Evidence = serde_json::from_str(&text).unwrap();
+        assert_eq!(serde_json::to_string(&again).unwrap(), text);
+    }
+}

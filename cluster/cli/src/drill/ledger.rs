@@ -1,0 +1,162 @@
+//! A workflow of the drill that gets numbered signals while its namespace moves. Afterwards they are counted.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use proto::temporal::api::{
+    common::v1::{WorkflowExecution, WorkflowType},
+    history::v1::history_event::Attributes,
+    taskqueue::v1::TaskQueue,
+    workflowservice::v1::{
+        GetWorkflowExecutionHistoryRequest, SignalWorkflowExecutionRequest, StartWorkflowExecutionRequest,
+        TerminateWorkflowExecutionRequest,
+    },
+};
+use replicator_types::time::proto_duration;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use super::{
+    evidence::Signals,
+    sites::{Client, Sites},
+};
+
+/// The workflow. No worker has to know it.
+pub(super) struct Ledger<'a> {
+    sites: &'a Sites,
+    namespace: &'a str,
+    execution: WorkflowExecution,
+}
+
+impl<'a> Ledger<'a> {
+    /// Start the workflow.
+    pub(super) async fn begin(sites: &'a Sites, namespace: &'a str, drill: &str) -> Result<Self, Status> {
+        let workflow_id = format!("meridian-drill-{drill}");
+        let run_id = start(sites, namespace, &workflow_id, &workflow_id).await?;
+        Ok(Self { sites, namespace, execution: WorkflowExecution { workflow_id, run_id } })
+    }
+
+    /// Send signals until `stop`. Answers those that were acknowledged.
+    pub(super) async fn fill(&self, stop: &CancellationToken) -> BTreeSet<String> {
+        let mut acknowledged = BTreeSet::new();
+        for number in 0..MOST {
+            if stop.is_cancelled() {
+                break;
+            }
+            let name = number.to_string();
+            let signalled = self.sites.anywhere(PATIENCE, async |channel| {
+                let request = SignalWorkflowExecutionRequest {
+                    namespace: self.namespace.to_owned(),
+                    workflow_execution: Some(self.execution.clone()),
+                    signal_name: name.clone(),
+                    request_id: format!("{}-{name}", self.execution.workflow_id),
+                    identity: IDENTITY.to_owned(),
+                    ..SignalWorkflowExecutionRequest::default()
+                };
+                Client::new(channel).signal_workflow_execution(request).await
+            });
+            // One that nobody acknowledged may be lost.
+            if signalled.await.is_ok() {
+                acknowledged.insert(name);
+            }
+            sleep(SPACING).await;
+        }
+        acknowledged
+    }
+
+    /// Count what the workflow has of them, and end it.
+    pub(super) async fn close(self, acknowledged: &BTreeSet<String>) -> Result<Signals, Status> {
+        let until = Instant::now() + PATIENCE;
+        let signals = loop {
+            let found = self.read().await?;
+            let lost = acknowledged.iter().filter(|name| !found.contains_key(*name)).count();
+            let doubled = found.values().filter(|count| **count > 1).count();
+            // After a forced failover, what lost is applied again a moment later.
+            if lost == 0 || until < Instant::now() {
+                break Signals { acknowledged: acknowledged.len(), lost, doubled };
+            }
+            sleep(Duration::from_millis(250)).await;
+        };
+        end(self.sites, self.namespace, &self.execution).await;
+        Ok(signals)
+    }
+
+    /// How often the workflow has each signal.
+    async fn read(&self) -> Result<BTreeMap<String, usize>, Status> {
+        let mut found = BTreeMap::new();
+        let mut token = bytes::Bytes::new();
+        loop {
+            let page = self.sites.anywhere(PATIENCE, async |channel| {
+                let request = GetWorkflowExecutionHistoryRequest {
+                    namespace: self.namespace.to_owned(),
+                    execution: Some(self.execution.clone()),
+                    next_page_token: token.clone(),
+                    ..GetWorkflowExecutionHistoryRequest::default()
+                };
+                Ok(Client::new(channel).get_workflow_execution_history(request).await?.into_inner())
+            });
+            let page = page.await?;
+            for event in page.history.unwrap_or_default().events {
+                if let Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) = event.attributes {
+                    *found.entry(signal.signal_name).or_default() += 1;
+                }
+            }
+            if page.next_page_token.is_empty() {
+                return Ok(found);
+            }
+            token = page.next_page_token;
+        }
+    }
+}
+
+/// Start a workflow of the drill. Answers its run.
+pub(super) async fn start(sites: &Sites, namespace: &str, id: &str, queue: &str) -> Result<String, Status> {
+    sites
+        .anywhere(PATIENCE, async |channel| {
+            let request = StartWorkflowExecutionRequest {
+                namespace: namespace.to_owned(),
+                workflow_id: id.to_owned(),
+                workflow_type: Some(WorkflowType { name: "meridian-drill".to_owned() }),
+                task_queue: Some(TaskQueue { name: queue.to_owned(), ..TaskQueue::default() }),
+                // Nobody has to clean up after a drill whose end was not seen.
+                workflow_execution_timeout: Some(proto_duration(LONGEST)),
+                request_id: id.to_owned(),
+                identity: IDENTITY.to_owned(),
+                ..StartWorkflowExecutionRequest::default()
+            };
+            Ok(Client::new(channel).start_workflow_execution(request).await?.into_inner().run_id)
+        })
+        .await
+}
+
+/// End a workflow of the drill. If that does not work, its timeout does.
+pub(super) async fn end(sites: &Sites, namespace: &str, execution: &WorkflowExecution) {
+    let ended = sites.anywhere(PATIENCE, async |channel| {
+        let request = TerminateWorkflowExecutionRequest {
+            namespace: namespace.to_owned(),
+            workflow_execution: Some(execution.clone()),
+            reason: "the drill is over".to_owned(),
+            identity: IDENTITY.to_owned(),
+            ..TerminateWorkflowExecutionRequest::default()
+        };
+        Client::new(channel).terminate_workflow_execution(request).await
+    });
+    let _timeout_does = ended.await;
+}
+
+const IDENTITY: &str = "meridian drill";
+
+/// How long a call may take, whatever happens meanwhile.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Between two signals.
+const SPACING: Duration = Duration::from_millis(50);
+
+/// Signals at most: a history has its limits.
+const MOST: usize = 5_000;
+
+/// How long workflows of a drill live at most.
+const LONGEST: Duration = Duration::from_secs(6 * 3_600);

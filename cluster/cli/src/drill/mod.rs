@@ -1,0 +1,189 @@
+//! `meridian drill`: failovers that are practised, and the evidence that they leave.
+//!
+//! The command carries a drill out (`run`), and any cluster keeps what it says. A drill moves namespaces away and back
+//! (`trial`, `crossing`). Meanwhile it sends signals to a workflow of its own in each, and counts them afterwards (`ledger`).
+
+mod crossing;
+mod evidence;
+mod ledger;
+mod run;
+mod sites;
+mod trial;
+mod window;
+
+use std::{fmt, fs, path::PathBuf, time::Duration};
+
+use proto::meridian::drill::v1::{
+    AbortDrillRequest, Drill as Kept, GetDrillRequest, ListDrillsRequest, State as KeptState,
+    drill_service_client::DrillServiceClient,
+};
+use replicator_types::time::Timestamp;
+use serde::Serialize;
+
+use self::{evidence::Evidence, run::Run};
+use super::{Answer, Failed, Output, answer::write_note, connection::Address, table::Table, text::Text, time};
+
+/// The commands about drills.
+#[derive(Debug, clap::Subcommand)]
+pub enum Drill {
+    /// Move namespaces to another cluster and back, and keep evidence. Exits with 1 if a drill does not pass.
+    Run(Box<Run>),
+    /// End a drill that is under way. What has moved goes back.
+    Abort(One),
+    /// Show the latest drills.
+    List(List),
+    /// Show what a drill left.
+    Show(Show),
+}
+
+/// One drill.
+#[derive(Debug, clap::Args)]
+pub struct One {
+    /// Its id, as `meridian drill list` shows it.
+    id: String,
+    #[command(flatten)]
+    address: Address,
+}
+
+/// Where to ask.
+#[derive(Debug, clap::Args)]
+pub struct List {
+    #[command(flatten)]
+    address: Address,
+}
+
+/// What to show, and how.
+#[derive(Debug, clap::Args)]
+pub struct Show {
+    #[command(flatten)]
+    one: One,
+    /// Write a page that needs nothing else, for auditors.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+}
+
+impl Drill {
+    /// Do it.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`].
+    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        match self {
+            Self::Run(run) => run.run(output).await,
+            Self::Abort(one) => one.abort().await,
+            Self::List(list) => list.show(output).await,
+            Self::Show(show) => show.show(output).await,
+        }
+    }
+}
+
+impl One {
+    async fn kept(&self) -> Result<(Kept, Evidence), Failed> {
+        let mut client = DrillServiceClient::new(self.address.connect().await?);
+        let answer = client.get_drill(GetDrillRequest { id: self.id.clone() }).await;
+        let kept = answer.map_err(|status| self.address.failed("show the drill", &status))?.into_inner().drill;
+        let kept = kept.unwrap_or_default();
+        let evidence = serde_json::from_slice(&kept.evidence)
+            .map_err(|error| Failed(format!("another release wrote drill {}: {error}", self.id)))?;
+        Ok((kept, evidence))
+    }
+
+    async fn abort(&self) -> Result<(), Failed> {
+        let mut client = DrillServiceClient::new(self.address.connect().await?);
+        let answer = client.abort_drill(AbortDrillRequest { id: self.id.clone() }).await;
+        answer.map_err(|status| self.address.failed("abort the drill", &status))?;
+        let until = tokio::time::Instant::now() + LONGEST_ABORT;
+        loop {
+            let (kept, evidence) = self.kept().await?;
+            if kept.state() != KeptState::Running {
+                write_note(&format!("meridian: drill {} is over", self.id));
+                return Ok(());
+            }
+            let told = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
+            if system::wall_clock().since(told) > run::SILENCE {
+                write_note("meridian: whoever carried the drill out is gone; this command takes its place");
+                return run::clean_up(&self.address, evidence).await;
+            }
+            if until < tokio::time::Instant::now() {
+                return Err(Failed(format!("drill {} is still being aborted; `meridian drill show` tells", self.id)));
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    }
+}
+
+impl List {
+    async fn show(&self, output: Output) -> Result<(), Failed> {
+        let mut client = DrillServiceClient::new(self.address.connect().await?);
+        let answer = client.list_drills(ListDrillsRequest {}).await;
+        let drills = answer.map_err(|status| self.address.failed("list drills", &status))?.into_inner().drills;
+        let line = |drill: Kept| Line {
+            state: match drill.state() {
+                KeptState::Passed => "passed",
+                KeptState::Failed => "failed",
+                KeptState::Aborted => "aborted",
+                KeptState::Running | KeptState::Unspecified => "running",
+            },
+            began: time::moment(drill.began.as_ref().map(Timestamp::from).unwrap_or_default()),
+            namespaces: drill.namespaces.into_iter().map(Text::from).collect(),
+            finding: (!drill.finding.is_empty()).then(|| drill.finding.into()),
+            id: drill.id.into(),
+        };
+        Drills { drills: drills.into_iter().map(line).collect() }.write(output)
+    }
+}
+
+impl Show {
+    async fn show(&self, output: Output) -> Result<(), Failed> {
+        let (_, evidence) = self.one.kept().await?;
+        match &self.html {
+            None => evidence.write(output),
+            Some(file) => {
+                let failed = |error| Failed(format!("cannot write {}: {error}", file.display()));
+                fs::write(file, evidence.page()).map_err(failed)
+            }
+        }
+    }
+}
+
+/// What a drill left, as a page that needs nothing else.
+pub fn evidence_page(evidence: &[u8]) -> Result<String, serde_json::Error> {
+    serde_json::from_slice::<Evidence>(evidence).map(|evidence| evidence.page())
+}
+
+#[derive(Debug, Serialize)]
+struct Drills {
+    drills: Vec<Line>,
+}
+
+#[derive(Debug, Serialize)]
+struct Line {
+    id: Text,
+    state: &'static str,
+    began: String,
+    namespaces: Vec<Text>,
+    finding: Option<Text>,
+}
+
+impl fmt::Display for Drills {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.drills.is_empty() {
+            return writeln!(f, "There was no drill. `meridian drill run` begins one.");
+        }
+        let mut table = Table::new(&["DRILL", "BEGAN", "RESULT", "NAMESPACES", "FINDING"]);
+        for drill in &self.drills {
+            table.row([
+                drill.id.cell(),
+                drill.began.clone(),
+                drill.state.to_owned(),
+                Text::cells(&drill.namespaces, " "),
+                drill.finding.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string),
+            ]);
+        }
+        table.fmt(f)
+    }
+}
+
+/// How long whoever carries out a drill may take to abort it.
+const LONGEST_ABORT: Duration = Duration::from_secs(120);

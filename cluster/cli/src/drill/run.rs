@@ -1,0 +1,324 @@
+//! `meridian drill run`: carries drills out, one or many, and says how each stands.
+
+use std::{
+    env,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use proto::meridian::drill::v1::{
+    Drill as Kept, State as KeptState, TellDrillRequest, drill_service_client::DrillServiceClient,
+};
+use replicator_types::time::Timestamp;
+use system::{Signals, wall_clock};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use super::{
+    crossing::bring_home,
+    evidence::{Evidence, State, Trial},
+    sites::Sites,
+    window::Window,
+};
+use crate::{
+    Answer, Failed, Output,
+    answer::write_note,
+    connection::Address,
+    time::{self, moment, seconds},
+};
+
+/// What to practise, and when.
+#[derive(Debug, clap::Args)]
+pub struct Run {
+    /// The namespaces.
+    #[arg(required = true)]
+    namespaces: Vec<String>,
+    /// The cluster to which they move.
+    #[arg(long, value_name = "CLUSTER")]
+    pub(super) to: String,
+    /// Move them there without asking the cluster that is active. They always come back gracefully.
+    #[arg(long)]
+    pub(super) forced: bool,
+    /// Move them in so many groups, one after the other.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    waves: u16,
+    /// How long they stay there.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
+    pub(super) stay: Duration,
+    /// How long writes may wait at most.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
+    pub(super) max_pause: Duration,
+    /// A task queue whose workers have to take a task after each failover. May be repeated. They get a workflow of type
+    /// `meridian-drill`, which need not be known to them.
+    #[arg(long, value_name = "TASK-QUEUE")]
+    pub(super) workers: Vec<String>,
+    /// Begin a drill again and again, so long after the last one began.
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    every: Option<Duration>,
+    /// End after so many drills.
+    #[arg(long, requires = "every")]
+    times: Option<usize>,
+    /// Begin only then, in UTC: `02:00-04:00`, or `Sat,Sun/02:00-04:00`. Waits until it is time.
+    #[arg(long, value_name = "HOURS", value_parser = Window::parse)]
+    window: Option<Window>,
+    /// Why, for the evidence.
+    #[arg(long, default_value = "")]
+    reason: String,
+    /// Who allowed it, for the evidence. Default: whoever carries it out.
+    #[arg(long, value_name = "NAME")]
+    approved_by: Option<String>,
+    #[command(flatten)]
+    address: Address,
+}
+
+/// A drill that is under way.
+pub(super) struct Course<'a> {
+    pub(super) id: String,
+    pub(super) plan: &'a Run,
+    pub(super) sites: &'a Sites,
+    evidence: Mutex<Evidence>,
+}
+
+impl Run {
+    /// Carry out the drills.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`], also when one did not pass.
+    pub(super) async fn run(&self, output: Output) -> Result<(), Failed> {
+        let mut signals = Signals::listen();
+        let (mut drills, mut failed) = (0, 0);
+        loop {
+            if let Some(wait) =
+                self.window.as_ref().map(|window| window.opens_in(wall_clock())).filter(|wait| !wait.is_zero())
+            {
+                write_note(&format!("meridian: the next drill begins in {}", seconds(wait)));
+                tokio::select! {
+                    () = sleep(wait) => continue,
+                    () = signals.stop_requested() => break,
+                }
+            }
+            let began = Instant::now();
+            let evidence = match self.once(&mut signals).await {
+                Ok(evidence) => Some(evidence),
+                // The next one may begin.
+                Err(problem) if self.every.is_some() => {
+                    write_note(&format!("meridian: {problem}"));
+                    None
+                }
+                Err(problem) => return Err(problem),
+            };
+            evidence.iter().try_for_each(|evidence| evidence.write(output))?;
+            drills += 1;
+            failed += usize::from(evidence.as_ref().is_none_or(|evidence| evidence.state != State::Passed));
+            let Some(every) = self.every.filter(|_| self.times.is_none_or(|times| drills < times)) else { break };
+            // Whoever interrupts one wants no other.
+            if evidence.and_then(|evidence| evidence.finding).is_some_and(|finding| finding.as_str() == INTERRUPTED) {
+                break;
+            }
+            tokio::select! {
+                () = tokio::time::sleep_until(began + every) => {}
+                () = signals.stop_requested() => break,
+            }
+        }
+        match failed {
+            0 => Ok(()),
+            1 if drills == 1 => Err(Failed("the drill did not pass".into())),
+            failed => Err(Failed(format!("{failed} of {drills} drills did not pass"))),
+        }
+    }
+
+    async fn once(&self, signals: &mut Signals) -> Result<Evidence, Failed> {
+        let sites = Sites::reach(&self.address).await?;
+        let began = wall_clock();
+        let id = new_id(began);
+        let per_wave = self.namespaces.len().div_ceil(usize::from(self.waves)).max(1);
+        let mut trials = Vec::new();
+        for (place, namespace) in self.namespaces.iter().enumerate() {
+            let known = sites.describe(namespace).await;
+            let known = known.map_err(|status| self.address.failed("begin the drill", &status))?;
+            let replication = known.replication_config.unwrap_or_default();
+            let home = replication.active_cluster_name;
+            if !replication.clusters.iter().any(|cluster| cluster.cluster_name == self.to) || home == self.to {
+                let text =
+                    format!("namespace {namespace} is active in {home}; a drill needs it to be in {}, too", self.to);
+                return Err(Failed(text));
+            }
+            let wave = place / per_wave + 1;
+            trials.push(Trial { namespace: namespace.as_str().into(), home: home.into(), wave, ..Trial::default() });
+        }
+        let by = env::var("USER").or_else(|_| env::var("LOGNAME")).unwrap_or_else(|_| "unknown".to_owned());
+        let evidence = Evidence {
+            id: id.clone(),
+            state: State::Running,
+            began: moment(began),
+            ended: None,
+            approved_by: self.approved_by.clone().unwrap_or_else(|| by.clone()).into(),
+            by: by.into(),
+            reason: self.reason.as_str().into(),
+            to: self.to.as_str().into(),
+            forced: self.forced,
+            finding: None,
+            namespaces: trials,
+        };
+        let course = Course { id, plan: self, sites: &sites, evidence: Mutex::new(evidence) };
+        course.tell(began).await.map_err(|status| self.address.failed("begin the drill", &status))?;
+        write_note(&format!("meridian: drill {} has begun; `meridian drill abort {0}` ends it", course.id));
+        let ended = tokio::select! {
+            finding = course.carry_out_waves() => finding.map(|finding| (State::Failed, finding)),
+            () = course.until_aborted(began) => Some((State::Aborted, "an operator aborted it".to_owned())),
+            () = signals.stop_requested() => Some((State::Aborted, INTERRUPTED.to_owned())),
+        };
+        let (state, finding) = ended.map_or((State::Passed, None), |(state, finding)| (state, Some(finding)));
+        Ok(course.end(began, state, finding).await)
+    }
+}
+
+impl Course<'_> {
+    /// Read the evidence, or change it.
+    pub(super) fn noted<T>(&self, look: impl FnOnce(&mut Evidence) -> T) -> T {
+        look(&mut self.evidence.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn note_trial(&self, index: usize, note: impl FnOnce(&mut Trial)) {
+        self.noted(|evidence| note(&mut evidence.namespaces[index]));
+    }
+
+    /// One wave after the other, until one does not pass. Answers why.
+    async fn carry_out_waves(&self) -> Option<String> {
+        let waves = self.noted(|evidence| evidence.namespaces.iter().map(|trial| trial.wave).max().unwrap_or(0));
+        for wave in 1..=waves {
+            let of_wave = self.noted(|evidence| {
+                let all = evidence.namespaces.iter().enumerate().filter(|(_, trial)| trial.wave == wave);
+                all.map(|(index, _)| index).collect::<Vec<_>>()
+            });
+            join_all(of_wave.iter().map(|index| self.try_one(*index))).await;
+            let found = self.noted(|evidence| {
+                let mut all =
+                    evidence.namespaces.iter().filter_map(|trial| Some((&trial.namespace, trial.finding.as_ref()?)));
+                all.next().map(|(namespace, finding)| format!("namespace {}: {}", namespace.as_str(), finding.as_str()))
+            });
+            if found.is_some() {
+                return found;
+            }
+        }
+        None
+    }
+
+    /// Say again and again how it stands, until somebody wants it to be aborted.
+    async fn until_aborted(&self, began: Timestamp) {
+        loop {
+            sleep(TELL_EVERY).await;
+            // While clusters move, nobody may be there to hear it.
+            if matches!(self.tell(began).await, Ok(true)) {
+                return;
+            }
+        }
+    }
+
+    /// Bring home what is not there, and write down how it ended.
+    async fn end(&self, began: Timestamp, state: State, finding: Option<String>) -> Evidence {
+        let homes = self.noted(|evidence| {
+            let all = evidence.namespaces.iter();
+            all.map(|trial| (trial.namespace.as_str().to_owned(), trial.home.as_str().to_owned())).collect::<Vec<_>>()
+        });
+        let returns = homes.iter().map(|(namespace, home)| bring_home(self.sites, namespace, home));
+        let returns = join_all(returns).await;
+        let (mut state, mut finding) = (state, finding);
+        for (index, returned) in returns.into_iter().enumerate() {
+            match returned {
+                Ok(None) => {}
+                Ok(Some(crossing)) => self.note_trial(index, |trial| trial.back = Some(crossing)),
+                Err(why) => {
+                    let text = format!("namespace {}: {why}", homes[index].0);
+                    (state, finding) = (State::Failed, Some(text.clone()));
+                    self.note_trial(index, |trial| trial.finding = Some(text.into()));
+                }
+            }
+        }
+        self.noted(|evidence| {
+            (evidence.state, evidence.finding) = (state, finding.map(Into::into));
+            evidence.ended = Some(moment(wall_clock()));
+        });
+        if let Err(status) = self.tell(began).await {
+            write_note(&format!(
+                "meridian: no cluster keeps the evidence, which is printed here: {}",
+                status.message()
+            ));
+        }
+        self.noted(|evidence| evidence.clone())
+    }
+
+    /// Have a cluster write down how the drill stands. Answers whether it is to be aborted.
+    async fn tell(&self, began: Timestamp) -> Result<bool, Status> {
+        let drill = self.noted(|evidence| Kept {
+            id: evidence.id.clone(),
+            state: match evidence.state {
+                State::Running => KeptState::Running,
+                State::Passed => KeptState::Passed,
+                State::Failed => KeptState::Failed,
+                State::Aborted => KeptState::Aborted,
+            }
+            .into(),
+            began: Some(began.into()),
+            told: Some(wall_clock().into()),
+            namespaces: evidence.namespaces.iter().map(|trial| trial.namespace.as_str().to_owned()).collect(),
+            finding: evidence.finding.as_ref().map(|finding| finding.as_str().to_owned()).unwrap_or_default(),
+            is_to_abort: false,
+            evidence: serde_json::to_vec(evidence).expect("evidence is plain data").into(),
+        });
+        let told = self.sites.anywhere(TELL_PATIENCE, async |channel| {
+            let request = TellDrillRequest { drill: Some(drill.clone()) };
+            Ok(DrillServiceClient::new(channel).tell_drill(request).await?.into_inner().is_to_abort)
+        });
+        told.await
+    }
+}
+
+/// End a drill that nobody carries out any more.
+pub(super) async fn clean_up(address: &Address, evidence: Evidence) -> Result<(), Failed> {
+    let sites = Sites::reach(address).await?;
+    let plan = Run {
+        namespaces: Vec::new(),
+        to: evidence.to.as_str().to_owned(),
+        forced: evidence.forced,
+        waves: 1,
+        stay: Duration::ZERO,
+        max_pause: Duration::ZERO,
+        workers: Vec::new(),
+        every: None,
+        times: None,
+        window: None,
+        reason: String::new(),
+        approved_by: None,
+        address: address.clone(),
+    };
+    let began =
+        evidence.began.parse::<prost_types::Timestamp>().map(|began| Timestamp::from(&began)).unwrap_or_default();
+    let course = Course { id: evidence.id.clone(), plan: &plan, sites: &sites, evidence: Mutex::new(evidence) };
+    let finding = "whoever carried it out was gone, and an operator aborted it".to_owned();
+    let ended = course.end(began, State::Aborted, Some(finding)).await;
+    match ended.state {
+        State::Aborted => Ok(()),
+        _ => Err(Failed(ended.finding.map(|finding| finding.to_string()).unwrap_or_default())),
+    }
+}
+
+/// An id that sorts by time, and that no other drill has.
+fn new_id(began: Timestamp) -> String {
+    let digits: String = moment(began).chars().filter(char::is_ascii_digit).collect();
+    let (day, time) = digits.split_at(8.min(digits.len()));
+    format!("{day}-{time}-{:03}", began.0.div_euclid(1_000_000).rem_euclid(1_000))
+}
+
+const INTERRUPTED: &str = "it was interrupted";
+
+/// How often clusters hear how a drill stands.
+const TELL_EVERY: Duration = Duration::from_secs(1);
+
+/// For how long that is tried.
+const TELL_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Whoever carries out a drill and says nothing for so long is gone.
+pub(super) const SILENCE: Duration = Duration::from_secs(10);

@@ -1,0 +1,278 @@
+//! Before somebody pushes the button: what moving a namespace at once would lose, and what stands in the way of losing
+//! nothing.
+
+use std::{fmt, time::Duration};
+
+use proto::meridian::{
+    failover::v1::{self as wire, PlanFailoverRequest, failover_service_client::FailoverServiceClient},
+    status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
+};
+use serde::Serialize;
+use tonic::Status;
+
+use super::Failover;
+use crate::{connection::Connection, table::Table, text::Text, time::seconds};
+
+/// What was found.
+#[derive(Debug, Serialize)]
+pub(super) struct Plan {
+    namespace: Text,
+    from: Text,
+    to: Text,
+    failover_version: i64,
+    /// Whether a graceful failover would lose nothing and begin at once.
+    pub(super) safe: bool,
+    /// What a forced one would lose if the active cluster never came back.
+    pub(super) would_lose: Exposure,
+    /// What stands in the way of losing nothing.
+    blockers: Vec<Text>,
+    /// Shards that are behind, or not connected.
+    shards: Vec<Shard>,
+    /// Set when the active cluster does not answer: what a forced failover would lose is not known then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) outage: Option<Outage>,
+}
+
+/// What the new side has heard of an active cluster that does not answer.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct Outage {
+    /// How long ago it last heard it; nothing: not since it was started.
+    last_heard_seconds: Option<f64>,
+    /// When the newest of what it was told was written; nothing: it was told nothing since it was started.
+    newest_write: Option<String>,
+}
+
+/// What the new side does not have.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub(super) struct Exposure {
+    pub(super) events: i64,
+    workflows: i64,
+    bytes: i64,
+    /// Age of the oldest of it.
+    seconds: f64,
+    /// There is more than was counted.
+    at_least: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Shard {
+    shard: u32,
+    connected: bool,
+    acknowledged_task_id: i64,
+    next_task_id: i64,
+    #[serde(flatten)]
+    exposure: Exposure,
+}
+
+impl Failover {
+    /// Ask what would be lost.
+    pub(super) async fn ask_plan(&self, channel: Connection, to: &str) -> Result<Plan, Status> {
+        let request = PlanFailoverRequest { namespace: self.namespace.clone(), to_cluster: to.to_owned() };
+        let plan = FailoverServiceClient::new(channel).plan_failover(request).await?;
+        Ok(Plan::of(plan.into_inner()))
+    }
+
+    /// Why not even a forced failover would do: another namespace has the name there.
+    pub(super) async fn collision(&self, channel: Connection, to: &str) -> Option<String> {
+        let status = StatusServiceClient::new(channel).get_replication_status(GetReplicationStatusRequest {}).await;
+        let mut found = status.ok()?.into_inner().collisions.into_iter();
+        found.find(|found| found.namespace == self.namespace && found.other_cluster_name == to).map(|found| found.text)
+    }
+}
+
+impl Plan {
+    fn of(plan: wire::FailoverPlan) -> Self {
+        let shards = plan.shards.into_iter().map(|shard| Shard {
+            shard: shard.shard,
+            connected: shard.connected,
+            acknowledged_task_id: shard.acknowledged_task_id,
+            next_task_id: shard.next_task_id,
+            exposure: Exposure::of(shard.exposure),
+        });
+        Self {
+            namespace: plan.namespace.into(),
+            from: plan.from_cluster.into(),
+            to: plan.to_cluster.into(),
+            failover_version: plan.failover_version,
+            safe: plan.blockers.is_empty(),
+            would_lose: Exposure::of(plan.exposure),
+            blockers: plan.blockers.into_iter().map(Text::from).collect(),
+            outage: plan.outage.map(|outage| Outage {
+                last_heard_seconds: outage
+                    .last_heard
+                    .map(|ago| replicator_types::time::duration(Some(&ago)).as_secs_f64()),
+                newest_write: outage.newest_write.map(|written| written.to_string()),
+            }),
+            shards: shards.filter(|shard| !shard.connected || shard.exposure.is_any()).collect(),
+        }
+    }
+}
+
+impl Plan {
+    /// What a forced failover would lose, in a sentence.
+    pub(super) fn loss(&self) -> String {
+        let Self { from, to, would_lose, .. } = self;
+        let Some(outage) = &self.outage else { return format!("{to} would lack {would_lose}") };
+        let heard = match outage.last_heard_seconds {
+            Some(ago) => {
+                format!("last heard {from} {} ago", seconds(Duration::try_from_secs_f64(ago).unwrap_or_default()))
+            }
+            None => format!("has not heard {from} since it was started"),
+        };
+        let newest = match &outage.newest_write {
+            Some(written) => format!(", and the newest write that it was told of is from {written}"),
+            None => String::new(),
+        };
+        format!(
+            "what {to} would lack is not known, since {from} does not answer. {to} {heard}{newest}. It lacks what {from} wrote \
+             later, and what {from} had not told by then"
+        )
+    }
+}
+
+impl Exposure {
+    fn of(exposure: Option<wire::Exposure>) -> Self {
+        let exposure = exposure.unwrap_or_default();
+        Self {
+            events: exposure.events,
+            workflows: exposure.workflows,
+            bytes: exposure.bytes,
+            seconds: replicator_types::time::duration(exposure.age.as_ref()).as_secs_f64(),
+            at_least: exposure.at_least,
+        }
+    }
+
+    /// Whether there is anything.
+    pub(super) fn is_any(&self) -> bool {
+        self.events > 0 || self.bytes > 0 || self.at_least
+    }
+}
+
+impl fmt::Display for Exposure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { events, workflows, bytes, seconds: age, at_least } = self;
+        if !self.is_any() {
+            return f.write_str("nothing");
+        }
+        let more = if *at_least { "at least " } else { "" };
+        let age = seconds(Duration::try_from_secs_f64(*age).unwrap_or_default());
+        write!(f, "{more}{events} events of {workflows} workflows, {bytes} bytes, the oldest {age} old")
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { namespace, from, to, failover_version, blockers, .. } = self;
+        writeln!(f, "Namespace {namespace} from {from} to {to}, at failover version {failover_version}.\n")?;
+        match blockers.as_slice() {
+            [] => writeln!(f, "Graceful: safe. Nothing stands in the way, and nothing would be lost.")?,
+            blockers => {
+                writeln!(f, "Graceful: not now.")?;
+                blockers.iter().try_for_each(|blocker| writeln!(f, "  - {blocker}"))?;
+            }
+        }
+        writeln!(f, "Forced, without {from}: {}.", self.loss())?;
+        if self.shards.is_empty() {
+            return Ok(());
+        }
+        let header = ["SHARD", "STREAM", "ACKNOWLEDGED", "NEXT", "EVENTS", "WORKFLOWS", "BYTES", "OLDEST"];
+        let mut table = Table::new(&header);
+        for shard in &self.shards {
+            let exposure = &shard.exposure;
+            let more = if exposure.at_least { "+" } else { "" };
+            table.row([
+                shard.shard.to_string(),
+                if shard.connected { "up" } else { "down" }.to_owned(),
+                shard.acknowledged_task_id.to_string(),
+                shard.next_task_id.to_string(),
+                format!("{}{more}", exposure.events),
+                format!("{}{more}", exposure.workflows),
+                format!("{}{more}", exposure.bytes),
+                seconds(Duration::try_from_secs_f64(exposure.seconds).unwrap_or_default()),
+            ]);
+        }
+        write!(f, "\n{table}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Answer, Output};
+
+    fn exposure(events: i64) -> Option<wire::Exposure> {
+        let age = Some(prost_types::Duration { seconds: 0, nanos: 250_000_000 * i32::from(events > 0) });
+        Some(wire::Exposure { events, workflows: events.min(2), bytes: 100 * events, age, at_least: false })
+    }
+
+    fn plan(blockers: &[&str], events: i64) -> Plan {
+        let shard = |shard, events| wire::ShardExposure {
+            shard,
+            connected: blockers.is_empty(),
+            acknowledged_task_id: 7,
+            next_task_id: 9,
+            exposure: exposure(events),
+        };
+        Plan::of(wire::FailoverPlan {
+            namespace: "orders".into(),
+            from_cluster: "a".into(),
+            to_cluster: "b".into(),
+            failover_version: 1,
+            exposure: exposure(events),
+            shards: vec![shard(1, 0), shard(2, events)],
+            blockers: blockers.iter().map(ToString::to_string).collect(),
+            outage: None,
+        })
+    }
+
+    #[test]
+    fn an_active_cluster_that_does_not_answer() {
+        let check = |last_heard: Option<i64>, newest_write: Option<i64>, expected: &str| {
+            let last_heard = last_heard.map(|seconds| prost_types::Duration { seconds, nanos: 0 });
+            let newest_write = newest_write.map(|seconds| prost_types::Timestamp { seconds, nanos: 0 });
+            let plan = Plan::of(wire::FailoverPlan {
+                from_cluster: "a".into(),
+                to_cluster: "b".into(),
+                blockers: vec!["cluster a does not answer".into()],
+                outage: Some(wire::Outage { last_heard, newest_write }),
+                ..wire::FailoverPlan::default()
+            });
+            assert!(!plan.safe);
+            let text = plan.render(Output::Text);
+            assert!(text.contains(expected), "{text}");
+        };
+        let heard = "b last heard a 42.0 s ago, and the newest write that it was told of is from 2023-11-14T22:13:20Z.";
+        check(Some(42), Some(1_700_000_000), heard);
+        check(None, None, "b has not heard a since it was started.");
+    }
+
+    #[test]
+    fn text() {
+        let expected = "\
+Namespace orders from a to b, at failover version 1.
+
+Graceful: safe. Nothing stands in the way, and nothing would be lost.
+Forced, without a: b would lack nothing.
+";
+        assert_eq!(plan(&[], 0).render(Output::Text), expected);
+        let expected = "\
+Namespace orders from a to b, at failover version 1.
+
+Graceful: not now.
+  - b is not connected
+Forced, without a: b would lack 3 events of 2 workflows, 300 bytes, the oldest 250 ms old.
+
+SHARD  STREAM  ACKNOWLEDGED  NEXT  EVENTS  WORKFLOWS  BYTES  OLDEST
+1      down    7             9     0       0          0      0 ms
+2      down    7             9     3       2          300    250 ms
+";
+        assert_eq!(plan(&["b is not connected"], 3).render(Output::Text), expected);
+    }
+
+    #[test]
+    fn json() {
+        let value: serde_json::Value = serde_json::from_str(&plan(&[], 3).render(Output::Json)).unwrap();
+        assert_eq!((&value["safe"], &value["would_lose"]["events"]), (&true.into(), &3.into()));
+        assert_eq!(value["shards"][0]["shard"], 2, "only what is behind");
+    }
+}

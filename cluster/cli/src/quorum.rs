@@ -1,0 +1,322 @@
+//! `meridian quorum`: who belongs to it, whether it decides, and what it decided.
+
+use std::{fmt, time::Duration};
+
+use proto::meridian::quorum::v1::{
+    AddMemberRequest, Deed, GetQuorumRequest, GetQuorumResponse, Kind, RemoveMemberRequest, SetPausedRequest,
+    quorum_service_client::QuorumServiceClient,
+};
+use replicator_types::time::{Timestamp, duration};
+use serde::Serialize;
+
+use super::{
+    Answer, Failed, Output,
+    answer::write_note,
+    connection::{Address, Connection},
+    table::Table,
+    text::Text,
+    time::seconds,
+};
+
+/// The commands about the quorum.
+#[derive(Debug, clap::Subcommand)]
+pub enum Members {
+    /// Show its members, and whether it can decide.
+    Status(At),
+    /// Take in a connected cluster or a witness. The first one founds the quorum, together with the cluster that is asked.
+    Add(Add),
+    /// Let a member go.
+    Remove(Remove),
+    /// Let nothing move by itself, for maintenance. No cluster needs a majority then to answer.
+    Pause(Pause),
+    /// Let namespaces move by themselves again.
+    Resume(Pause),
+    /// Show what was decided.
+    Journal(At),
+}
+
+/// Which cluster is asked.
+#[derive(Debug, clap::Args)]
+pub struct At {
+    #[command(flatten)]
+    address: Address,
+}
+
+/// Who joins.
+#[derive(Debug, clap::Args)]
+pub struct Add {
+    /// A connected cluster.
+    #[arg(required_unless_present = "witness", conflicts_with = "witness")]
+    cluster: Option<String>,
+    /// Where a witness is.
+    #[arg(long, value_name = "HOST:PORT")]
+    witness: Option<String>,
+    #[command(flatten)]
+    address: Address,
+}
+
+/// Who leaves.
+#[derive(Debug, clap::Args)]
+pub struct Remove {
+    /// The member.
+    name: String,
+    #[command(flatten)]
+    address: Address,
+}
+
+/// What is paused.
+#[derive(Debug, clap::Args)]
+pub struct Pause {
+    /// Only this namespace.
+    #[arg(short, long)]
+    namespace: Option<String>,
+    /// Why, for the journal.
+    #[arg(long, default_value = "")]
+    reason: String,
+    #[command(flatten)]
+    address: Address,
+}
+
+impl Members {
+    /// Do what was asked.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`].
+    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        match self {
+            Self::Status(at) => Group::of(ask(&at.address, "show the quorum").await?).write(output),
+            Self::Journal(at) => Journal::of(ask(&at.address, "show the journal").await?).write(output),
+            Self::Add(add) => {
+                let doing = "add the member";
+                let (cluster, address) =
+                    (add.cluster.clone().unwrap_or_default(), add.witness.clone().unwrap_or_default());
+                let request = AddMemberRequest { cluster, address };
+                let added = client(&add.address).await?.add_member(request).await;
+                let added = added.map_err(|status| add.address.failed(doing, &status))?.into_inner();
+                let name = Text::from(added.member.unwrap_or_default().name);
+                write_note(&format!("meridian: {name} is a member of the quorum"));
+                Group::of(ask(&add.address, "show the quorum").await?).write(output)
+            }
+            Self::Remove(remove) => {
+                let request = RemoveMemberRequest { name: remove.name.clone() };
+                let removed = client(&remove.address).await?.remove_member(request).await;
+                removed.map_err(|status| remove.address.failed("remove the member", &status))?;
+                Group::of(ask(&remove.address, "show the quorum").await?).write(output)
+            }
+            Self::Pause(pause) => pause.set(true, output).await,
+            Self::Resume(pause) => pause.set(false, output).await,
+        }
+    }
+}
+
+impl Pause {
+    async fn set(&self, is_paused: bool, output: Output) -> Result<(), Failed> {
+        let namespace = self.namespace.clone().unwrap_or_default();
+        let request = SetPausedRequest { namespace, is_paused, reason: self.reason.clone() };
+        let set = client(&self.address).await?.set_paused(request).await;
+        let doing = if is_paused { "pause" } else { "resume" };
+        set.map_err(|status| self.address.failed(doing, &status))?;
+        Group::of(ask(&self.address, "show the quorum").await?).write(output)
+    }
+}
+
+async fn client(address: &Address) -> Result<QuorumServiceClient<Connection>, Failed> {
+    Ok(QuorumServiceClient::new(address.connect().await?))
+}
+
+/// What a cluster knows of the quorum.
+pub(super) async fn ask(address: &Address, doing: &str) -> Result<GetQuorumResponse, Failed> {
+    let answer = client(address).await?.get_quorum(GetQuorumRequest {}).await;
+    Ok(answer.map_err(|status| address.failed(doing, &status))?.into_inner())
+}
+
+/// The quorum as one cluster sees it.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Group {
+    members: Vec<Member>,
+    /// Nothing: none, and nothing can be decided.
+    leader: Option<Text>,
+    paused: bool,
+    /// How long the cluster that was asked may answer for what it has; nothing: it may not.
+    lease_seconds: Option<f64>,
+    /// How many members may be lost before nothing can be decided.
+    spare: usize,
+    findings: Vec<Text>,
+}
+
+#[derive(Debug, Serialize)]
+struct Member {
+    name: Text,
+    address: Text,
+    witness: bool,
+    votes: bool,
+    last_heard_seconds: Option<f64>,
+    trouble: Option<Text>,
+}
+
+impl Group {
+    pub(super) fn of(answer: GetQuorumResponse) -> Self {
+        let decisions = answer.decisions.unwrap_or_default();
+        let members = answer.members.into_iter().map(|status| {
+            let member = decisions.members.iter().find(|member| member.name == status.name);
+            let heard = status.heard.as_ref().map(|heard| duration(Some(heard)).as_secs_f64());
+            Member {
+                name: status.name.clone().into(),
+                address: member.map(|member| member.address.clone()).unwrap_or_default().into(),
+                witness: member.is_some_and(|member| member.is_witness),
+                votes: status.is_voter,
+                last_heard_seconds: heard,
+                trouble: (!status.trouble.is_empty()).then(|| status.trouble.into()),
+            }
+        });
+        let members: Vec<_> = members.collect();
+        let is_there = |member: &&Member| member.last_heard_seconds.is_some_and(|ago| ago < HEARD);
+        let voters = members.iter().filter(|member| member.votes);
+        let (present, needed) = (voters.clone().filter(is_there).count(), voters.count() / 2 + 1);
+        Self {
+            leader: (!answer.leader.is_empty()).then(|| answer.leader.into()),
+            paused: decisions.is_paused,
+            lease_seconds: answer.lease.as_ref().map(|lease| duration(Some(lease)).as_secs_f64()),
+            spare: present.saturating_sub(needed),
+            findings: answer.findings.into_iter().map(Text::from).collect(),
+            members,
+        }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    /// Whether it can decide, and what it could bear.
+    pub(super) fn strength(&self) -> String {
+        let more = match (&self.leader, self.spare) {
+            (None, _) => "no majority, so nothing can be decided.".to_owned(),
+            (Some(leader), 0) => format!("{leader} leads. If one more member is lost, nothing can be decided."),
+            (Some(leader), spare) => format!("{leader} leads. {spare} more can be lost."),
+        };
+        if self.paused { format!("{more}\nPaused: nothing moves by itself.\n") } else { more + "\n" }
+    }
+}
+
+impl fmt::Display for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.members.is_empty() {
+            return writeln!(f, "There is no quorum. `meridian quorum add` makes one.");
+        }
+        let mut table = Table::new(&["MEMBER", "KIND", "ADDRESS", "LAST HEARD", "TROUBLE"]);
+        for member in &self.members {
+            let kind = match (member.witness, member.votes) {
+                (_, false) => "joining",
+                (true, true) => "witness",
+                (false, true) => "cluster",
+            };
+            let heard = member.last_heard_seconds.map(|ago| Duration::try_from_secs_f64(ago).unwrap_or_default());
+            table.row([
+                member.name.cell(),
+                kind.to_owned(),
+                member.address.cell(),
+                heard.map_or_else(|| "never".to_owned(), |ago| format!("{} ago", seconds(ago))),
+                member.trouble.as_ref().map_or_else(|| "-".to_owned(), Text::cell),
+            ]);
+        }
+        write!(f, "{table}\n{}", self.strength())?;
+        self.findings.iter().try_for_each(|finding| writeln!(f, "Finding: {finding}"))
+    }
+}
+
+/// What was decided, oldest first.
+#[derive(Debug, Serialize)]
+pub struct Journal {
+    /// The entries.
+    pub deeds: Vec<Entry>,
+}
+
+/// One decision of the quorum.
+#[derive(Debug, Serialize)]
+pub struct Entry {
+    index: u64,
+    /// Seconds since the epoch.
+    at: i64,
+    /// When, for people.
+    pub time: String,
+    deed: &'static str,
+    /// The namespace or member; empty: all.
+    what: Text,
+    from: Option<Text>,
+    to: Option<Text>,
+    failover_version: Option<i64>,
+    /// Who asked for it.
+    pub who: Text,
+    /// The reason that was given.
+    pub why: Text,
+}
+
+impl Entry {
+    /// The namespace or member that it is about.
+    pub fn subject(&self) -> String {
+        if self.what.as_str().is_empty() { "everything".to_owned() } else { self.what.cell() }
+    }
+
+    /// What happened to that.
+    pub fn sentence(&self) -> String {
+        let way = match (&self.from, &self.to) {
+            (Some(from), Some(to)) => format!(" from {} to {}", from.cell(), to.cell()),
+            (None, Some(by)) if self.deed == CONFIRMED => format!(" by {}", by.cell()),
+            (None, Some(to)) => format!(" to {}", to.cell()),
+            _ => String::new(),
+        };
+        format!("{}{way}", self.deed)
+    }
+}
+
+impl Journal {
+    /// The journal in a description of the quorum.
+    pub fn of(answer: GetQuorumResponse) -> Self {
+        let entry = |deed: Deed| {
+            let given = |text: &String| (!text.is_empty()).then(|| Text::from(text.as_str()));
+            let name = match deed.kind() {
+                Kind::Moved => "moved",
+                Kind::Policy => "got a policy",
+                Kind::Paused => "paused",
+                Kind::Resumed => "resumed",
+                Kind::Joined => "joined",
+                Kind::Left => "left",
+                Kind::Advised => "should move",
+                Kind::Confirmed => CONFIRMED,
+                Kind::Alone => "is confirmed by no other cluster",
+                Kind::Unspecified => "unknown",
+            };
+            let at = deed.at.map(|at| Timestamp::from(&at)).unwrap_or_default();
+            Entry {
+                index: deed.index,
+                at: at.seconds(),
+                time: super::time::moment(at),
+                deed: name,
+                from: given(&deed.from),
+                to: given(&deed.to),
+                failover_version: (deed.failover_version != 0).then_some(deed.failover_version),
+                what: deed.what.into(),
+                who: deed.who.into(),
+                why: deed.why.into(),
+            }
+        };
+        Self { deeds: answer.decisions.unwrap_or_default().journal.into_iter().map(entry).collect() }
+    }
+}
+
+impl fmt::Display for Journal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut table = Table::new(&["TIME", "WHAT", "DEED", "BY", "WHY"]);
+        for deed in &self.deeds {
+            table.row([deed.time.clone(), deed.subject(), deed.sentence(), deed.who.cell(), deed.why.to_string()]);
+        }
+        table.fmt(f)
+    }
+}
+
+/// What is said of a namespace whose writes another cluster has, too.
+const CONFIRMED: &str = "is confirmed";
+
+/// A member that was heard within so many seconds is there.
+const HEARD: f64 = 2.0;

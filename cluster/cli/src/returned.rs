@@ -1,0 +1,426 @@
+//! `meridian replication returned`: open runs that may have been over already, and came back.
+
+use std::{fmt, time::Duration};
+
+use futures_util::{StreamExt, stream};
+use proto::temporal::api::{
+    common::v1::WorkflowExecution,
+    workflow::v1::WorkflowExecutionInfo,
+    workflowservice::v1::{
+        DescribeNamespaceRequest, GetWorkflowExecutionHistoryRequest, ListWorkflowExecutionsRequest,
+        TerminateWorkflowExecutionRequest, workflow_service_client::WorkflowServiceClient,
+    },
+};
+use replicator_types::{
+    io::active_cluster_in,
+    time::{Timestamp, duration},
+};
+use serde::Serialize;
+use system::wall_clock;
+use tonic::{Code, Response, Status};
+
+use super::{
+    Answer, Failed, Output,
+    answer::{ask, write_all},
+    connection::{Address, Connection},
+    standstill::{Reading, Standstill},
+    table::Table,
+    text::Text,
+    time,
+};
+
+/// Find open runs that may have been over already, and close them if that is wanted.
+///
+/// Earlier releases forgot which runs they had removed, so a cluster that had been away could bring an old open copy back.
+/// In such a run nothing happened for longer than runs are kept, although something was due. A healthy run looks the same
+/// after a long outage without a failover, after a long time without workers, or when an activity takes that long: judge
+/// each run before you close it.
+#[derive(Debug, clap::Args)]
+pub struct Returned {
+    /// The namespace.
+    namespace: String,
+    /// For how long nothing happened. Default: as long as the namespace keeps runs that are over.
+    #[arg(long, value_name = "TIME", value_parser = parse)]
+    gap: Option<Duration>,
+    /// Look at this workflow alone.
+    #[arg(short, long, value_name = "ID")]
+    workflow_id: Option<String>,
+    /// Terminate the runs that are found. Shows them before, and asks.
+    #[arg(long)]
+    close: bool,
+    /// Do not ask.
+    #[arg(long, requires = "close")]
+    yes: bool,
+    #[command(flatten)]
+    address: Address,
+}
+
+/// What was found.
+#[derive(Debug, Serialize)]
+pub(crate) struct Found {
+    namespace: Text,
+    gap_seconds: f64,
+    runs: Vec<Run>,
+}
+
+#[derive(Debug, Serialize)]
+struct Run {
+    workflow_id: Text,
+    run_id: Text,
+    started: String,
+    stood_still_from: String,
+    /// Nothing if it still does.
+    stood_still_until: Option<String>,
+    /// What was due meanwhile.
+    owed: Text,
+    /// Whether it was terminated now.
+    closed: bool,
+}
+
+type Client = WorkflowServiceClient<Connection>;
+
+impl Returned {
+    /// Do it.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`].
+    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        let name = &self.namespace;
+        if self.close && !self.yes && output == Output::Json {
+            return Err(Failed(format!("nobody is asked with --output json: say --yes to close runs of {name}")));
+        }
+        // A page of history may be large.
+        let client = Client::new(self.address.connect().await?).max_decoding_message_size(usize::MAX);
+        let mut found = self.look(&client).await?;
+        let is_closing = self.close && !found.runs.is_empty();
+        if output == Output::Text || !is_closing {
+            found.write(output)?;
+        }
+        if !is_closing {
+            return Ok(());
+        }
+        let count = found.runs.len();
+        if !self.yes && !ask(&format!("Close {count} of namespace {name}?", count = runs(count))) {
+            return Err(Failed("no run was closed (--yes does not ask)".to_owned()));
+        }
+        self.close(&client, &mut found.runs).await?;
+        match output {
+            Output::Text => write_all(&told(closed(&found.runs), count)),
+            Output::Json => found.write(output),
+        }
+    }
+
+    async fn look(&self, client: &Client) -> Result<Found, Failed> {
+        let doing = format!("look at the runs of namespace {}", self.namespace);
+        let gap = match self.gap {
+            Some(gap) => gap,
+            None => self.retention(client.clone(), &doing).await?,
+        };
+        let now = wall_clock();
+        let mut request = ListWorkflowExecutionsRequest {
+            namespace: self.namespace.clone(),
+            query: self.query(now - gap),
+            page_size: PAGE,
+            ..Default::default()
+        };
+        let mut runs = Vec::new();
+        loop {
+            let page = patiently(async || client.clone().list_workflow_executions(request.clone()).await).await;
+            let page = page.map_err(|status| self.address.failed(&doing, &status))?;
+            let looks = page.executions.into_iter().map(|run| self.look_at(client.clone(), run, gap, now));
+            let mut looks = stream::iter(looks).buffered(AT_ONCE);
+            while let Some(run) = looks.next().await {
+                runs.extend(run.map_err(|status| self.address.failed(&doing, &status))?);
+            }
+            request.next_page_token = page.next_page_token;
+            if request.next_page_token.is_empty() {
+                break;
+            }
+        }
+        Ok(Found { namespace: self.namespace.as_str().into(), gap_seconds: gap.as_secs_f64(), runs })
+    }
+
+    /// For how long the namespace keeps runs that are over.
+    async fn retention(&self, mut client: Client, doing: &str) -> Result<Duration, Failed> {
+        let request = DescribeNamespaceRequest { namespace: self.namespace.clone(), ..Default::default() };
+        let described = client.describe_namespace(request).await;
+        let described = described.map_err(|status| self.address.failed(doing, &status))?.into_inner();
+        let retention = described.config.and_then(|config| config.workflow_execution_retention_ttl);
+        let retention = Some(duration(retention.as_ref())).filter(|retention| !retention.is_zero());
+        retention
+            .ok_or_else(|| Failed(format!("cannot {doing}: the server does not say how long it keeps them; say --gap")))
+    }
+
+    /// Open runs that are old enough.
+    fn query(&self, before: Timestamp) -> String {
+        let before = prost_types::Timestamp::from(before);
+        let query = format!("ExecutionStatus = 'Running' AND StartTime < '{before}'");
+        match &self.workflow_id {
+            Some(id) => format!("{query} AND WorkflowId = '{}'", id.replace('\\', r"\\").replace('\'', "''")),
+            None => query,
+        }
+    }
+
+    /// Read the history of a run. Nothing if it did not stand still, or is over or gone by now.
+    async fn look_at(
+        &self,
+        client: Client,
+        run: WorkflowExecutionInfo,
+        gap: Duration,
+        now: Timestamp,
+    ) -> Result<Option<Run>, Status> {
+        let mut request = GetWorkflowExecutionHistoryRequest {
+            namespace: self.namespace.clone(),
+            execution: run.execution.clone(),
+            ..Default::default()
+        };
+        let mut reading = Reading::new(gap);
+        loop {
+            let page = patiently(async || client.clone().get_workflow_execution_history(request.clone()).await).await;
+            let page = match page {
+                Err(status) if status.code() == Code::NotFound => return Ok(None),
+                page => page?,
+            };
+            page.history.iter().flat_map(|history| &history.events).for_each(|event| reading.read(event));
+            request.next_page_token = page.next_page_token;
+            if request.next_page_token.is_empty() {
+                return Ok(reading.longest(now).map(|standstill| Run::new(run, standstill, now)));
+            }
+        }
+    }
+
+    /// Terminate the runs. The server passes that on to the cluster where the namespace is active, or refuses it.
+    async fn close(&self, client: &Client, runs: &mut [Run]) -> Result<(), Failed> {
+        for index in 0..runs.len() {
+            let run = &runs[index];
+            let execution = WorkflowExecution {
+                workflow_id: run.workflow_id.as_str().to_owned(),
+                run_id: run.run_id.as_str().to_owned(),
+            };
+            let request = TerminateWorkflowExecutionRequest {
+                namespace: self.namespace.clone(),
+                workflow_execution: Some(execution),
+                reason: REASON.to_owned(),
+                identity: "meridian".to_owned(),
+                ..Default::default()
+            };
+            match patiently(async || client.clone().terminate_workflow_execution(request.clone()).await).await {
+                Ok(_) => runs[index].closed = true,
+                // It ended by itself meanwhile.
+                Err(status) if status.code() == Code::NotFound => {}
+                Err(status) => {
+                    let (failed, closed) = (self.unclosed(&status), closed(runs));
+                    return Err(Failed(format!("{failed} ({closed} of {} closed)", self::runs(runs.len()))));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Why runs cannot be closed.
+    fn unclosed(&self, status: &Status) -> Failed {
+        let (name, address) = (&self.namespace, &self.address.address);
+        match active_cluster_in(status.code().into(), status.details()) {
+            Some(active) => Failed(format!(
+                "namespace {name} is active in cluster {active}, and {address} does not pass calls on: ask cluster \
+                 {active} itself (--address)"
+            )),
+            None => self.address.failed(&format!("close runs of namespace {name}"), status),
+        }
+    }
+}
+
+impl Run {
+    fn new(run: WorkflowExecutionInfo, standstill: Standstill, now: Timestamp) -> Self {
+        let WorkflowExecution { workflow_id, run_id } = run.execution.unwrap_or_default();
+        let Standstill { from, until, owed } = standstill;
+        Self {
+            workflow_id: workflow_id.into(),
+            run_id: run_id.into(),
+            started: run.start_time.map(|time| shown(time.into())).unwrap_or_default(),
+            stood_still_from: shown(from),
+            stood_still_until: Some(until).filter(|until| *until < now).map(shown),
+            owed,
+            closed: false,
+        }
+    }
+}
+
+impl fmt::Display for Found {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { namespace, gap_seconds, runs } = self;
+        let gap = time::option(Duration::try_from_secs_f64(*gap_seconds).unwrap_or(Duration::MAX));
+        if runs.is_empty() {
+            return write!(
+                f,
+                "In namespace {namespace} no open run stood still for more than {gap} while something was due."
+            );
+        }
+        let mut table = Table::new(&["WORKFLOW", "RUN", "STARTED", "STOOD STILL FROM", "UNTIL", "OWED"]);
+        for run in runs {
+            table.row([
+                run.workflow_id.cell(),
+                run.run_id.cell(),
+                run.started.clone(),
+                run.stood_still_from.clone(),
+                run.stood_still_until.clone().unwrap_or_else(|| "now".to_owned()),
+                run.owed.cell(),
+            ]);
+        }
+        writeln!(
+            f,
+            "{table}\n\
+             Nothing happened in these runs for more than {gap} although something was due: they may have been over, and \
+             have come back.\n\
+             A healthy run looks the same after a long outage without a failover, after a long time without workers, or \
+             when an activity takes that long."
+        )
+    }
+}
+
+fn closed(runs: &[Run]) -> usize {
+    runs.iter().filter(|run| run.closed).count()
+}
+
+/// What became of runs that were to be closed.
+fn told(closed: usize, found: usize) -> String {
+    match found - closed {
+        0 => format!("{} closed.\n", runs(found)),
+        _ => format!("{closed} of {} closed. The others were over by then.\n", runs(found)),
+    }
+}
+
+fn runs(count: usize) -> String {
+    if count == 1 { "1 run".to_owned() } else { format!("{count} runs") }
+}
+
+/// A time to the second.
+fn shown(time: Timestamp) -> String {
+    prost_types::Timestamp { nanos: 0, ..time.into() }.to_string()
+}
+
+/// The time of `--gap`. Something is due in every run that is worked on, so without a length all of them would be found.
+fn parse(text: &str) -> Result<Duration, String> {
+    match time::parse(text)? {
+        Duration::ZERO => Err("it must be longer than nothing".to_owned()),
+        gap => Ok(gap),
+    }
+}
+
+/// Call again a few times when the server is busy: a search makes many calls, and should not end because of one.
+async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<Response<T>, Status>) -> Result<T, Status> {
+    for _ in 0..RETRIES {
+        match call().await {
+            Err(status) if matches!(status.code(), Code::Unavailable | Code::ResourceExhausted) => {
+                tokio::time::sleep(PAUSE).await;
+            }
+            outcome => return outcome.map(Response::into_inner),
+        }
+    }
+    call().await.map(Response::into_inner)
+}
+
+/// What a run that is closed says about its end.
+const REASON: &str = "it was over already, and came back";
+/// Runs of a list that are asked for at once.
+const PAGE: i32 = 200;
+/// Histories that are read at once.
+const AT_ONCE: usize = 4;
+/// How often a call is repeated.
+const RETRIES: usize = 5;
+/// Between two tries.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+    use prost_types::Any;
+    use proto::{google::rpc, temporal::api::errordetails::v1::NamespaceNotActiveFailure};
+
+    use super::*;
+    use crate::text::{self, tests::HOSTILE};
+
+    const DAY: i64 = 24 * 3_600_000;
+
+    fn found() -> Found {
+        let run = |workflow_id: &str, until, owed: &str| {
+            let execution = WorkflowExecution { workflow_id: workflow_id.into(), run_id: "r".into() };
+            let start_time = Some(Timestamp::from_millis(DAY).into());
+            let info = WorkflowExecutionInfo { execution: Some(execution), start_time, ..Default::default() };
+            let [from, until, now] = [2 * DAY + 7, until, 9 * DAY].map(Timestamp::from_millis);
+            Run::new(info, Standstill { from, until, owed: owed.into() }, now)
+        };
+        let runs = vec![run("order-7", 8 * DAY, "workflow task"), run("order-8", 9 * DAY, "activity charge")];
+        Found { namespace: "shop".into(), gap_seconds: 72.0 * 3600.0, runs }
+    }
+
+    fn command(workflow_id: Option<&str>) -> Returned {
+        Returned {
+            namespace: "shop".into(),
+            gap: None,
+            workflow_id: workflow_id.map(str::to_owned),
+            close: true,
+            yes: true,
+            address: Address::from("h:1"),
+        }
+    }
+
+    #[test]
+    fn text_and_json() {
+        let expected = "\
+WORKFLOW  RUN  STARTED               STOOD STILL FROM      UNTIL                 OWED
+order-7   r    1970-01-02T00:00:00Z  1970-01-03T00:00:00Z  1970-01-09T00:00:00Z  workflow task
+order-8   r    1970-01-02T00:00:00Z  1970-01-03T00:00:00Z  now                   activity charge
+
+Nothing happened in these runs for more than 72h although something was due: they may have been over, and have come back.
+A healthy run looks the same after a long outage without a failover, after a long time without workers, or when an activity takes that long.
+";
+        let mut found = found();
+        assert_eq!(found.render(Output::Text), expected);
+        let value: serde_json::Value = serde_json::from_str(&found.render(Output::Json)).unwrap();
+        let expected = serde_json::json!({
+            "workflow_id": "order-8",
+            "run_id": "r",
+            "started": "1970-01-02T00:00:00Z",
+            "stood_still_from": "1970-01-03T00:00:00Z",
+            "stood_still_until": null,
+            "owed": "activity charge",
+            "closed": false,
+        });
+        assert_eq!((&value["runs"][1], &value["gap_seconds"]), (&expected, &serde_json::json!(259_200.0)));
+        found.runs[0].closed = true;
+        assert_eq!(told(1, 1), "1 run closed.\n");
+        assert_eq!(told(closed(&found.runs), 2), "1 of 2 runs closed. The others were over by then.\n");
+        found.runs.clear();
+        let nothing = "In namespace shop no open run stood still for more than 72h while something was due.\n";
+        assert_eq!(found.render(Output::Text), nothing);
+    }
+
+    #[test]
+    fn names_stay_in_their_lines() {
+        let mut found = found();
+        found.runs[0].workflow_id = HOSTILE.into();
+        text::tests::check(&found, 6);
+    }
+
+    #[test]
+    fn open_runs_that_are_old_enough_are_asked_for() {
+        let query = |id| command(id).query(Timestamp::from_millis(DAY));
+        let all = "ExecutionStatus = 'Running' AND StartTime < '1970-01-02T00:00:00Z'";
+        assert_eq!(query(None), all);
+        assert_eq!(query(Some(r"it's\7")), format!(r"{all} AND WorkflowId = 'it''s\\7'"));
+    }
+
+    #[test]
+    fn a_refusal_says_what_to_do() {
+        let line = |status| command(None).unclosed(&status).to_string();
+        let elsewhere = NamespaceNotActiveFailure { active_cluster: "b".into(), ..Default::default() };
+        let details = rpc::Status { details: vec![Any::from_msg(&elsewhere).unwrap()], ..Default::default() };
+        assert_eq!(
+            line(Status::with_details(tonic::Code::FailedPrecondition, "", details.encode_to_vec().into())),
+            "namespace shop is active in cluster b, and h:1 does not pass calls on: ask cluster b itself (--address)"
+        );
+        assert_eq!(line(Status::invalid_argument("no")), "cannot close runs of namespace shop: no");
+    }
+}

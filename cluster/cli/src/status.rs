@@ -1,0 +1,548 @@
+//! `meridian status`: clusters, namespaces, and how far peers are behind.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::Duration,
+};
+
+use proto::{
+    meridian::{
+        quorum::v1::{GetQuorumRequest, GetQuorumResponse, Mode, Policy, quorum_service_client::QuorumServiceClient},
+        status::v1::{
+            self as wire, GetReplicationStatusRequest, NameCollision, PeerStatus,
+            status_service_client::StatusServiceClient,
+        },
+    },
+    temporal::api::{
+        enums::v1::NamespaceState,
+        operatorservice::v1::{ClusterMetadata, ListClustersRequest, operator_service_client::OperatorServiceClient},
+        workflowservice::v1::{
+            DescribeNamespaceResponse, GetClusterInfoRequest, ListNamespacesRequest,
+            workflow_service_client::WorkflowServiceClient,
+        },
+    },
+};
+use serde::Serialize;
+use tonic::{Code, Response};
+
+use super::{Answer, Failed, Output, connection::Address, quorum::Group, table::Table, text::Text, time::seconds};
+
+/// Show clusters, namespaces and how far peers are behind, as the cluster that is asked knows them.
+#[derive(Debug, clap::Args)]
+pub struct Status {
+    #[command(flatten)]
+    address: Address,
+}
+
+/// What a cluster knows.
+#[derive(Debug, Serialize)]
+pub(crate) struct Known {
+    /// The cluster that was asked.
+    cluster: Text,
+    clusters: Vec<Cluster>,
+    namespaces: Vec<Namespace>,
+    /// Names that stand for two namespaces.
+    collisions: Vec<Collision>,
+    /// Namespaces that rest since the store was brought back from a backup.
+    catching_up: Vec<CatchingUp>,
+    /// Removed namespaces of which runs are left.
+    removals: Vec<Removal>,
+    /// Who decides where namespaces are that move by themselves.
+    quorum: Group,
+}
+
+/// A namespace that is to be in two clusters, and another one of its name in one of them.
+#[derive(Debug, Serialize)]
+struct Collision {
+    namespace: Text,
+    cluster: Text,
+    id: Text,
+    other_cluster: Text,
+    other_id: Text,
+    /// What is wrong, and what to do.
+    text: Text,
+}
+
+#[derive(Debug, Serialize)]
+struct CatchingUp {
+    namespace: Text,
+    /// Clusters that are still to tell what they have.
+    waits_for: Vec<Text>,
+}
+
+#[derive(Debug, Serialize)]
+struct Removal {
+    /// The name that it has now.
+    namespace: Text,
+    /// About how many runs are left.
+    runs: i64,
+}
+
+#[derive(Debug, Serialize)]
+struct Cluster {
+    name: Text,
+    address: Text,
+    initial_failover_version: i64,
+    /// Nothing for the cluster itself, or when the server does not say.
+    lag: Option<Lag>,
+    link: Link,
+    /// How long ago it was last heard; zero: it is. Nothing: not since the cluster that was asked has started, or that does not
+    /// say.
+    last_heard_seconds: Option<f64>,
+    /// Namespaces are active there, and it is not reached: what it wrote and had not told is not among the lag.
+    is_lag_unknown: bool,
+}
+
+/// How two clusters are connected.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Link {
+    /// It is the cluster that was asked.
+    Itself,
+    /// It takes what we have.
+    Connected,
+    /// It takes what we have, and is being told all that it missed.
+    Seeding,
+    /// It should take what we have and does not.
+    Unreachable,
+    /// It does not, and some of what it has not had is no longer kept: it will be told everything anew.
+    Gap,
+    /// An operator switched the connection off.
+    Disabled,
+    /// The server does not say.
+    Unknown,
+}
+
+/// What a peer does not have yet.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+struct Lag {
+    events: i64,
+    bytes: i64,
+    seconds: f64,
+    /// There is more than was counted.
+    at_least: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Namespace {
+    name: Text,
+    global: bool,
+    state: &'static str,
+    active: Text,
+    clusters: Vec<Text>,
+    failover_version: i64,
+    /// Who moves it.
+    policy: &'static str,
+}
+
+impl Status {
+    /// Show it.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`].
+    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        let channel = self.address.connect().await?;
+        let mut workflows = WorkflowServiceClient::new(channel.clone());
+        let failed = |status| self.address.failed("show the status", &status);
+        let info = workflows.get_cluster_info(GetClusterInfoRequest {}).await.map_err(failed)?.into_inner();
+        let peers =
+            StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
+        let (peers, answer) = match peers.map(Response::into_inner) {
+            Ok(mut answer) => (Some(std::mem::take(&mut answer.peers)), answer),
+            // Another server that speaks the public API.
+            Err(status) if status.code() == Code::Unimplemented => {
+                (None, wire::GetReplicationStatusResponse::default())
+            }
+            Err(status) => return Err(failed(status)),
+        };
+        let mut known = Known::of(info.cluster_name.into(), answer);
+        let mut operator = OperatorServiceClient::new(channel.clone());
+        let mut token = Default::default();
+        loop {
+            let request = ListClustersRequest { page_size: PAGE, next_page_token: token };
+            let page = operator.list_clusters(request).await.map_err(failed)?.into_inner();
+            known.add_clusters(page.clusters, peers.as_deref());
+            token = page.next_page_token;
+            if token.is_empty() {
+                break;
+            }
+        }
+        loop {
+            let request = ListNamespacesRequest { page_size: PAGE, next_page_token: token, ..Default::default() };
+            let page = workflows.list_namespaces(request).await.map_err(failed)?.into_inner();
+            known.add_namespaces(page.namespaces);
+            token = page.next_page_token;
+            if token.is_empty() {
+                break;
+            }
+        }
+        known.note_unknown();
+        // Another server, or an earlier release, has no quorum.
+        if let Ok(answer) = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
+            known.note_policies(answer.into_inner());
+        }
+        known.write(output)
+    }
+}
+
+impl Collision {
+    fn of(found: NameCollision) -> Self {
+        Self {
+            namespace: found.namespace.into(),
+            cluster: found.cluster_name.into(),
+            id: found.id.into(),
+            other_cluster: found.other_cluster_name.into(),
+            other_id: found.other_id.into(),
+            text: found.text.into(),
+        }
+    }
+}
+
+impl Known {
+    /// What it says beside its clusters and namespaces.
+    fn of(cluster: Text, said: wire::GetReplicationStatusResponse) -> Self {
+        let resting = |resting: wire::CatchingUp| CatchingUp {
+            namespace: resting.namespace.into(),
+            waits_for: resting.waits_for.into_iter().map(Text::from).collect(),
+        };
+        let removal = |left: wire::Removal| Removal { namespace: left.namespace.into(), runs: left.runs };
+        Self {
+            cluster,
+            clusters: Vec::new(),
+            namespaces: Vec::new(),
+            collisions: said.collisions.into_iter().map(Collision::of).collect(),
+            catching_up: said.catching_up.into_iter().map(resting).collect(),
+            removals: said.removals.into_iter().map(removal).collect(),
+            quorum: Group::default(),
+        }
+    }
+
+    /// Of a cluster that is not reached, and where namespaces are active, it is not known what it has not told.
+    fn note_unknown(&mut self) {
+        let active: BTreeSet<&str> = (self.namespaces.iter())
+            .filter(|namespace| namespace.global && namespace.clusters.contains(&self.cluster))
+            .map(|namespace| namespace.active.as_str())
+            .collect();
+        for cluster in &mut self.clusters {
+            let is_away = matches!(cluster.link, Link::Unreachable | Link::Gap | Link::Disabled);
+            cluster.is_lag_unknown = is_away && active.contains(cluster.name.as_str());
+            if let Some(lag) = cluster.lag.as_mut().filter(|_| cluster.is_lag_unknown) {
+                lag.at_least = true;
+            }
+        }
+    }
+
+    fn note_policies(&mut self, answer: GetQuorumResponse) {
+        for governed in answer.decisions.iter().flat_map(|decisions| &decisions.namespaces) {
+            let policy = governed.policy.as_ref().map_or(Mode::Unspecified, Policy::mode);
+            for namespace in self.namespaces.iter_mut().filter(|known| known.name.as_str() == governed.name) {
+                namespace.policy = super::policy::name(policy);
+            }
+        }
+        self.quorum = Group::of(answer);
+    }
+
+    fn add_clusters(&mut self, clusters: Vec<ClusterMetadata>, peers: Option<&[PeerStatus]>) {
+        let peers: Option<BTreeMap<_, _>> =
+            peers.map(|peers| peers.iter().map(|peer| (peer.cluster_name.as_str(), peer)).collect());
+        for cluster in clusters {
+            let peer = peers.as_ref().map(|peers| peers.get(cluster.cluster_name.as_str()));
+            let link = match peer {
+                _ if cluster.cluster_name == self.cluster.as_str() => Link::Itself,
+                _ if !cluster.is_connection_enabled => Link::Disabled,
+                None => Link::Unknown,
+                Some(Some(peer)) if peer.seeding_namespaces > 0 => Link::Seeding,
+                Some(Some(peer)) if peer.has_gap => Link::Gap,
+                Some(Some(peer)) if peer.connected => Link::Connected,
+                Some(_) => Link::Unreachable,
+            };
+            let last_heard = peer.flatten().and_then(|peer| peer.last_heard.as_ref());
+            let last_heard_seconds = last_heard.map(|ago| replicator_types::time::duration(Some(ago)).as_secs_f64());
+            let lag = peer.flatten().map(|peer| Lag {
+                events: peer.lag_events,
+                bytes: peer.lag_bytes,
+                at_least: peer.lag_tasks.is_none(),
+                seconds: replicator_types::time::duration(peer.lag.as_ref()).as_secs_f64(),
+            });
+            self.clusters.push(Cluster {
+                name: cluster.cluster_name.into(),
+                address: cluster.address.into(),
+                initial_failover_version: cluster.initial_failover_version,
+                lag,
+                link,
+                last_heard_seconds,
+                is_lag_unknown: false,
+            });
+        }
+        self.clusters.sort_by_key(|cluster| cluster.initial_failover_version);
+    }
+
+    fn add_namespaces(&mut self, namespaces: Vec<DescribeNamespaceResponse>) {
+        for namespace in namespaces {
+            let info = namespace.namespace_info.unwrap_or_default();
+            let replication = namespace.replication_config.unwrap_or_default();
+            let state = match info.state() {
+                NamespaceState::Registered => "registered",
+                NamespaceState::Deprecated => "deprecated",
+                NamespaceState::Deleted => "deleted",
+                NamespaceState::Unspecified => "unknown",
+            };
+            self.namespaces.push(Namespace {
+                name: info.name.into(),
+                global: namespace.is_global_namespace,
+                state,
+                active: replication.active_cluster_name.into(),
+                clusters: replication.clusters.into_iter().map(|cluster| cluster.cluster_name.into()).collect(),
+                failover_version: namespace.failover_version,
+                policy: "manual",
+            });
+        }
+        self.namespaces.sort_by(|left, right| left.name.cmp(&right.name));
+    }
+}
+
+impl fmt::Display for Known {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let header = ["CLUSTER", "VERSION", "ADDRESS", "LINK", "LAG (EVENTS)", "LAG (BYTES)", "LAG (TIME)"];
+        let mut table = Table::new(&header);
+        for cluster in &self.clusters {
+            table.row([
+                cluster.name.cell(),
+                cluster.initial_failover_version.to_string(),
+                cluster.address.cell(),
+                cluster.link.to_string(),
+                cluster.counted(|lag| lag.events),
+                cluster.counted(|lag| lag.bytes),
+                cluster.age(),
+            ]);
+        }
+        writeln!(f, "As cluster {} knows them:\n\n{table}", self.cluster)?;
+        for CatchingUp { namespace, waits_for } in &self.catching_up {
+            let others = Text::cells(waits_for, ", ");
+            let others = if others.is_empty() { others } else { format!(", waits for {others}") };
+            writeln!(f, "Catching up after a restore: namespace {namespace}{others}.")?;
+        }
+        for Removal { namespace, runs } in &self.removals {
+            writeln!(f, "Being deleted: namespace {namespace}, about {runs} runs left.")?;
+        }
+        if !(self.catching_up.is_empty() && self.removals.is_empty()) {
+            writeln!(f)?;
+        }
+        let mut table = Table::new(&["NAMESPACE", "ACTIVE", "CLUSTERS", "VERSION", "STATE"]);
+        for namespace in &self.namespaces {
+            let clusters = if namespace.global { Text::cells(&namespace.clusters, " ") } else { "local".to_owned() };
+            table.row([
+                namespace.name.cell(),
+                namespace.active.cell(),
+                clusters,
+                namespace.failover_version.to_string(),
+                namespace.state.to_owned(),
+            ]);
+        }
+        table.fmt(f)?;
+        if self.quorum.exists() {
+            write!(f, "\nThe quorum: {}", self.quorum.strength())?;
+            let moved = self.namespaces.iter().filter(|namespace| namespace.policy == "automatic");
+            let moved: Vec<_> = moved.map(|namespace| namespace.name.clone()).collect();
+            if !moved.is_empty() {
+                writeln!(f, "It moves {}.", Text::cells(&moved, ", "))?;
+            }
+        }
+        self.collisions.iter().try_for_each(|collision| write!(f, "\nWrong: {}\n", collision.text))
+    }
+}
+
+impl Cluster {
+    /// A count of what it lacks, as people read it.
+    fn counted(&self, count: impl Fn(Lag) -> i64) -> String {
+        match self.lag {
+            Some(lag) if count(lag) > 0 || !self.is_lag_unknown => lag.counted(count(lag)),
+            _ if self.is_lag_unknown => "unknown".to_owned(),
+            _ => "-".to_owned(),
+        }
+    }
+
+    /// How far behind it is, or since when nobody knows.
+    fn age(&self) -> String {
+        let written = |time| seconds(Duration::try_from_secs_f64(time).unwrap_or_default());
+        match (self.is_lag_unknown, self.last_heard_seconds) {
+            (true, Some(ago)) => format!("unknown, last heard {} ago", written(ago)),
+            (true, None) => "unknown, not heard since the start".to_owned(),
+            (false, _) => self.lag.map_or_else(|| "-".to_owned(), |lag| written(lag.seconds)),
+        }
+    }
+}
+
+impl Lag {
+    /// A count as people read it.
+    fn counted(self, count: i64) -> String {
+        let more = if self.at_least { "+" } else { "" };
+        format!("{count}{more}")
+    }
+}
+
+impl fmt::Display for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Itself => "itself",
+            Self::Connected => "connected",
+            Self::Seeding => "being re-seeded",
+            Self::Unreachable => "unreachable",
+            Self::Gap => "to be re-seeded",
+            Self::Disabled => "disabled",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+const PAGE: i32 = 100;
+
+#[cfg(test)]
+mod tests {
+    use proto::temporal::api::{
+        namespace::v1::NamespaceInfo,
+        replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
+    };
+
+    use super::*;
+    use crate::text::{self, tests::HOSTILE};
+
+    fn cluster(name: &str, version: i64, enabled: bool) -> ClusterMetadata {
+        ClusterMetadata {
+            cluster_name: name.into(),
+            address: format!("127.0.0.1:7{}33", version + 1),
+            initial_failover_version: version,
+            is_connection_enabled: enabled,
+            ..Default::default()
+        }
+    }
+
+    fn namespace(name: &str, clusters: &[&str], version: i64) -> DescribeNamespaceResponse {
+        let clusters: Vec<_> = clusters
+            .iter()
+            .map(|name| ClusterReplicationConfig { cluster_name: (*name).into(), ..Default::default() })
+            .collect();
+        DescribeNamespaceResponse {
+            namespace_info: Some(NamespaceInfo { name: name.into(), state: 1, ..Default::default() }),
+            is_global_namespace: 1 < clusters.len(),
+            replication_config: Some(NamespaceReplicationConfig {
+                active_cluster_name: clusters[0].cluster_name.clone(),
+                clusters,
+                ..Default::default()
+            }),
+            failover_version: version,
+            ..Default::default()
+        }
+    }
+
+    fn known(peers: Option<&[PeerStatus]>) -> Known {
+        let mut known = Known::of("a".into(), wire::GetReplicationStatusResponse::default());
+        let clusters =
+            vec![cluster("c", 3, false), cluster("b", 2, true), cluster("a", 1, true), cluster("d", 4, true)];
+        known.add_clusters(clusters, peers);
+        known.add_namespaces(vec![namespace("orders", &["b", "a"], 12), namespace("mine", &["a"], 0)]);
+        known.note_unknown();
+        known
+    }
+
+    fn peers() -> Vec<PeerStatus> {
+        let lag = Some(prost_types::Duration { seconds: 1, nanos: 250_000_000 });
+        let (lag_tasks, lag_events, lag_bytes) = (Some(3), 7, 900);
+        let name = "b".into();
+        let status = PeerStatus {
+            cluster_name: name,
+            connected: true,
+            lag_tasks,
+            lag,
+            lag_events,
+            lag_bytes,
+            ..Default::default()
+        };
+        vec![status]
+    }
+
+    #[test]
+    fn text() {
+        let expected = "\
+As cluster a knows them:
+
+CLUSTER  VERSION  ADDRESS         LINK         LAG (EVENTS)  LAG (BYTES)  LAG (TIME)
+a        1        127.0.0.1:7233  itself       -             -            -
+b        2        127.0.0.1:7333  connected    7             900          1.2 s
+c        3        127.0.0.1:7433  disabled     -             -            -
+d        4        127.0.0.1:7533  unreachable  -             -            -
+
+NAMESPACE  ACTIVE  CLUSTERS  VERSION  STATE
+mine       a       local     0        registered
+orders     b       b a       12       registered
+";
+        assert_eq!(known(Some(&peers())).render(Output::Text), expected);
+    }
+
+    #[test]
+    fn a_name_that_stands_for_two_namespaces_is_shown() {
+        let mut known = known(Some(&peers()));
+        known.collisions.push(Collision::of(NameCollision { text: "one name, two".into(), ..Default::default() }));
+        let text = known.render(Output::Text);
+        assert!(text.ends_with("12       registered\n\nWrong: one name, two\n"), "{text}");
+    }
+
+    #[test]
+    fn names_stay_in_their_lines() {
+        let mut known = known(None);
+        known.add_namespaces(vec![namespace(HOSTILE, &["a", "b"], 1), namespace(&"long".repeat(99), &["a", "b"], 1)]);
+        text::tests::check(&known, 13);
+        assert!(known.render(Output::Text).lines().all(|line| line.chars().count() < 100));
+    }
+
+    #[test]
+    fn json() {
+        let value: serde_json::Value = serde_json::from_str(&known(Some(&peers())).render(Output::Json)).unwrap();
+        assert_eq!(
+            value["clusters"][1]["lag"],
+            serde_json::json!({"events": 7, "bytes": 900, "seconds": 1.25, "at_least": false})
+        );
+        assert_eq!(value["clusters"][3]["link"], "unreachable");
+        assert_eq!(value["namespaces"][1]["failover_version"], 12);
+    }
+
+    #[test]
+    fn what_an_active_cluster_that_is_away_has_not_told_is_not_known() {
+        let line = |connected, lag_events, last_heard: Option<i64>| {
+            let last_heard = last_heard.map(|seconds| prost_types::Duration { seconds, nanos: 0 });
+            let peer = PeerStatus { connected, lag_events, last_heard, lag_tasks: Some(0), ..peers().remove(0) };
+            let text = known(Some(&[PeerStatus { lag_bytes: 0, lag: None, ..peer }])).render(Output::Text);
+            let line = text.lines().find(|line| line.starts_with("b ")).unwrap_or_default().to_owned();
+            line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).skip(3).collect::<Vec<_>>().join("|")
+        };
+        assert_eq!(line(true, 0, Some(0)), "connected|0|0|0 ms");
+        assert_eq!(line(false, 0, Some(42)), "unreachable|unknown|unknown|unknown, last heard 42.0 s ago");
+        assert_eq!(line(false, 7, None), "unreachable|7+|unknown|unknown, not heard since the start");
+    }
+
+    #[test]
+    fn who_is_waited_for_after_a_restore_is_said() {
+        let resting = wire::CatchingUp { namespace: "orders".into(), waits_for: vec!["b".into(), "c".into()] };
+        let said = wire::GetReplicationStatusResponse { catching_up: vec![resting], ..Default::default() };
+        let known = Known::of("a".into(), said);
+        let text = known.render(Output::Text);
+        assert!(text.contains("\nCatching up after a restore: namespace orders, waits for b, c.\n"), "{text}");
+    }
+
+    #[test]
+    fn a_peer_that_missed_too_much_is_shown_so() {
+        let link = |peer: PeerStatus| known(Some(&[peer])).clusters[1].link.to_string();
+        let peer = PeerStatus { cluster_name: "b".into(), has_gap: true, ..Default::default() };
+        assert_eq!(link(peer.clone()), "to be re-seeded");
+        assert_eq!(link(PeerStatus { connected: true, seeding_namespaces: 2, ..peer }), "being re-seeded");
+    }
+
+    #[test]
+    fn a_server_that_does_not_tell_lags_is_shown_nonetheless() {
+        let known = known(None);
+        assert_eq!(known.clusters[1].link, Link::Unknown);
+        assert_eq!(known.clusters[1].lag, None);
+    }
+}

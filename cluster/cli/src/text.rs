@@ -1,0 +1,140 @@
+//! Text that this program did not write, as people see it. Names and ids may hold escape codes, line breaks and marks that
+//! turn the direction of writing. A terminal would obey them, so they are written out. Programs get everything as it is.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A name, an id or a sentence from outside. It stays in its line.
+#[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(transparent)]
+pub struct Text(String);
+
+impl Text {
+    /// The text as it came, without escapes.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// As a cell of a table. A long one is cut in its middle, or it would widen every row.
+    pub fn cell(&self) -> String {
+        let text = line(&self.0);
+        let count = text.chars().count();
+        if count <= WIDEST {
+            return text;
+        }
+        let begin: String = text.chars().take(WIDEST / 2).collect();
+        let end: String = text.chars().skip(count + 1 - WIDEST / 2).collect();
+        format!("{begin}…{end}")
+    }
+
+    /// Several as one cell.
+    pub(crate) fn cells(all: &[Self], between: &str) -> String {
+        all.iter().map(Self::cell).collect::<Vec<_>>().join(between)
+    }
+}
+
+impl From<String> for Text {
+    fn from(text: String) -> Self {
+        Self(text)
+    }
+}
+
+impl From<&str> for Text {
+    fn from(text: &str) -> Self {
+        Self(text.to_owned())
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&line(&self.0))
+    }
+}
+
+/// Text in one line.
+pub(super) fn line(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_obeyed(character) {
+            shown.extend(character.escape_default());
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
+}
+
+/// Text that has lines.
+pub(super) fn lines(text: &str) -> String {
+    text.split('\n').map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// A JSON document that says the same. Beside its line breaks, such characters are only in its strings.
+pub(super) fn json(document: &str) -> String {
+    let mut shown = String::with_capacity(document.len());
+    for character in document.chars() {
+        if character != '\n' && is_obeyed(character) {
+            shown.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
+}
+
+/// Whether a terminal does something with a character instead of showing it. None of these is above U+FFFF.
+fn is_obeyed(character: char) -> bool {
+    let turns = ['\u{61c}', '\u{200e}', '\u{200f}'].contains(&character)
+        || ('\u{2028}'..='\u{202e}').contains(&character)
+        || ('\u{2066}'..='\u{2069}').contains(&character);
+    character.is_control() || turns
+}
+
+/// Characters of a name in a table. Ids of runs, and most names, are shorter.
+const WIDEST: usize = 48;
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::{Answer, Output};
+
+    /// Clears the screen, begins a line and turns the rest around.
+    pub(crate) const HOSTILE: &str = "or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";
+    pub(crate) const SHOWN: &str = r"or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";
+
+    #[test]
+    fn what_a_terminal_would_obey_is_written_out() {
+        assert_eq!(Text::from(HOSTILE).to_string(), SHOWN);
+        assert_eq!(lines(&format!("größer {HOSTILE}\n")), format!("größer {}\n", SHOWN.replace(r"\n", "\n")));
+        assert_eq!(line(SHOWN), SHOWN, "once is enough");
+    }
+
+    #[test]
+    fn programs_get_everything() {
+        let document = vec![Text::from(HOSTILE); 2];
+        let text = json(&serde_json::to_string_pretty(&document).unwrap());
+        assert_eq!(text.lines().count(), 4, "{text}");
+        assert!(!text.replace('\n', "").contains(is_obeyed), "{text}");
+        assert_eq!(serde_json::from_str::<Vec<String>>(&text).unwrap(), [HOSTILE, HOSTILE]);
+    }
+
+    #[test]
+    fn a_long_name_does_not_widen_every_row() {
+        let name = |length| Text::from("x".repeat(length) + "-7");
+        assert_eq!(name(46).cell(), name(46).to_string());
+        let cell = name(1000).cell();
+        assert_eq!(cell.chars().count(), 48);
+        assert!(cell.starts_with("xxx") && cell.contains('…') && cell.ends_with("x-7"), "{cell}");
+    }
+
+    /// That an answer shows hostile names, and each in its line.
+    #[track_caller]
+    pub(crate) fn check(answer: &impl Answer, lines: usize) {
+        let text = answer.render(Output::Text);
+        assert!(text.contains(SHOWN) && !text.replace('\n', "").contains(is_obeyed), "{text}");
+        assert_eq!(text.lines().count(), lines, "{text}");
+        let programs = answer.render(Output::Json);
+        assert!(programs.contains(r"or\u001b[2Jder\r\n\u009b31m\u202e7"), "{programs}");
+    }
+}

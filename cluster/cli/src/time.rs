@@ -1,0 +1,78 @@
+//! Times as people write and read them.
+
+use std::time::Duration;
+
+use replicator_types::time::Timestamp;
+
+/// A time of an option: `250ms`, `10s`, `2m`, `1h`; a number alone is seconds.
+pub(super) fn parse(text: &str) -> Result<Duration, String> {
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let milliseconds = match unit {
+        "ms" => 1,
+        "" | "s" => 1_000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        _ => return Err("a time is written like 250ms, 10s, 2m or 1h; a number alone is seconds".to_owned()),
+    };
+    let number: u64 = number.parse().map_err(|_| "a time begins with a number".to_owned())?;
+    Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
+}
+
+/// A time as an option takes it.
+pub(super) fn option(time: Duration) -> String {
+    let milliseconds = time.as_millis();
+    let units = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+    let (unit, length) =
+        units.into_iter().find(|(_, length)| milliseconds.is_multiple_of(*length)).unwrap_or(("ms", 1));
+    format!("{}{unit}", milliseconds / length)
+}
+
+/// A moment, as programs and people read it.
+pub fn moment(at: Timestamp) -> String {
+    prost_types::Timestamp { nanos: 0, ..at.into() }.to_string()
+}
+
+/// A time in a sentence or a table.
+pub fn seconds(time: Duration) -> String {
+    if time < Duration::from_secs(1) {
+        format!("{} ms", time.as_millis())
+    } else if time < Duration::from_secs(120) {
+        format!("{:.1} s", time.as_secs_f64())
+    } else {
+        format!("{} min", time.as_secs() / 60)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read() {
+        for (text, milliseconds) in
+            [("250ms", 250), ("10s", 10_000), ("2m", 120_000), ("1h", 3_600_000), ("10", 10_000), ("0", 0)]
+        {
+            assert_eq!(parse(text), Ok(Duration::from_millis(milliseconds)), "{text}");
+        }
+        for text in ["", "s", "soon", "10 s", "-1", "1.5s"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn times_are_written_as_they_are_read() {
+        for text in ["250ms", "1500ms", "10s", "90m", "72h"] {
+            assert_eq!(parse(text).map(option).as_deref(), Ok(text));
+        }
+    }
+
+    #[test]
+    fn times_are_written() {
+        for (millis, expected) in
+            [(0, "0 ms"), (999, "999 ms"), (1_000, "1.0 s"), (119_000, "119.0 s"), (600_000, "10 min")]
+        {
+            assert_eq!(seconds(Duration::from_millis(millis)), expected);
+        }
+    }
+}

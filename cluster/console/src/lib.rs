@@ -1,0 +1,314 @@
+//! The console: pages for operators, at the HTTP port of a cluster. They need no script to work; a few lines of one keep
+//! them fresh.
+//!
+//! A page asks what the command line asks, as the person who looks at it (`way`). What changes something is a form, and only
+//! pages of the console may send it.
+
+mod care;
+mod moves;
+mod runs;
+mod view;
+mod way;
+mod world;
+
+use std::{borrow::Cow, convert::Infallible, sync::Arc, time::Duration};
+
+use askama::Template;
+use bytes::Bytes;
+use futures_util::{future::BoxFuture, stream};
+use http::{
+    HeaderMap, Method, Request, Response, StatusCode,
+    header::{
+        ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, COOKIE, HOST, LOCATION, ORIGIN, SET_COOKIE,
+    },
+};
+use http_body_util::{BodyExt as _, Full, Limited, StreamBody, combinators::UnsyncBoxBody};
+use hyper::body::{Frame, Incoming};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use tokio::time::sleep;
+use tonic::{
+    Code, Status,
+    service::{Routes, interceptor::InterceptedService},
+};
+
+use self::{
+    moves::Moves,
+    view::View,
+    way::{Person, Way},
+};
+
+/// What a browser is answered.
+pub type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+
+/// Runs something in the background.
+pub type Spawner = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
+
+/// Answers browsers. Clones share everything.
+#[derive(Clone)]
+pub struct Console {
+    services: Routes,
+    /// Whether a request with this `Host` header is answered.
+    allows_host: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+    /// Whether it is reached by TLS alone.
+    is_secure: bool,
+    moves: Moves,
+    spawn: Spawner,
+}
+
+/// What somebody wants to see or do.
+#[derive(Clone, Debug, Default)]
+struct Asked {
+    /// The path behind `/console`, part by part.
+    path: Vec<String>,
+    /// Fields of the address, or of a form.
+    fields: Vec<(String, String)>,
+}
+
+impl Asked {
+    fn new(path: &str, fields: &[u8]) -> Self {
+        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let path = path.trim_start_matches(PLACE).split('/').filter(|part| !part.is_empty()).map(decoded);
+        let text = String::from_utf8_lossy(fields).replace('+', " ");
+        let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
+        Self { path: path.collect(), fields: pairs.map(|(name, value)| (decoded(name), decoded(value))).collect() }
+    }
+
+    /// A field; empty if it is missing.
+    fn field(&self, name: &str) -> &str {
+        self.fields.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
+    }
+}
+
+impl Console {
+    /// A console that calls these services.
+    #[must_use]
+    pub fn new(
+        services: Routes,
+        allows_host: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+        is_secure: bool,
+        spawn: Spawner,
+    ) -> Self {
+        Self { services, allows_host, is_secure, moves: Moves::default(), spawn }
+    }
+
+    /// Whether a request is for the console. Programs that ask for `/` get the answer of the API.
+    pub fn has<T>(request: &Request<T>) -> bool {
+        let path = request.uri().path();
+        let wants_page = || text(request.headers(), ACCEPT.as_str()).is_some_and(|kinds| kinds.contains("text/html"));
+        (path == "/" && wants_page())
+            || path.strip_prefix(PLACE).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
+    /// Answer a browser. The future is boxed, because the crate that polls an unboxed one compiles it.
+    #[must_use]
+    pub fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Answer> {
+        Box::pin(self.route(request))
+    }
+
+    async fn route(&self, request: Request<Incoming>) -> Answer {
+        let (head, body) = request.into_parts();
+        let host =
+            head.uri.authority().map(|host| host.as_str().to_owned()).or_else(|| text(&head.headers, HOST.as_str()));
+        if !(self.allows_host)(host.as_deref().unwrap_or_default()) {
+            return refusal(&Status::permission_denied("this name is not one of the server's"));
+        }
+        let path = head.uri.path();
+        match path {
+            "/" => return moved(PLACE),
+            "/console/console.css" => {
+                return asset("text/css; charset=utf-8", include_str!("../templates/console.css"));
+            }
+            "/console/console.js" => {
+                return asset("text/javascript; charset=utf-8", include_str!("../templates/console.js"));
+            }
+            _ => {}
+        }
+        let person = Person { token: token(&head.headers), connection: head.extensions.clone() };
+        let way: Way = InterceptedService::new(self.services.clone(), person);
+        if head.method == Method::GET || head.method == Method::HEAD {
+            let asked = Asked::new(path, head.uri.query().unwrap_or_default().as_bytes());
+            if asked.field("live") == "1" {
+                return self.clone().live(way, asked);
+            }
+            if let [section, id] = &asked.path[..]
+                && section == "drills"
+            {
+                return care::drill(way, id)
+                    .await
+                    .map_or_else(|status| refusal(&status), |page| html(StatusCode::OK, page));
+            }
+            return match self.show(way, &asked).await {
+                Ok(view) => html(StatusCode::OK, view.page()),
+                Err(status) => refusal(&status),
+            };
+        }
+        if head.method != Method::POST || !is_own(&head.headers, host.as_deref()) {
+            return refusal(&Status::permission_denied("only pages of the console may change anything"));
+        }
+        let form = match Limited::new(body, LARGEST_FORM).collect().await {
+            Ok(form) => form.to_bytes(),
+            Err(error) => return refusal(&Status::invalid_argument(format!("the form cannot be read: {error}"))),
+        };
+        let asked = Asked::new(path, &form);
+        match self.act(way, &asked).await {
+            Ok(answer) => answer,
+            Err(status) => refusal(&status),
+        }
+    }
+
+    async fn show(&self, way: Way, asked: &Asked) -> Result<View, Status> {
+        let path: Vec<&str> = asked.path.iter().map(String::as_str).collect();
+        match path[..] {
+            [] => world::show(way, asked).await,
+            ["namespaces", name] => world::namespace(way, name).await,
+            ["namespaces", name, "plan"] => moves::plan(way, name, asked.field("to")).await,
+            ["namespaces", name, "move"] => self.moves.show(name),
+            ["namespaces", name, "diverged"] => runs::diverged(way, name, asked).await,
+            ["namespaces", name, "workflows"] => runs::run(way, name, asked).await,
+            ["quarantine"] => care::quarantine(way).await,
+            ["quarantine", id] => care::ask_to_skip(id),
+            ["drills"] => care::drills(way).await,
+            ["journal"] => care::journal(way).await,
+            ["hosts"] => care::hosts(way).await,
+            ["sign-in"] => View::still("Sign in", &SignIn { why: "" }),
+            _ => Err(Status::not_found("there is no such page")),
+        }
+    }
+
+    /// Do what a form says. Answers where to look then.
+    async fn act(&self, way: Way, asked: &Asked) -> Result<Answer, Status> {
+        let path: Vec<&str> = asked.path.iter().map(String::as_str).collect();
+        match path[..] {
+            ["namespaces", name, "move"] => {
+                self.moves.begin(way, name, asked, &self.spawn).await?;
+                Ok(moved(&format!("{PLACE}/namespaces/{}/move", encoded(name))))
+            }
+            ["namespaces", name, "abort"] => {
+                moves::abort(way, name).await?;
+                Ok(moved(&format!("{PLACE}/namespaces/{}/move", encoded(name))))
+            }
+            ["quarantine", id, settled @ ("retry" | "skip")] => {
+                care::settle(way, id, settled == "skip").await?;
+                Ok(moved("/console/quarantine"))
+            }
+            ["sign-in"] => {
+                let token = utf8_percent_encode(asked.field("token").trim(), NON_ALPHANUMERIC).to_string();
+                let mut answer = moved(PLACE);
+                let secure = if self.is_secure { "; Secure" } else { "" };
+                let cookie = format!("{TOKEN}={token}; Path={PLACE}; HttpOnly; SameSite=Strict{secure}");
+                let cookie = cookie.parse().map_err(|_| Status::invalid_argument("this is no token"))?;
+                answer.headers_mut().insert(SET_COOKIE, cookie);
+                Ok(answer)
+            }
+            _ => Err(Status::not_found("there is no such form")),
+        }
+    }
+
+    /// The middle of a page, again whenever it has changed.
+    fn live(self, way: Way, asked: Asked) -> Answer {
+        let events = stream::unfold((self, way, asked, String::new()), |(console, way, asked, before)| async move {
+            loop {
+                if let Ok(view) = console.show(way.clone(), &asked).await
+                    && view.body != before
+                {
+                    let data = serde_json::to_string(&view.body).unwrap_or_default();
+                    let frame = Frame::data(Bytes::from(format!("data: {data}\n\n")));
+                    return Some((Ok::<_, Infallible>(frame), (console, way, asked, view.body)));
+                }
+                sleep(LOOK).await;
+            }
+        });
+        let body = StreamBody::new(events).boxed_unsync();
+        let answer = Response::builder().header(CONTENT_TYPE, "text/event-stream").header(CACHE_CONTROL, "no-store");
+        answer.body(body).expect("the parts are constants")
+    }
+}
+
+/// Whether one of the console's own pages sent a form. Browsers say so themselves.
+fn is_own(headers: &HeaderMap, host: Option<&str>) -> bool {
+    match text(headers, "sec-fetch-site") {
+        Some(site) => site == "same-origin",
+        None => text(headers, ORIGIN.as_str())
+            .zip(host)
+            .is_some_and(|(origin, host)| origin.split_once("://").is_some_and(|(_, from)| from == host)),
+    }
+}
+
+/// What the person signed in with.
+fn token(headers: &HeaderMap) -> Option<tonic::metadata::MetadataValue<tonic::metadata::Ascii>> {
+    let cookies = text(headers, COOKIE.as_str())?;
+    let pairs = cookies.split(';').filter_map(|cookie| cookie.trim().split_once('='));
+    let (_, token) = pairs.into_iter().find(|(name, token)| *name == TOKEN && !token.is_empty())?;
+    format!("Bearer {}", percent_decode_str(token).decode_utf8().ok()?).parse().ok()
+}
+
+fn text(headers: &HeaderMap, name: &str) -> Option<String> {
+    headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
+}
+
+/// A name as a part of a path.
+pub(crate) fn encoded(name: &str) -> Cow<'_, str> {
+    utf8_percent_encode(name, NON_ALPHANUMERIC).into()
+}
+
+#[derive(Template)]
+#[template(path = "sign-in.html")]
+struct SignIn<'a> {
+    why: &'a str,
+}
+
+#[derive(Template)]
+#[template(path = "refusal.html")]
+struct Refusal<'a> {
+    why: &'a str,
+}
+
+fn refusal(status: &Status) -> Answer {
+    let why = status.message();
+    let (code, view) = match status.code() {
+        Code::Unauthenticated => (StatusCode::UNAUTHORIZED, View::still("Sign in", &SignIn { why })),
+        Code::PermissionDenied => (StatusCode::FORBIDDEN, View::still("Not allowed", &SignIn { why })),
+        Code::NotFound => (StatusCode::NOT_FOUND, View::still("Not found", &Refusal { why })),
+        Code::InvalidArgument => (StatusCode::BAD_REQUEST, View::still("Not possible", &Refusal { why })),
+        Code::FailedPrecondition | Code::Aborted => (StatusCode::CONFLICT, View::still("Refused", &Refusal { why })),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, View::still("Not now", &Refusal { why })),
+    };
+    html(code, view.map_or_else(|status| status.message().to_owned(), |view| view.page()))
+}
+
+fn html(code: StatusCode, page: String) -> Answer {
+    let answer = Response::builder().status(code).header(CONTENT_TYPE, "text/html; charset=utf-8");
+    let answer = answer.header(CONTENT_SECURITY_POLICY, POLICY).header(CACHE_CONTROL, "no-store");
+    answer.header("x-content-type-options", "nosniff").body(whole(page)).expect("the parts are constants")
+}
+
+fn asset(kind: &str, text: &'static str) -> Answer {
+    let answer = Response::builder().header(CONTENT_TYPE, kind).header(CACHE_CONTROL, "no-cache");
+    answer.body(whole(text)).expect("the parts are constants")
+}
+
+/// Look there instead.
+fn moved(to: &str) -> Answer {
+    let answer = Response::builder().status(StatusCode::SEE_OTHER).header(LOCATION, to);
+    answer.body(whole("")).expect("a path is a header")
+}
+
+fn whole(text: impl Into<Bytes>) -> UnsyncBoxBody<Bytes, Infallible> {
+    Full::new(text.into()).boxed_unsync()
+}
+
+/// Where the console is.
+const PLACE: &str = "/console";
+
+/// The cookie with what the person signed in with.
+const TOKEN: &str = "meridian-token";
+
+/// What pages may load, and where their forms go.
+const POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; connect-src 'self'; \
+                      img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
+/// How often it is looked whether a page has changed.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Bytes of a form.
+const LARGEST_FORM: usize = 64 << 10;

@@ -1,0 +1,142 @@
+//! Failovers from a browser: what one would cost, its beginning, and how it goes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use askama::Template;
+use cli::{failover::progress, time::seconds};
+use proto::{
+    meridian::failover::v1::{
+        AbortHandoverRequest, HandOverRequest, HandoverProgress, HandoverResult, PlanFailoverRequest,
+        failover_service_client::FailoverServiceClient, handover_progress::Stage,
+    },
+    temporal::api::{
+        replication::v1::NamespaceReplicationConfig,
+        workflowservice::v1::{UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient},
+    },
+};
+use replicator_types::time::duration;
+use tonic::{Status, Streaming};
+
+use super::{Asked, Spawner, view::View, way::Way};
+
+/// How the failovers go that were begun here, by namespace. Clones share everything.
+#[derive(Clone, Default)]
+pub(super) struct Moves(Arc<Mutex<BTreeMap<String, Move>>>);
+
+#[derive(Clone)]
+struct Move {
+    to: String,
+    is_over: bool,
+    text: String,
+}
+
+#[derive(Template)]
+#[template(path = "plan.html")]
+struct Plan<'a> {
+    name: &'a str,
+    from: String,
+    to: &'a str,
+    blockers: Vec<String>,
+    loss: String,
+}
+
+/// What moving a namespace would cost.
+pub(super) async fn plan(way: Way, name: &str, to: &str) -> Result<View, Status> {
+    let request = PlanFailoverRequest { namespace: name.to_owned(), to_cluster: to.to_owned() };
+    let plan = FailoverServiceClient::new(way).plan_failover(request).await?.into_inner();
+    let lacks = plan.exposure.unwrap_or_default();
+    let loss = match &plan.outage {
+        Some(_) => format!("{} does not answer, so it is not known what {to} lacks", plan.from_cluster),
+        None if lacks.events == 0 && !lacks.at_least => format!("{to} has everything"),
+        None => {
+            let age = seconds(duration(lacks.age.as_ref()));
+            let more = if lacks.at_least { " at least" } else { "" };
+            format!("{to} lacks {} events{more} of {} workflows, the oldest {age} old", lacks.events, lacks.workflows)
+        }
+    };
+    let page = Plan { name, from: plan.from_cluster, to, blockers: plan.blockers, loss };
+    View::still(format!("Move {name} to {to}"), &page)
+}
+
+impl Moves {
+    /// Begin a failover.
+    pub(super) async fn begin(&self, way: Way, name: &str, asked: &Asked, spawn: &Spawner) -> Result<(), Status> {
+        let to = asked.field("to").to_owned();
+        if asked.field("how") == "forced" {
+            if asked.field("sure") != "yes" {
+                return Err(Status::failed_precondition("a forced failover has to be confirmed"));
+            }
+            let replication_config =
+                NamespaceReplicationConfig { active_cluster_name: to.clone(), ..NamespaceReplicationConfig::default() };
+            let request = UpdateNamespaceRequest {
+                namespace: name.to_owned(),
+                replication_config: Some(replication_config),
+                ..UpdateNamespaceRequest::default()
+            };
+            let moved = WorkflowServiceClient::new(way).update_namespace(request).await?.into_inner();
+            let text = format!("It is active in {to} at failover version {}, forced.", moved.failover_version);
+            self.note(name, Move { to, is_over: true, text });
+            return Ok(());
+        }
+        let request =
+            HandOverRequest { namespace: name.to_owned(), to_cluster: to.clone(), ..HandOverRequest::default() };
+        let stages = FailoverServiceClient::new(way).hand_over(request).await?.into_inner();
+        self.note(name, Move { to: to.clone(), is_over: false, text: "It has begun.".to_owned() });
+        let (moves, name) = (self.clone(), name.to_owned());
+        spawn(Box::pin(async move { moves.follow(name, to, stages).await }));
+        Ok(())
+    }
+
+    async fn follow(&self, name: String, to: String, mut stages: Streaming<HandoverProgress>) {
+        loop {
+            let (is_over, text) = match stages.message().await {
+                Ok(Some(HandoverProgress { stage: Some(Stage::Ended(ended)) })) => {
+                    let paused = seconds(duration(ended.writes_paused.as_ref()));
+                    let active = &ended.active_cluster;
+                    let text = match ended.result() {
+                        HandoverResult::Moved => format!("It is active in {active}. Writes paused for {paused}."),
+                        _ => format!("It is active in {active}: {}.", ended.reason),
+                    };
+                    (true, text)
+                }
+                Ok(Some(HandoverProgress { stage: Some(stage) })) => (false, progress(&stage, &to)),
+                Ok(Some(HandoverProgress { stage: None })) => continue,
+                Ok(None) => (true, "The server stopped telling how it goes.".to_owned()),
+                Err(status) => (true, format!("It is not known what became of it: {}.", status.message())),
+            };
+            self.note(&name, Move { to: to.clone(), is_over, text });
+            if is_over {
+                return;
+            }
+        }
+    }
+
+    fn note(&self, name: &str, moved: Move) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), moved);
+    }
+
+    /// How the latest failover of a namespace goes.
+    pub(super) fn show(&self, name: &str) -> Result<View, Status> {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        let known = known.ok_or_else(|| Status::not_found("no failover of this namespace was begun here"))?;
+        let page = Shown { name, is_over: known.is_over, text: &known.text };
+        View::live(format!("{name} moves to {}", known.to), &page)
+    }
+}
+
+/// Leave a namespace where it is.
+pub(super) async fn abort(way: Way, name: &str) -> Result<(), Status> {
+    let request = AbortHandoverRequest { namespace: name.to_owned() };
+    FailoverServiceClient::new(way).abort_handover(request).await.map(drop)
+}
+
+#[derive(Template)]
+#[template(path = "move.html")]
+struct Shown<'a> {
+    name: &'a str,
+    is_over: bool,
+    text: &'a str,
+}

@@ -1,0 +1,154 @@
+//! Runs of which two clusters wrote different branches, and what became of the events that lost.
+
+use askama::Template;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use cli::{
+    divergence::{Conflict, Run},
+    time::moment,
+    tree::{Item, Tree, VersionHistory},
+};
+use proto::{
+    meridian::divergence::v1::{
+        DescribeDivergenceRequest, ListDivergencesRequest, RunDivergence, VersionItem,
+        divergence_service_client::DivergenceServiceClient,
+    },
+    temporal::api::{
+        common::v1::WorkflowExecution,
+        workflowservice::v1::{DescribeWorkflowExecutionRequest, workflow_service_client::WorkflowServiceClient},
+    },
+};
+use replicator_types::time::Timestamp;
+use tonic::Status;
+
+use super::{
+    Asked,
+    view::{View, render},
+    way::Way,
+};
+
+#[derive(Template)]
+#[template(path = "diverged.html")]
+struct Diverged {
+    namespace: String,
+    runs: Vec<Run>,
+    /// Where the next page begins.
+    after: Option<String>,
+}
+
+impl Diverged {
+    /// What became of the events that lost, of all conflicts of a run together.
+    fn sum(run: &Run) -> String {
+        let sum = |count: fn(&Conflict) -> i64| run.conflicts.iter().map(count).sum::<i64>();
+        let counts = [
+            (sum(|conflict| conflict.reapplied), "given to the winner"),
+            (sum(|conflict| conflict.known), "known to the winner"),
+            (sum(|conflict| conflict.discarded), "discarded"),
+            (sum(|conflict| conflict.pending), "not decided yet"),
+        ];
+        let said = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, fate)| format!("{count} {fate}"));
+        said.collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// The runs of a namespace that diverged.
+pub(super) async fn diverged(way: Way, namespace: &str, asked: &Asked) -> Result<View, Status> {
+    let place = BASE64_URL_SAFE_NO_PAD.decode(asked.field("after"));
+    let request = ListDivergencesRequest {
+        namespace: namespace.to_owned(),
+        page_size: PAGE,
+        next_page_token: place.map_err(|_| Status::invalid_argument("there is no such page"))?.into(),
+        ..ListDivergencesRequest::default()
+    };
+    let answer = DivergenceServiceClient::new(way).list_divergences(request).await?.into_inner();
+    let after = Some(answer.next_page_token)
+        .filter(|token| !token.is_empty())
+        .map(|token| BASE64_URL_SAFE_NO_PAD.encode(token));
+    let runs = answer.runs.into_iter().map(Run::from).collect();
+    View::live(format!("What lost in {namespace}"), &Diverged { namespace: namespace.to_owned(), runs, after })
+}
+
+#[derive(Template)]
+#[template(path = "run.html")]
+struct Page {
+    kind: String,
+    status: String,
+    began: String,
+    run: Run,
+    tree: String,
+}
+
+#[derive(Template)]
+#[template(path = "find.html")]
+struct Find<'a> {
+    namespace: &'a str,
+    id: &'a str,
+}
+
+/// The branches of a run, and what became of the events of those that lost.
+pub(super) async fn run(way: Way, namespace: &str, asked: &Asked) -> Result<View, Status> {
+    let (workflow_id, run_id) = (asked.field("id").trim().to_owned(), asked.field("run").to_owned());
+    let top = render(&Find { namespace, id: &workflow_id })?;
+    if workflow_id.is_empty() {
+        return Ok(View { top, ..View::still(format!("Workflows of {namespace}"), &Nothing {})? });
+    }
+    let execution = Some(WorkflowExecution { workflow_id: workflow_id.clone(), run_id });
+    let request = DescribeWorkflowExecutionRequest { namespace: namespace.to_owned(), execution };
+    let described = WorkflowServiceClient::new(way.clone()).describe_workflow_execution(request).await?.into_inner();
+    let info = described.workflow_execution_info.unwrap_or_default();
+    let status = info.status().as_str_name().trim_start_matches("WORKFLOW_EXECUTION_STATUS_").to_lowercase();
+    let request = DescribeDivergenceRequest {
+        namespace: namespace.to_owned(),
+        workflow_id: workflow_id.clone(),
+        run_id: info.execution.map(|execution| execution.run_id).unwrap_or_default(),
+    };
+    let answer = DivergenceServiceClient::new(way).describe_divergence(request).await?.into_inner();
+    let run = answer.run.unwrap_or_default();
+    let page = Page {
+        kind: info.r#type.map(|kind| kind.name).unwrap_or_default(),
+        status: status.replace('_', " "),
+        began: moment(info.start_time.as_ref().map(Timestamp::from).unwrap_or_default()),
+        tree: tree(&run),
+        run: Run::from(run),
+    };
+    Ok(View { top, ..View::live(workflow_id, &page)? })
+}
+
+#[derive(Template)]
+#[template(source = "<p>Name a workflow to see its branches.</p>", ext = "html")]
+struct Nothing {}
+
+/// The branches of a run, drawn. Those of other runs that lost to it are no branches of it.
+fn tree(run: &RunDivergence) -> String {
+    let history = |items: &[VersionItem]| {
+        VersionHistory(items.iter().map(|item| Item { event_id: item.event_id, version: item.version }).collect())
+    };
+    let own = run.conflicts.iter().filter(|conflict| conflict.winning_run_id.is_empty());
+    let mut branches: Vec<_> = own.map(|conflict| history(&conflict.lost)).collect();
+    branches.push(history(&run.current));
+    Tree { current: branches.len() - 1, branches: &branches }.to_string()
+}
+
+/// Runs on a page.
+const PAGE: i32 = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn branches_are_drawn_and_other_runs_are_not() {
+        let item = |event_id, version| VersionItem { event_id, version };
+        let conflict = |lost: Vec<VersionItem>, winner: &str| proto::meridian::divergence::v1::Conflict {
+            lost,
+            winning_run_id: winner.into(),
+            ..Default::default()
+        };
+        let run = RunDivergence {
+            current: vec![item(2, 1), item(3, 2)],
+            conflicts: vec![conflict(vec![item(4, 1)], ""), conflict(vec![item(9, 1)], "another")],
+            ..RunDivergence::default()
+        };
+        let drawn = tree(&run);
+        assert!(drawn.contains("3@1 ── 4@1") && drawn.contains("3@2   current") && !drawn.contains("9@1"), "{drawn}");
+    }
+}

@@ -1,0 +1,231 @@
+//! Namespaces by clusters: where each is active, and how far clusters are behind.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use cli::{
+    policy,
+    time::{moment, seconds},
+};
+use proto::{
+    meridian::{
+        quorum::v1::{
+            GetQuorumRequest, GetQuorumResponse, Governed, Mode, Policy, quorum_service_client::QuorumServiceClient,
+        },
+        status::v1::{GetReplicationStatusRequest, PeerStatus, status_service_client::StatusServiceClient},
+    },
+    temporal::api::{
+        operatorservice::v1::{ListClustersRequest, operator_service_client::OperatorServiceClient},
+        workflowservice::v1::{
+            DescribeNamespaceRequest, DescribeNamespaceResponse, GetClusterInfoRequest, ListNamespacesRequest,
+            workflow_service_client::WorkflowServiceClient,
+        },
+    },
+};
+use replicator_types::time::{Timestamp, duration};
+use tonic::Status;
+
+use super::{
+    Asked,
+    view::{View, render},
+    way::Way,
+};
+
+/// A cluster, in a sentence.
+struct Cluster {
+    name: String,
+    /// Whether something is wrong with it.
+    is_well: bool,
+    state: String,
+}
+
+struct Row {
+    name: String,
+    /// What each cluster is to it, in their order.
+    places: Vec<Place>,
+    policy: &'static str,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    Active,
+    Standby,
+    None,
+}
+
+#[derive(Template)]
+#[template(path = "world.html")]
+struct World {
+    clusters: Vec<Cluster>,
+    rows: Vec<Row>,
+    quorum: Option<Quorum>,
+    /// Namespaces that match, and the numbers of the pages around this one.
+    count: usize,
+    before: Option<usize>,
+    after: Option<usize>,
+    filter: String,
+}
+
+struct Quorum {
+    sentence: String,
+    is_well: bool,
+    findings: Vec<String>,
+}
+
+#[derive(Template)]
+#[template(path = "filter.html")]
+struct Filter<'a> {
+    filter: &'a str,
+}
+
+/// The world as a page.
+pub(super) async fn show(way: Way, asked: &Asked) -> Result<View, Status> {
+    let filter = asked.field("filter").to_owned();
+    let page = asked.field("page").parse::<usize>().unwrap_or(1).max(1);
+    let names = clusters(&way).await?;
+    let mut all = namespaces(&way).await?;
+    all.retain(|namespace| name_of(namespace).contains(&filter));
+    all.sort_by(|left, right| name_of(left).cmp(name_of(right)));
+    let decided = quorum(&way).await;
+    let policies: BTreeMap<&str, &'static str> = decided
+        .iter()
+        .flat_map(|answer| answer.decisions.iter().flat_map(|decisions| &decisions.namespaces))
+        .map(|governed| {
+            let mode = governed.policy.as_ref().map_or(Mode::Unspecified, Policy::mode);
+            (governed.name.as_str(), policy::name(mode))
+        })
+        .collect();
+    let rows = all.iter().skip((page - 1) * PAGE).take(PAGE).map(|namespace| {
+        let replication = namespace.replication_config.clone().unwrap_or_default();
+        let place = |cluster: &Cluster| match () {
+            () if replication.active_cluster_name == cluster.name => Place::Active,
+            () if replication.clusters.iter().any(|known| known.cluster_name == cluster.name) => Place::Standby,
+            () => Place::None,
+        };
+        let name = name_of(namespace);
+        let policy = policies.get(name).copied().unwrap_or("manual");
+        Row { name: name.to_owned(), places: names.iter().map(place).collect(), policy }
+    });
+    let world = World {
+        rows: rows.collect(),
+        clusters: names,
+        quorum: decided.filter(|answer| !answer.members.is_empty()).map(Quorum::of),
+        before: (page > 1).then(|| page - 1),
+        after: (page * PAGE < all.len()).then_some(page + 1),
+        count: all.len(),
+        filter: filter.clone(),
+    };
+    let top = render(&Filter { filter: &filter })?;
+    Ok(View { top, ..View::live("Namespaces", &world)? })
+}
+
+impl Quorum {
+    fn of(answer: GetQuorumResponse) -> Self {
+        let decisions = answer.decisions.unwrap_or_default();
+        let names: Vec<_> = answer.members.iter().map(|member| member.name.as_str()).collect();
+        let members = names.join(", ");
+        let (is_led, is_paused) = (!answer.leader.is_empty(), decisions.is_paused);
+        let sentence = match (is_led, is_paused) {
+            (false, _) => format!("Quorum of {members}: no majority, so nothing can be decided."),
+            (true, true) => format!("Quorum of {members}: paused, so nothing moves by itself."),
+            (true, false) => format!("Quorum of {members}, led by {}.", answer.leader),
+        };
+        let automatic = |governed: &&Governed| governed.policy.as_ref().is_some_and(|it| it.mode() == Mode::Automatic);
+        let needs_lease = !is_paused && decisions.namespaces.iter().any(|governed| automatic(&governed));
+        let (has_lease, is_well) = (answer.lease.is_some(), is_led && !is_paused);
+        let lease = match (needs_lease, has_lease) {
+            (false, _) => "",
+            (true, true) => " This cluster has a lease, so it answers for the namespaces that the quorum gave it.",
+            (true, false) => " This cluster has no lease, so it does not answer for namespaces that the quorum moves.",
+        };
+        Self { sentence: sentence + lease, is_well: is_well && (has_lease || !needs_lease), findings: answer.findings }
+    }
+}
+
+fn name_of(namespace: &DescribeNamespaceResponse) -> &str {
+    namespace.namespace_info.as_ref().map_or("", |info| &info.name)
+}
+
+/// The clusters that this one knows, itself first.
+async fn clusters(way: &Way) -> Result<Vec<Cluster>, Status> {
+    let info = WorkflowServiceClient::new(way.clone()).get_cluster_info(GetClusterInfoRequest {}).await?;
+    let own = info.into_inner().cluster_name;
+    let status = StatusServiceClient::new(way.clone()).get_replication_status(GetReplicationStatusRequest {}).await?;
+    let peers = status.into_inner().peers;
+    let request = ListClustersRequest { page_size: 100, ..ListClustersRequest::default() };
+    let all = OperatorServiceClient::new(way.clone()).list_clusters(request).await?.into_inner().clusters;
+    let mut clusters = vec![Cluster { name: own.clone(), is_well: true, state: "answers this page".to_owned() }];
+    for cluster in all.into_iter().filter(|cluster| cluster.cluster_name != own) {
+        let peer = peers.iter().find(|peer| peer.cluster_name == cluster.cluster_name);
+        let (is_well, state) = match peer {
+            _ if !cluster.is_connection_enabled => (false, "disconnected by an operator".to_owned()),
+            None => (false, "not known yet".to_owned()),
+            Some(peer) => state(peer),
+        };
+        clusters.push(Cluster { name: cluster.cluster_name, is_well, state });
+    }
+    Ok(clusters)
+}
+
+fn state(peer: &PeerStatus) -> (bool, String) {
+    let lag = duration(peer.lag.as_ref());
+    match () {
+        () if peer.seeding_namespaces > 0 => (false, "is being sent everything".to_owned()),
+        () if peer.has_gap => (false, "was away for too long".to_owned()),
+        () if !peer.connected => (false, "not reached".to_owned()),
+        () if peer.lag_events == 0 => (true, "has everything".to_owned()),
+        () => (lag.as_secs() < 10, format!("{} events behind, for {}", peer.lag_events, seconds(lag))),
+    }
+}
+
+async fn namespaces(way: &Way) -> Result<Vec<DescribeNamespaceResponse>, Status> {
+    let (mut all, mut token) = (Vec::new(), bytes::Bytes::new());
+    loop {
+        let request = ListNamespacesRequest { page_size: 1_000, next_page_token: token, ..Default::default() };
+        let page = WorkflowServiceClient::new(way.clone()).list_namespaces(request).await?.into_inner();
+        all.extend(page.namespaces);
+        token = page.next_page_token;
+        if token.is_empty() {
+            return Ok(all);
+        }
+    }
+}
+
+async fn quorum(way: &Way) -> Option<GetQuorumResponse> {
+    QuorumServiceClient::new(way.clone()).get_quorum(GetQuorumRequest {}).await.ok().map(tonic::Response::into_inner)
+}
+
+#[derive(Template)]
+#[template(path = "namespace.html")]
+struct Namespace {
+    name: String,
+    active: String,
+    others: Vec<String>,
+    failover_version: i64,
+    /// The latest ones first: when, and under which version.
+    failovers: Vec<(String, i64)>,
+}
+
+/// One namespace.
+pub(super) async fn namespace(way: Way, name: &str) -> Result<View, Status> {
+    let request = DescribeNamespaceRequest { namespace: name.to_owned(), ..Default::default() };
+    let described = WorkflowServiceClient::new(way).describe_namespace(request).await?.into_inner();
+    let replication = described.replication_config.unwrap_or_default();
+    let active = replication.active_cluster_name;
+    let others = replication.clusters.into_iter().map(|cluster| cluster.cluster_name).filter(|other| *other != active);
+    let failovers = described.failover_history.iter().rev().take(10).map(|failover| {
+        let at = failover.failover_time.as_ref().map(Timestamp::from).unwrap_or_default();
+        (moment(at), failover.failover_version)
+    });
+    let page = Namespace {
+        name: name.to_owned(),
+        others: if described.is_global_namespace { others.collect() } else { Vec::new() },
+        active,
+        failover_version: described.failover_version,
+        failovers: failovers.collect(),
+    };
+    View::live(name, &page)
+}
+
+/// Namespaces on a page.
+const PAGE: usize = 50;

@@ -1,0 +1,51 @@
+//! `meridian completions`: what a shell needs to complete a command line.
+
+use clap::CommandFactory;
+use clap_complete::Shell;
+use cli::write_all;
+use system::Failed;
+
+use super::Cli;
+
+/// Print what a shell needs to complete commands and options.
+#[derive(Debug, clap::Args)]
+pub struct Completions {
+    /// The shell.
+    shell: Shell,
+}
+
+impl Completions {
+    /// Print it.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`] when it cannot be written.
+    pub fn run(&self) -> Result<(), Failed> {
+        write_all(&script(self.shell))
+    }
+}
+
+fn script(shell: Shell) -> String {
+    let mut command = Cli::command();
+    let name = command.get_name().to_owned();
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, name, &mut script);
+    String::from_utf8_lossy(&script).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    #[test]
+    fn every_shell_completes_commands_and_options() {
+        for shell in Shell::value_variants() {
+            let script = script(*shell);
+            for word in ["meridian", "quarantine", "max-pause"] {
+                assert!(script.contains(word), "{word} for {shell}");
+            }
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The command line of `meridian`. The commands that start a server or open a store are here, a file for each. Those that call
+//! a running server are in the package `cli`.
+
+pub mod completions;
+pub mod dev;
+pub mod manual;
+pub mod schema;
+pub mod server;
+pub mod stores;
+pub mod validate_config;
+pub mod witness;
+
+mod store_url;
+mod variables;
+
+use cli::Output;
+
+/// Runs durable workflows in several clusters and moves them between clusters.
+#[derive(Debug, clap::Parser)]
+#[command(name = "meridian", version, propagate_version = true)]
+pub struct Cli {
+    /// What is printed to standard output.
+    #[arg(short, long, global = true, value_enum, default_value_t = Output::Text)]
+    pub output: Output,
+    /// What to do.
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// The commands.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Run connected clusters in this process, to develop with.
+    Dev(dev::Dev),
+    /// Run one cluster, or a part of it, from a configuration file.
+    Server(server::Server),
+    /// Run a member of a quorum that has no cluster.
+    Witness(witness::Witness),
+    /// Check a configuration file and start nothing.
+    ValidateConfig(validate_config::ValidateConfig),
+    /// Prepare a database or an index, and say that a store was brought back from a backup.
+    #[command(subcommand)]
+    Schema(schema::Schema),
+    /// Copy a cluster's database to another one, or back it up.
+    #[command(subcommand)]
+    Store(stores::Stores),
+    /// Those that call a running server.
+    #[command(flatten)]
+    Remote(Box<cli::Remote>),
+    /// Print what a shell needs to complete commands and options.
+    Completions(completions::Completions),
+    /// Write a manual page for each command.
+    #[command(hide = true)]
+    Manual(manual::Manual),
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory, Parser};
+
+    use super::*;
+
+    #[test]
+    fn the_commands_are_well_formed() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn what_the_manual_says_is_understood() {
+        for line in [
+            "meridian dev",
+            "meridian dev --clusters 3 --port 9000 --db-dir data --headless --log-level debug",
+            "meridian server --config a.yaml",
+            "meridian server --config a.yaml --services frontend,history",
+            "meridian server --config a.yaml --service matching --service worker",
+            "meridian validate-config a.yaml --output json",
+            "meridian validate-config a.yaml --services history",
+            "meridian cluster members --address 127.0.0.1:7233 -o json",
+            "meridian cluster shards",
+            "meridian cluster drain 10.0.0.1:7234",
+            "meridian cluster resume host-1 --address 127.0.0.1:7233 -o json",
+            "meridian schema setup --store postgres://me@db/m",
+            "meridian schema update --store postgres://me@db/m -o json",
+            "meridian schema setup --store mysql://me@db/m",
+            "meridian schema version --store postgres://me@db/m?sslmode=verify-full",
+            "meridian status --address 127.0.0.1:7233",
+            "meridian status --tls --tls-ca-path ca.pem --tls-cert-path c.pem --tls-key-path k.pem --tls-server-name a",
+            "meridian cluster members --tls-disable-host-verification",
+            "meridian failover default --to b --max-pause 500ms --catch-up 2m",
+            "meridian failover default --to b --max-pause 5 --catch-up 30",
+            "meridian failover default --to b --plan -o json",
+            "meridian failover default --to b --force --yes -o json",
+            "meridian failover default --abort",
+            "meridian failover default --to b --force --without-quorum --yes",
+            "meridian witness --config w.yaml",
+            "meridian policy",
+            "meridian policy default -o json",
+            "meridian policy default --mode automatic --order a,b --detection fast --minimum-stay 10m --returns",
+            "meridian policy default --mode manual --reason cost",
+            "meridian apply -f policies.yaml --dry-run",
+            "meridian drill run shop billing --to b --waves 2 --stay 1m --workers orders --workers mail=Probe",
+            "meridian drill run shop --to b --forced --every 1h --times 3 --window Sat,Sun/02:00-04:00 --reason audit",
+            "meridian drill abort 20261221-101500-7f",
+            "meridian drill list -o json",
+            "meridian drill show 20261221-101500-7f --html evidence.html",
+            "meridian quorum status -o json",
+            "meridian quorum add b",
+            "meridian quorum add --witness w.example:7300",
+            "meridian quorum remove w",
+            "meridian quorum pause --reason maintenance",
+            "meridian quorum pause -n default",
+            "meridian quorum resume",
+            "meridian quorum journal",
+            "meridian completions zsh",
+            "meridian manual pages",
+            "meridian workflow tree -n default -w order-1",
+            "meridian workflow divergence -n default -w order-1",
+            "meridian replication report default --won-by 2 -o json",
+            "meridian replication verify default --to b --patience 30 -o json",
+            "meridian replication verify default --patience 3s",
+            "meridian replication returned default --gap 72h -w order-1 -o json",
+            "meridian replication returned default --close --yes",
+            "meridian replication quarantine list -n default --cluster b -o json",
+            "meridian replication quarantine show 1-16777300",
+            "meridian replication quarantine retry --task 1-16777300 --task 2-7",
+            "meridian replication quarantine skip --from listing.json --dry-run",
+            "meridian replication quarantine skip -n default --workflow order-1 --run r --yes",
+            "meridian --output json workflow tree -n default -w order-1 -r 3d3a2c5e-0000-4000-8000-000000000000",
+        ] {
+            Cli::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
+        }
+        for line in ["meridian help", "meridian help failover", "meridian help replication quarantine retry"] {
+            let help = Cli::try_parse_from(line.split(' ')).expect_err(line);
+            assert_eq!(help.kind(), clap::error::ErrorKind::DisplayHelp, "{line}");
+        }
+        for line in [
+            "meridian",
+            "meridian help nothing",
+            "meridian completions cmd",
+            "meridian dev --clusters 0",
+            "meridian dev --clusters 10",
+            "meridian server --config a.yaml --services histories",
+            "meridian status --tls-cert-path c.pem",
+            "meridian cluster drain",
+            "meridian failover default",
+            "meridian failover default --to b --yes",
+            "meridian failover default --to b --without-quorum",
+            "meridian apply",
+            "meridian drill run --to b",
+            "meridian drill run shop",
+            "meridian drill run shop --to b --times 3",
+            "meridian drill run shop --to b --window night",
+            "meridian quorum add",
+            "meridian quorum add b --witness w:1",
+            "meridian policy --mode automatic",
+            "meridian policy default --order a,b",
+            "meridian failover default --to b --plan --force",
+            "meridian failover default --to b --max-pause soon",
+            "meridian replication returned",
+            "meridian replication returned default --yes",
+            "meridian replication returned default --gap 0",
+        ] {
+            Cli::try_parse_from(line.split(' ')).expect_err(line);
+        }
+    }
+}

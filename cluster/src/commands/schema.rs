@@ -1,0 +1,210 @@
+//! `meridian schema`: prepares a database or an index, says how old its tables are, and that it was brought
+//! back from a backup.
+
+use std::fmt;
+
+use cli::{Answer, Output, Text};
+use serde::Serialize;
+use store::{cassandra, mysql, postgres, postgres::schema::Found, sqlite};
+use system::Failed;
+use visibility::search::{self, SearchIndex};
+
+use super::store_url::{Named, StoreUrl};
+
+/// The commands about the store of a cluster.
+#[derive(Debug, clap::Subcommand)]
+pub enum Schema {
+    /// Those about its tables.
+    #[command(flatten)]
+    Tables(Tables),
+    /// Say that the database was brought back from a backup. No server may run on it meanwhile. When one starts, it asks all
+    /// other clusters what the backup does not have before it decides anything.
+    Restored(Database),
+}
+
+/// Those about the tables of a database server. A SQLite file is prepared by whoever opens it.
+#[derive(Debug, clap::Subcommand)]
+pub enum Tables {
+    /// Make the tables in an empty database.
+    Setup {
+        /// Which one.
+        #[command(flatten)]
+        database: Database,
+        /// How many copies Cassandra or a search engine keeps. With it, a keyspace that is missing is made.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        replicas: Option<u32>,
+    },
+    /// Bring the tables to the version of this program. No server may run on them meanwhile.
+    Update(Database),
+    /// Say which version the tables have.
+    Version(Database),
+}
+
+/// Which database.
+#[derive(Debug, clap::Args)]
+pub struct Database {
+    /// Where it is: postgres://USER:PASSWORD@HOST:PORT/DATABASE, with ?sslmode=verify-full&sslrootcert=FILE for TLS and
+    /// ?host=/FOLDER for a socket; or mysql://USER:PASSWORD@HOST:PORT/DATABASE, with ?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE
+    /// and ?socket=/FILE; or cassandra://USER:PASSWORD@HOST,HOST/KEYSPACE, with ?datacenter=NAME&caFile=FILE; or
+    /// https://USER:PASSWORD@HOST:PORT/INDEX. `restored` takes the path of a SQLite file as well.
+    #[arg(long, env = "MERIDIAN_STORE", hide_env_values = true, value_name = "URL")]
+    store: StoreUrl,
+}
+
+/// What was found or done.
+#[derive(Debug, Serialize)]
+struct Versions {
+    store: Text,
+    /// Of the tables, now; `None`: there are none.
+    version: Option<i64>,
+    /// Of the tables, before.
+    before: Option<i64>,
+    /// That this program makes and works with.
+    known: i64,
+}
+
+impl Schema {
+    /// Do it.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`] when nothing was done.
+    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        match self {
+            Self::Tables(tables) => tables.run().await.map_err(|failed| Failed(failed.0))?.write(output),
+            Self::Restored(database) => {
+                restored(&database.store).await.map_err(|failed| Failed(failed.0))?.write(output)
+            }
+        }
+    }
+}
+
+impl Tables {
+    async fn run(&self) -> Result<Versions, store::Failed> {
+        let (Self::Setup { database, .. } | Self::Update(database) | Self::Version(database)) = self;
+        let store = database.store.read()?;
+        let (before, latest) = match &store {
+            Named::File(_) => {
+                return Err(store::Failed("that is no URL; whoever opens a SQLite file prepares it".into()));
+            }
+            Named::Postgres(options) => {
+                (known(options, postgres::schema::inspect(options).await?)?, postgres::schema::VERSION)
+            }
+            Named::Mysql(options) => (known(options, mysql::schema::inspect(options).await?)?, mysql::schema::VERSION),
+            Named::Cassandra(options) => {
+                (known(options, cassandra::schema::inspect(options).await?)?, cassandra::schema::VERSION)
+            }
+            Named::Search(index) => (SearchIndex::new(index.clone())?.version().await?, search::VERSION),
+        };
+        let version = match (self, &store) {
+            (Self::Version(_), _) | (_, Named::File(_)) => before,
+            (Self::Setup { .. }, Named::Postgres(options)) => Some(postgres::schema::setup(options).await?),
+            (Self::Update(_), Named::Postgres(options)) => Some(postgres::schema::update(options).await?),
+            (Self::Setup { .. }, Named::Mysql(options)) => Some(mysql::schema::setup(options).await?),
+            (Self::Update(_), Named::Mysql(options)) => Some(mysql::schema::update(options).await?),
+            (Self::Setup { replicas, .. }, Named::Cassandra(options)) => {
+                Some(cassandra::schema::setup(options, *replicas).await?)
+            }
+            (Self::Update(_), Named::Cassandra(options)) => Some(cassandra::schema::update(options).await?),
+            (Self::Setup { replicas, .. }, Named::Search(index)) => {
+                SearchIndex::new(index.clone())?.setup(*replicas).await.map(|()| Some(latest))?
+            }
+            (Self::Update(_), Named::Search(index)) => {
+                SearchIndex::new(index.clone())?.check().await.map(|()| before)?
+            }
+        };
+        Ok(Versions { store: store.to_string().into(), version, before, known: latest })
+    }
+}
+
+/// Count another life of a store.
+async fn restored(store: &StoreUrl) -> Result<Lives, store::Failed> {
+    let store = store.read()?;
+    let life = match &store {
+        Named::File(path) => sqlite::restored(path).await?,
+        Named::Postgres(options) => postgres::schema::restored(options).await?,
+        Named::Mysql(options) => mysql::schema::restored(options).await?,
+        Named::Cassandra(options) => cassandra::schema::restored(options).await?,
+        Named::Search(_) => {
+            return Err(store::Failed("after an index was restored, run meridian visibility rebuild".into()));
+        }
+    };
+    Ok(Lives { store: store.to_string().into(), life })
+}
+
+/// How often a store was brought back, and one more.
+#[derive(Debug, Serialize)]
+struct Lives {
+    store: Text,
+    life: i64,
+}
+
+impl fmt::Display for Lives {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { store, life } = self;
+        write!(
+            f,
+            "{store} lives its life number {life}. Its cluster asks all others what it lacks before it is active again."
+        )
+    }
+}
+
+/// The version of what was found; `None`: there are no tables.
+fn known(options: &impl fmt::Display, found: Found) -> Result<Option<i64>, store::Failed> {
+    match found {
+        Found::Empty => Ok(None),
+        Found::Ours(version) => Ok(Some(version)),
+        Found::Foreign => Err(store::Failed(format!("{options} holds tables of another program"))),
+    }
+}
+
+impl fmt::Display for Versions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { store, version, before, known } = self;
+        match (version, before) {
+            (None, _) => write!(f, "{store} has no tables yet"),
+            (Some(version), None) => write!(f, "{store} was prepared: schema version {version}"),
+            (Some(version), Some(before)) if version > before => {
+                write!(f, "{store} was brought from schema version {before} to {version}")
+            }
+            (Some(version), _) if version > known => {
+                write!(f, "{store} has schema version {version}, newer than this program, which knows {known}")
+            }
+            (Some(version), _) => write!(f, "{store} has schema version {version}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text() {
+        let check = |version, before, expected: &str| {
+            let versions = Versions { store: "database m at db:5432".into(), version, before, known: 1 };
+            assert_eq!(versions.render(Output::Text), format!("database m at db:5432 {expected}\n"));
+        };
+        check(None, None, "has no tables yet");
+        check(Some(1), None, "was prepared: schema version 1");
+        check(Some(1), Some(1), "has schema version 1");
+        check(Some(2), Some(1), "was brought from schema version 1 to 2");
+        check(Some(7), Some(7), "has schema version 7, newer than this program, which knows 1");
+    }
+
+    #[test]
+    fn json() {
+        let versions = Versions { store: "database m at db:5432".into(), version: Some(1), before: None, known: 1 };
+        let value: serde_json::Value = serde_json::from_str(&versions.render(Output::Json)).unwrap();
+        let expected = serde_json::json!({
+            "store": "database m at db:5432", "version": 1, "before": null, "known": 1,
+        });
+        assert_eq!(value, expected);
+    }
+
+    #[test]
+    fn the_url_is_not_shown() {
+        let schema = Schema::Tables(Tables::Update(Database { store: "postgres://u:hunter2@h/d".parse().unwrap() }));
+        assert!(!format!("{schema:?}").contains("hunter2"));
+    }
+}

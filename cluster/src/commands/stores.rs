@@ -1,0 +1,154 @@
+//! `meridian store`: copies a cluster's database to another one, and backs it up.
+
+use std::{
+    fmt, fs,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use cli::{Answer, Output, Text};
+use replicator::{io::StoredRun, workflow::MutableState};
+use serde::Serialize;
+use store::{
+    Failed, cassandra,
+    copy::{self, RunOutline, Whole},
+    mysql, postgres, sqlite,
+};
+use tokio::time::Instant;
+use tracing::Span;
+
+use super::store_url::{Named, StoreUrl};
+use crate::Ports;
+
+/// The commands about a store as a whole.
+#[derive(Debug, clap::Subcommand)]
+pub enum Stores {
+    /// Copy everything to an empty database of any kind. No server may run on either meanwhile.
+    Copy(Ends),
+    /// Write what a database holds at this moment to a new SQLite file. Servers may go on meanwhile.
+    Backup(Ends),
+}
+
+/// From where to where.
+#[derive(Debug, clap::Args)]
+pub struct Ends {
+    /// A URL as for `meridian schema`, or the path of a SQLite file.
+    #[arg(long, env = "MERIDIAN_STORE", hide_env_values = true, value_name = "URL")]
+    from: StoreUrl,
+    /// The same. `meridian schema setup` prepares the database of a server.
+    #[arg(long, env = "MERIDIAN_TARGET_STORE", hide_env_values = true, value_name = "URL")]
+    to: StoreUrl,
+}
+
+/// What was done.
+#[derive(Debug, Serialize)]
+struct Copied {
+    from: Text,
+    to: Text,
+    /// A backup does not count them.
+    runs: Option<u64>,
+}
+
+impl Stores {
+    /// Do it.
+    ///
+    /// # Errors
+    ///
+    /// [`system::Failed`]. The source is unchanged.
+    pub async fn run(&self, output: Output) -> Result<(), system::Failed> {
+        self.copied().await.map_err(|failed| system::Failed(failed.0))?.write(output)
+    }
+
+    async fn copied(&self) -> Result<Copied, Failed> {
+        let (Self::Copy(ends) | Self::Backup(ends)) = self;
+        let (from, to) = (ends.from.read()?, ends.to.read()?);
+        if matches!(&from, Named::File(path) if !path.exists()) {
+            return Err(Failed("--from is neither a URL nor a file".into()));
+        }
+        let runs = match (self, &to) {
+            (Self::Copy(_), _) => Some(copy(open(&from).await?, &to).await?),
+            (Self::Backup(_), Named::File(file)) => back_up(&from, file).await.map(|()| None)?,
+            (Self::Backup(_), _) => return Err(Failed("--to is a URL; a backup goes to a file".into())),
+        };
+        Ok(Copied { from: from.to_string().into(), to: to.to_string().into(), runs })
+    }
+}
+
+/// Open a store that no server is using.
+async fn open(store: &Named) -> Result<Arc<dyn Whole>, Failed> {
+    let spawn = Ports::real(Span::none()).spawn;
+    Ok(match store {
+        Named::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), &spawn).await?),
+        Named::Postgres(options) => {
+            postgres::schema::check_unused(options).await?;
+            Arc::new(postgres::open(options, &spawn).await?)
+        }
+        Named::Mysql(options) => {
+            mysql::schema::check_unused(options).await?;
+            Arc::new(mysql::open(options, &spawn).await?)
+        }
+        Named::Cassandra(options) => Arc::new(cassandra::open(options, &spawn).await?),
+        Named::Search(_) => return Err(Failed("an index is filled by meridian visibility rebuild".into())),
+    })
+}
+
+async fn copy(from: Arc<dyn Whole>, to: &Named) -> Result<u64, Failed> {
+    let (to, mut told) = (open(to).await?, Instant::now());
+    let progress = |runs| {
+        if told.elapsed() > Duration::from_secs(5) {
+            told = Instant::now();
+            let _ = writeln!(io::stderr(), "{runs} runs so far");
+        }
+    };
+    let runs = copy::copy(&*from, &*to, decode_run, progress).await;
+    from.close().await;
+    to.close().await;
+    runs
+}
+
+fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
+    let state = MutableState::decode(stored).map_err(|malformed| Failed(malformed.to_string()))?;
+    Ok(RunOutline { visibility: state.visibility(), histories: state.histories })
+}
+
+/// The file gets its name when it is whole.
+async fn back_up(from: &Named, file: &Path) -> Result<(), Failed> {
+    let failed = |error: io::Error| Failed(format!("{} cannot be written: {error}", file.display()));
+    if file.exists() {
+        return Err(Failed(format!("{} is there already", file.display())));
+    }
+    let folder = PathBuf::from(format!("{}.{}.partial", file.display(), std::process::id()));
+    fs::create_dir(&folder).map_err(failed)?;
+    let written = async {
+        let partial = folder.join("backup");
+        let target = Named::File(partial.clone());
+        match from {
+            Named::File(path) => sqlite::back_up(path, &partial).await?,
+            Named::Postgres(options) => _ = copy(postgres::snapshot(options).await?, &target).await?,
+            Named::Mysql(options) => _ = copy(mysql::snapshot(options).await?, &target).await?,
+            _ => {
+                return Err(Failed(format!("{from} cannot be read as of one moment: use the snapshots of its server")));
+            }
+        }
+        // A cluster that starts on it has to ask its peers for what came later.
+        sqlite::restored(&partial).await?;
+        fs::File::open(&partial).and_then(|partial| partial.sync_all()).map_err(failed)?;
+        fs::rename(partial, file).and_then(|()| fs::File::open(folder.join(".."))?.sync_all()).map_err(failed)
+    };
+    let written = written.await;
+    let _ = fs::remove_dir_all(folder);
+    written
+}
+
+impl fmt::Display for Copied {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self { from, to, runs: None } => write!(f, "{to} is a backup of {from}"),
+            Self { from, to, runs: Some(runs) } => {
+                write!(f, "{runs} runs were copied from {from} to {to}. Start no server on the source again.")
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! `meridian validate-config`: whether a server would start with a file.
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
+
+use cli::{Answer, Output, Text};
+use config::{LoadError, Notice, Problem};
+use serde::Serialize;
+use system::Failed;
+
+use super::server::Chosen;
+use crate::{dynamic::DynamicConfig, entrance, security::Security};
+
+/// Check a configuration file and start nothing.
+#[derive(Debug, clap::Args)]
+pub struct ValidateConfig {
+    /// The file.
+    file: PathBuf,
+    #[command(flatten)]
+    services: Chosen,
+}
+
+/// What was found in a file.
+#[derive(Debug, Serialize)]
+pub(crate) struct Findings {
+    file: Text,
+    valid: bool,
+    /// What must be changed.
+    problems: Vec<Finding>,
+    /// What has no effect.
+    notices: Vec<Finding>,
+}
+
+#[derive(Debug, Serialize)]
+struct Finding {
+    /// The file that was checked, or the dynamic one that it names.
+    file: Text,
+    /// Where the key stands, if that is known.
+    line: Option<u32>,
+    path: Text,
+    text: Text,
+}
+
+impl ValidateConfig {
+    /// Check it.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`] when a server would not start with the file.
+    pub fn run(&self, output: Output) -> Result<(), Failed> {
+        let findings = self.check()?;
+        findings.write(output)?;
+        match findings.problems.len() {
+            0 => Ok(()),
+            1 => Err(Failed(format!("{} has a problem that must be changed", findings.file))),
+            count => Err(Failed(format!("{} has {count} problems that must be changed", findings.file))),
+        }
+    }
+
+    fn check(&self) -> Result<Findings, Failed> {
+        let file = self.file.display().to_string().into();
+        let mut findings = Findings { file, valid: false, problems: Vec::new(), notices: Vec::new() };
+        match config::load(&self.file, self.services.get()) {
+            Ok((config, notices)) => {
+                let mut problems = Security::load(&config).err().unwrap_or_default();
+                problems.extend(entrance::guard(&config).err());
+                problems.extend(entrance::cluster_tokens::load(&config.cluster_tokens).err());
+                findings.add(&self.file, problems, notices);
+                if let Some(dynamic) = &config.dynamic {
+                    let (problems, notices) = match DynamicConfig::load(&config) {
+                        Ok(loaded) => (Vec::new(), loaded.notices),
+                        Err(problems) => (problems, Vec::new()),
+                    };
+                    findings.add(&dynamic.path, problems, notices);
+                }
+            }
+            Err(LoadError::Refused { problems, .. }) => findings.add(&self.file, problems, Vec::new()),
+            Err(error @ LoadError::Unreadable { .. }) => return Err(Failed(error.to_string())),
+        }
+        findings.valid = findings.problems.is_empty();
+        Ok(findings)
+    }
+}
+
+impl Findings {
+    /// What was found in one file.
+    fn add(&mut self, file: &Path, problems: Vec<Problem>, notices: Vec<Notice>) {
+        let file = Text::from(file.display().to_string());
+        let finding = |line, path: String, text: String| Finding {
+            file: file.clone(),
+            line,
+            path: path.into(),
+            text: text.into(),
+        };
+        self.problems.extend(problems.into_iter().map(|found| finding(found.line, found.path, found.text)));
+        self.notices.extend(notices.into_iter().map(|found| finding(found.line, found.path, found.text)));
+    }
+
+    /// A line for each, which names the file if it is another one.
+    fn list(&self, f: &mut fmt::Formatter<'_>, kind: &str, all: &[Finding]) -> fmt::Result {
+        all.iter().try_for_each(|found| {
+            let file = if found.file == self.file { String::new() } else { format!("{}: ", found.file) };
+            writeln!(f, "  {kind:<8} {file}{found}")
+        })
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}: {}", self.file, if self.valid { "a server can start with it" } else { "refused" })?;
+        self.list(f, "problem", &self.problems)?;
+        self.list(f, "notice", &self.notices)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { line, path, text, .. } = self;
+        if let Some(line) = line {
+            write!(f, "line {line}: ")?;
+        }
+        if path.as_str().is_empty() { text.fmt(f) } else { write!(f, "{path}: {text}") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn findings() -> Findings {
+        let finding = |line, path: &str, text: &str| {
+            let file = if path == "frontend.rps" { "limits.yaml" } else { "a.yaml" };
+            Finding { file: file.into(), line, path: path.into(), text: text.into() }
+        };
+        Findings {
+            file: "a.yaml".into(),
+            valid: false,
+            problems: vec![finding(None, "", "is not UTF-8 text"), finding(Some(3), "log.level", "is \"loud\"")],
+            notices: vec![finding(Some(7), "frontend.rps", "has no effect")],
+        }
+    }
+
+    #[test]
+    fn text() {
+        let expected = "a.yaml: refused\n  problem  is not UTF-8 text\n  problem  line 3: log.level: is \
+                        \"loud\"\n  notice   limits.yaml: line 7: frontend.rps: has no effect\n";
+        assert_eq!(findings().render(Output::Text), expected);
+    }
+
+    #[test]
+    fn json() {
+        let value: serde_json::Value = serde_json::from_str(&findings().render(Output::Json)).unwrap();
+        assert_eq!(value["valid"], false);
+        assert_eq!(
+            value["problems"][1],
+            serde_json::json!({"file": "a.yaml", "line": 3, "path": "log.level", "text": "is \"loud\""})
+        );
+    }
+
+    #[test]
+    fn files() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("a.yaml");
+        let command = ValidateConfig { file: file.clone(), services: Chosen::default() };
+        let failed = command.check().unwrap_err().to_string();
+        assert!(failed.starts_with(&format!("{}: ", file.display())), "{failed}");
+        std::fs::write(&file, "log: {level: loud}").unwrap();
+        let findings = command.check().unwrap();
+        assert!(
+            !findings.valid && findings.problems.iter().any(|found| found.path.as_str() == "log.level"),
+            "{findings}"
+        );
+
+        let limits = directory.path().join("limits.yaml");
+        let text = include_str!("../../../deploy/cluster-a.yaml");
+        std::fs::write(&file, format!("{text}\ndynamicConfigClient: {{filepath: {}}}", limits.display())).unwrap();
+        let check = |text: &str, is_valid, expected: &str| {
+            std::fs::write(&limits, text).unwrap();
+            let findings = command.check().unwrap();
+            let expected = expected.replace("FILE", &limits.display().to_string());
+            assert_eq!((findings.valid, findings.to_string().contains(&expected)), (is_valid, true), "{findings}");
+        };
+        let rps = "frontend.namespaceRPS:\n- value: 5\n";
+        check(
+            &format!("{rps}  constraint: {{namespace: a}}"),
+            false,
+            "  problem  FILE: line 3: frontend.namespaceRPS[0].constraint: is not a known key; is constraints meant?\n",
+        );
+        check(
+            "limit.maxIDLength: [{value: 2000}]",
+            true,
+            "  notice   FILE: line 1: limit.maxIDLength[0].value: is 2000 and counts as 1000, ",
+        );
+    }
+}

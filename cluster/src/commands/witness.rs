@@ -1,0 +1,38 @@
+//! `meridian witness`: a member of a quorum that has no cluster.
+
+#![allow(clippy::disallowed_methods, reason = "a witness has one socket, which is opened here")]
+
+use std::path::PathBuf;
+
+use cli::write_note;
+use system::Failed;
+use tokio::net::TcpListener;
+
+use crate::logs;
+
+/// Run a member of a quorum that has no cluster, so that two clusters and a small third place make three members.
+#[derive(Debug, clap::Args)]
+pub struct Witness {
+    /// The file that says what it is called, where it listens and where it remembers.
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+}
+
+impl Witness {
+    /// Run until somebody wants the process to stop.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`] before anything has started.
+    pub async fn run(&self) -> Result<(), Failed> {
+        let (witness, notices) = config::load_witness(&self.config).map_err(|error| Failed(error.to_string()))?;
+        for notice in notices {
+            write_note(&format!("{}: {notice}", self.config.display()));
+        }
+        let listener = TcpListener::bind(witness.grpc).await;
+        let listener =
+            listener.map_err(|error| Failed(format!("cannot listen on {} for the witness: {error}", witness.grpc)))?;
+        logs::begin(&witness.log);
+        crate::witness::run(witness, listener).await
+    }
+}
