@@ -34,7 +34,7 @@ def meridian():
     """The program under test: `MERIDIAN_BIN`, or the newest build."""
     if named := os.environ.get("MERIDIAN_BIN"):
         return Path(named)
-    built = [REPOSITORY / "target" / profile / "meridian" for profile in ("release", "debug")]
+    built = [REPOSITORY / "target" / profile / "meridian" for profile in ("dist", "release", "debug")]
     return max((path for path in built if path.exists()), key=lambda path: path.stat().st_mtime)
 
 

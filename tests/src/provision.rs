@@ -2,9 +2,10 @@
 
 use std::{
     fs::{self, File},
+    iter,
     path::{Path, PathBuf},
     process::Command,
-    sync::LazyLock,
+    sync::{LazyLock, Mutex},
 };
 
 /// The folder of this package.
@@ -60,7 +61,7 @@ pub fn go() -> Command {
     Command::new(provisioned(".provision/go/driver"))
 }
 
-/// The binary under test: `MERIDIAN_BIN`, else the one of this build's profile, else the newer of release and debug.
+/// The binary under test: `MERIDIAN_BIN`, else the newest of the profiles dist, release and dev.
 ///
 /// # Panics
 ///
@@ -70,7 +71,7 @@ pub fn meridian() -> PathBuf {
     if let Some(path) = std::env::var_os("MERIDIAN_BIN") {
         return path.into();
     }
-    let built = ["release", "debug"].map(|profile| target().join(profile).join("meridian"));
+    let built = ["dist", "release", "debug"].map(|profile| target().join(profile).join("meridian"));
     let age = |path: &PathBuf| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
     let newest = built.into_iter().filter_map(|path| Some((age(&path)?, path))).max();
     newest.expect("no meridian: `cargo build -p cluster`, or name it in MERIDIAN_BIN").1
@@ -88,17 +89,27 @@ pub fn target() -> PathBuf {
     target.expect("a program built by cargo").to_owned()
 }
 
-/// An empty folder for what `name` leaves behind: data, logs. It stays until the next run of the same program.
+/// An empty folder for what `name` leaves behind: data, logs. It stays until another process asks for the same name. While
+/// this one runs, whoever asks gets a folder with a number after the name.
 ///
 /// # Panics
 ///
 /// When it cannot be made.
 #[must_use]
 pub fn scratch(name: &str) -> PathBuf {
+    static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
     let exe = std::env::current_exe().expect("path of the running program");
     let program = exe.file_stem().expect("a file name").to_string_lossy();
     let program = program.split('-').next().expect("at least one part");
-    let folder = target().join("tmp").join(program).join(name);
+    let parent = target().join("tmp").join(program);
+    fs::create_dir_all(&parent).unwrap_or_else(|error| panic!("create {}: {error}", parent.display()));
+    let mut names = iter::once(name.to_owned()).chain((2..).map(|number| format!("{name}-{number}")));
+    let free = names.find_map(|name| {
+        let lock = File::create(parent.join(format!("{name}.lock"))).expect("create a lock");
+        lock.try_lock().is_ok().then(|| (parent.join(name), lock))
+    });
+    let (folder, lock) = free.expect("numbers do not end");
+    LOCKS.lock().expect("nobody panics with it").push(lock);
     if folder.exists() {
         fs::remove_dir_all(&folder).unwrap_or_else(|error| panic!("empty {}: {error}", folder.display()));
     }

@@ -1,0 +1,83 @@
+//! Batch jobs: the same is done to many workflows.
+
+use serde_json::{Value, json};
+use tests::{request::merged, wait};
+use tonic::Code;
+
+use super::{compare::compare, side::Side};
+
+/// A job of this script.
+fn job(side: &Side, name: &str, fields: Value) -> Value {
+    merged(json!({"namespace": "default", "jobId": side.id(name), "reason": "why"}), fields)
+}
+
+/// Begin a job as soon as no other script has one: a namespace has one at a time.
+async fn begin(side: &mut Side, name: &str, fields: Value) {
+    let request = job(side, name, fields);
+    let outcome = wait::until_async("the end of other jobs", async || {
+        let outcome = side.quietly_or_not("StartBatchOperation", request.clone()).await;
+        if matches!(&outcome, Err(refusal) if refusal.code == Code::ResourceExhausted) {
+            Err(outcome)
+        } else {
+            Ok(outcome)
+        }
+    });
+    let outcome = outcome.await;
+    side.outcome(&format!("start {name}"), outcome);
+}
+
+/// Begin a job, and wait until it is over.
+async fn done(side: &mut Side, name: &str, fields: Value) {
+    begin(side, name, fields).await;
+    let about = json!({"namespace": "default", "jobId": side.id(name)});
+    let is_over = |it: &Value| it["state"] != "BATCH_OPERATION_STATE_RUNNING";
+    side.until("DescribeBatchOperation", about, is_over).await;
+}
+
+#[test]
+fn what_jobs_do() {
+    compare("batch jobs", async |side| {
+        for name in ["a", "b", "c"] {
+            side.start(name).await;
+        }
+        let all = json!({"namespace": "default", "query": format!("TaskQueue = '{}'", side.script)});
+        side.until("CountWorkflowExecutions", all, |it| it["count"] == "3").await;
+        let named = json!([{"workflowId": side.id("a")}, {"workflowId": side.id("nobody")}]);
+        let signal = json!({"signal": "go", "identity": "me"});
+        done(side, "signal", json!({"executions": named, "signalOperation": signal})).await;
+        let query = format!("TaskQueue = '{}'", side.script);
+        done(side, "cancel", json!({"visibilityQuery": query, "cancellationOperation": {"identity": "me"}})).await;
+        done(side, "end", json!({"visibilityQuery": query, "terminationOperation": {"identity": "me"}})).await;
+        for name in ["a", "b"] {
+            side.history(name).await;
+        }
+        let ended = json!({"namespace": "default", "jobId": side.id("end"), "reason": "why"});
+        side.call("StopBatchOperation", ended).await;
+    });
+}
+
+#[test]
+fn jobs_that_are_refused() {
+    compare("refused batch jobs", async |side| {
+        let query = json!({"visibilityQuery": "WorkflowId = 'nobody'"});
+        for (name, fields) in [
+            ("id", json!({"jobId": "", "terminationOperation": {}})),
+            ("reason", json!({"reason": "", "terminationOperation": {}})),
+            ("operation", json!({})),
+            ("both", json!({"executions": [{"workflowId": "a"}], "terminationOperation": {}})),
+            ("signal", json!({"signalOperation": {}})),
+            ("reset", json!({"resetOperation": {}})),
+            ("options", json!({"updateWorkflowOptionsOperation": {}})),
+        ] {
+            let request = job(side, name, merged(query.clone(), fields));
+            side.step(name, "StartBatchOperation", request).await;
+        }
+        begin(side, "nothing", json!({"terminationOperation": {}})).await;
+        for rpc in ["DescribeBatchOperation", "StopBatchOperation"] {
+            let reason = if rpc == "StopBatchOperation" { json!({"reason": "why"}) } else { json!({}) };
+            let about = |id: String| merged(json!({"namespace": "default", "jobId": id}), reason.clone());
+            side.call(rpc, about(side.id("nobody"))).await;
+            side.step(&format!("{rpc}: no id"), rpc, about(String::new())).await;
+        }
+    });
+}

@@ -1,0 +1,22 @@
+//! Every method of the public API, asked with nothing but a namespace.
+
+use serde_json::json;
+use tests::raw;
+use tonic::Code;
+
+use super::compare::compare;
+
+#[test]
+fn both_servers_serve_the_same_methods() {
+    compare("every method", async |side| {
+        for method in raw::rpcs() {
+            // Other scripts need `default` as it is.
+            let namespace = if method.name().ends_with("Namespace") { "" } else { "default" };
+            let request =
+                method.input().get_field_by_name("namespace").map_or(json!({}), |_| json!({"namespace": namespace}));
+            let code =
+                side.quietly_or_not(method.name(), request).await.map_or_else(|refusal| refusal.code, |_| Code::Ok);
+            side.note(method.name(), format!("{code:?}").into());
+        }
+    });
+}

@@ -1,0 +1,13 @@
+//! The public API of one cluster, by raw calls, the published SDKs, the `temporal` command line and the Web UI.
+
+mod cli;
+mod differential;
+mod dynamic;
+mod http_api;
+mod nexus;
+mod rollouts;
+mod rules;
+mod sdk;
+mod unbuilt;
+mod watching;
+mod web_ui;

@@ -1,0 +1,9 @@
+//! Meridian as it is deployed: databases, several processes, crashes, TLS and authorization.
+
+mod authorization;
+mod crash;
+mod hosts;
+mod permissions;
+mod postgres;
+mod stores;
+mod tls;

@@ -1,0 +1,80 @@
+//! Clusters on Cassandra.
+
+use tests::{apart::Apart, certificates::Authority, cli, load::Load, pair, provision, raw::Client, stores::Datastore};
+
+use super::{AUTHORITY, CASSANDRA, OPENSEARCH, SERVERS, client, hand_over, meridian, register};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn eight_processes_and_their_servers_are_killed_in_turn_under_load() {
+    let _alone = SERVERS.write().await;
+    let stores = [&Datastore::cassandra(&CASSANDRA.address(), ""), &Datastore::search(&OPENSEARCH)];
+    let services = ["frontend", "frontend", "history", "history", "history", "matching", "matching", "worker"];
+    let mut cluster = Apart::start_on("on-cassandra", &stores, &services);
+    register(&cluster.addresses()[0]).await;
+    let load = Load::on(&cluster.addresses());
+    for (_, host) in &mut cluster.hosts {
+        load.more(20).await;
+        host.kill();
+        load.more(20).await;
+        host.restart();
+    }
+    OPENSEARCH.kill();
+    load.more(100).await;
+    cluster.until_settled();
+    CASSANDRA.kill();
+    OPENSEARCH.restart(&[]);
+    // Its clock has jumped back, too.
+    let earlier = provision::later(1).map(|(name, value)| format!("{name}={}", value.replace("+1d", "-1h")));
+    assert!(earlier.concat().contains("-1h"), "{earlier:?}");
+    // Otherwise threads of Java never sleep under faketime.
+    CASSANDRA.restart(&[&earlier[..], &["FAKETIME_FORCE_MONOTONIC_FIX=0".into()]].concat());
+    load.more(50).await;
+    let (ledger, client) = (load.end().await, Client::connect(&cluster.addresses()[0]).await.expect("connect"));
+    ledger.check(&client).await;
+    ledger.check_list(&client, "ListWorkflowExecutions").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_on_cassandra_and_postgres_hand_over_to_and_fro() {
+    let _shared = SERVERS.read().await;
+    let tls = format!(
+        "tls: {{enabled: true, enableHostVerification: true, caFile: {:?}}}",
+        AUTHORITY.folder().join("ca.pem")
+    );
+    let postgres = || Datastore::postgres(scratch_postgres::shared());
+    let a = pair::on_stores("mixed", "a", &[&Datastore::cassandra(&CASSANDRA.address(), &tls), &postgres()], "");
+    let b = pair::on_stores("mixed", "b", &[&postgres()], "");
+    pair::join(&a, &b);
+    pair::register(&a, "default");
+    let load = Load::on(a.addresses());
+    for (from, to) in [(&a, "b"), (&b, "a"), (&a, "b"), (&b, "a")] {
+        load.more(30).await;
+        hand_over(from, to);
+    }
+    let (ledger, clients) = (load.end().await, [&client(&a).await, &client(&b).await]);
+    for client in clients {
+        ledger.check(client).await;
+    }
+    ledger.check_alike(clients).await;
+    drop(meridian(&a, "replication verify default --to b").ok());
+}
+
+#[tokio::test]
+async fn the_schema_command_says_what_is_wrong_and_never_the_password() {
+    let _shared = SERVERS.read().await;
+    let Datastore { url, name, .. } = Datastore::cassandra(&CASSANDRA.address(), "");
+    let schema = |verb, url: &str| cli::meridian(&["schema", verb, "--store", url, "-o", "json"]);
+    let trusting = |authority: &Authority| format!("{url}?caFile={}/ca.pem", authority.folder().display());
+    assert_eq!(schema("update", &trusting(&AUTHORITY)).json()["version"], 1);
+    assert_eq!(schema("restored", &url).json()["life"], 2);
+    for (verb, url, why) in [
+        ("version", trusting(&Authority::new("stranger")), "certificate"),
+        ("version", url.replace(":cassandra@", ":hunter2@"), "password"),
+        ("setup", url.replace(&name, "system_auth"), "holds tables of another program"),
+        ("setup", url.replace(&name, "missing"), "--replicas"),
+        ("update", url.replace(&name, "missing"), "has no tables yet"),
+    ] {
+        let refused = schema(verb, &url);
+        assert!(!refused.success && refused.err.contains(why) && !refused.err.contains("hunter2"), "{refused:?}");
+    }
+}
