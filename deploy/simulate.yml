@@ -1,6 +1,6 @@
 # An example of a pipeline that runs the simulator, as GitHub and compatible services read it (.github/workflows/simulate.yml).
 #
-# On every change: the seeds that once failed, then 300 that nobody has seen. At night: as many as an hour allows.
+# On every change: the plans that once failed, then 300 that nobody has seen. At night: as many as an hour allows.
 # A broken promise fails the job, is shown beside the change with the command that replays it, and leaves what is needed to
 # look at it behind: the report of every seed, a small plan that breaks the same promise, and its page.
 name: simulate

@@ -30,6 +30,7 @@ pub mod world;
 
 pub mod quorum;
 
+pub mod plans;
 pub mod run;
 pub mod scenario;
 pub mod shrink;

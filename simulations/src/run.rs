@@ -9,18 +9,23 @@ use std::{
 use crate::{
     checkers::{Finding, Violation},
     plan::Plan,
+    plans::Plans,
     quorum::Council,
-    swarm,
     world::{Outcome, World},
 };
 
-/// Run the worlds of a seed: that of its shards, and perhaps one of a quorum. If a promise breaks, the answer is about the one
-/// in which it did.
+/// Run the worlds of a seed.
 #[must_use]
 pub fn seed(seed: u64, keeps_lines: bool) -> Outcome {
-    let mut outcome = run(&swarm::plan(seed), keeps_lines, None);
-    let Some(seed) = swarm::quorum(seed).filter(|_| outcome.violation.is_none()) else { return outcome };
-    let mut council = Council::new(seed, keeps_lines);
+    plans(&Plans::of_seed(seed), keeps_lines)
+}
+
+/// Run the world of the shards, and perhaps one of a quorum. If a promise breaks, the answer is about the one in which it did.
+#[must_use]
+pub fn plans(plans: &Plans, keeps_lines: bool) -> Outcome {
+    let mut outcome = run(&plans.world, keeps_lines, None);
+    let Some(quorum) = plans.quorum.as_ref().filter(|_| outcome.violation.is_none()) else { return outcome };
+    let mut council = Council::new(quorum.clone(), keeps_lines);
     let failed = guarded(|| while council.step() {});
     let at = council.elapsed();
     let mut decided = council.end();

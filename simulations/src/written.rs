@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::plan::{Plan, What};
 
 /// The plan as it is written down.
 #[must_use]
-pub fn write(plan: &Plan) -> String {
+pub fn write(plan: &impl Serialize) -> String {
     let Ok(Value::Object(mut fields)) = serde_json::to_value(plan) else { unreachable!("a plan has fields") };
     let steps = match fields.remove("steps") {
         Some(Value::Array(steps)) => steps,
@@ -138,6 +139,24 @@ pub(crate) mod time {
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(from)?;
         super::duration(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not a length of time")))
+    }
+
+    /// For those that may be missing.
+    pub(crate) mod optional {
+        use serde::Serialize;
+
+        use super::{Deserialize, Deserializer, Duration, Serializer};
+
+        #[derive(Deserialize, Serialize)]
+        struct Time(#[serde(with = "super")] Duration);
+
+        pub(crate) fn serialize<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+            time.map(Time).serialize(to)
+        }
+
+        pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+            Ok(Option::<Time>::deserialize(from)?.map(|time| time.0))
+        }
     }
 }
 

@@ -19,12 +19,14 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run seeds. Without more: the corpus of seeds that once failed, then fresh ones. Exits with 1 if a promise breaks.
+    /// Run seeds. Without more: the corpus of plans that once failed, then fresh ones. Exits with 1 if a promise breaks.
     Run(Run),
     /// Run one world again and tell what happens.
     Replay(Replay),
     /// Make a failing world small: fewer steps, clusters and faults, as long as the same promise breaks.
     Shrink(Shrink),
+    /// Add a world to the corpus, as a plan.
+    Keep(Keep),
     /// Play only the conversations of seeds, or record what is seen in them. Exits with 1 if one goes otherwise.
     Conversations(Conversations),
     /// List the stories that can be played.
@@ -110,8 +112,8 @@ pub(crate) struct Run {
     /// Print broken promises as annotations that GitHub, and what understands the same, shows beside a change.
     #[arg(long)]
     pub(crate) annotations: bool,
-    /// Another corpus than the one that this program was built with.
-    #[arg(long, value_name = "FILE")]
+    /// Another corpus than the one that this program was built with: a folder of plans, or a file of seeds.
+    #[arg(long, value_name = "PATH")]
     pub(crate) corpus: Option<PathBuf>,
 }
 
@@ -128,6 +130,18 @@ pub(crate) struct Which {
     /// That of a story.
     #[arg(long, value_name = "NAME")]
     pub(crate) scenario: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Keep {
+    #[command(flatten)]
+    pub(crate) which: Which,
+    /// What it showed.
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) note: String,
+    /// The file; one in simulations/corpus if not said.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) out: Option<PathBuf>,
 }
 
 #[derive(Debug, clap::Args)]

@@ -3,13 +3,15 @@
 use std::path::PathBuf;
 
 use conversations::{drawn, script::ALL};
-use simulations::{plan::Plan, run, scenario::Scenario, swarm, world::Outcome};
+use simulations::{plan::Plan, plans::Plans, run, scenario::Scenario, world::Outcome};
 
 /// Something to run.
 #[derive(Clone, Debug)]
 pub(crate) enum Case {
     /// A seed that once failed, and the promise that it broke.
     Corpus(u64, String),
+    /// A plan that once failed.
+    CorpusPlan(PathBuf, Box<Plans>),
     /// A seed: its world, a written conversation, and one or two drawn ones.
     Seed(u64),
     /// The world of a seed alone.
@@ -17,15 +19,29 @@ pub(crate) enum Case {
     /// A story.
     Scenario(&'static Scenario),
     /// A plan in a file.
-    Plan(PathBuf, Box<Plan>),
+    Plan(PathBuf, Box<Plans>),
 }
 
 impl Case {
-    pub(crate) fn plan(&self) -> Plan {
+    pub(crate) fn plans(&self) -> Plans {
         match self {
-            Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => swarm::plan(*seed),
-            Self::Scenario(scenario) => (scenario.script)().plan().clone(),
-            Self::Plan(_, plan) => plan.as_ref().clone(),
+            Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => Plans::of_seed(*seed),
+            Self::Scenario(scenario) => (scenario.script)().plan().clone().into(),
+            Self::CorpusPlan(_, plans) | Self::Plan(_, plans) => plans.as_ref().clone(),
+        }
+    }
+
+    /// That of the shards' world.
+    pub(crate) fn plan(&self) -> Plan {
+        self.plans().world
+    }
+
+    /// What it showed when it failed before.
+    pub(crate) fn note(&self) -> Option<&str> {
+        match self {
+            Self::Corpus(_, showed) => Some(showed),
+            Self::CorpusPlan(_, plans) | Self::Plan(_, plans) => plans.note.as_deref(),
+            Self::Seed(_) | Self::World(_) | Self::Scenario(_) => None,
         }
     }
 
@@ -39,14 +55,14 @@ impl Case {
                 let conversation = outcome.violation.is_none().then(|| broken_conversation(*seed, keeps_lines));
                 conversation.flatten().unwrap_or(outcome)
             }
-            Self::Plan(_, plan) => run::run(plan, keeps_lines, None),
+            Self::CorpusPlan(_, plans) | Self::Plan(_, plans) => run::plans(plans, keeps_lines),
         }
     }
 
     /// The group to which it belongs.
     pub(crate) fn group(&self) -> &'static str {
         match self {
-            Self::Corpus(..) => "corpus",
+            Self::Corpus(..) | Self::CorpusPlan(..) => "corpus",
             Self::Seed(_) | Self::World(_) => "fresh",
             Self::Scenario(_) => "scenario",
             Self::Plan(..) => "plan",
@@ -58,7 +74,7 @@ impl Case {
         match self {
             Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => format!("Seed {seed}"),
             Self::Scenario(scenario) => format!("Scenario {}", scenario.name),
-            Self::Plan(file, _) => format!("Plan {}", file.display()),
+            Self::CorpusPlan(file, _) | Self::Plan(file, _) => format!("Plan {}", file.display()),
         }
     }
 
@@ -67,7 +83,7 @@ impl Case {
         match self {
             Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => seed.to_string(),
             Self::Scenario(scenario) => format!("--scenario {}", scenario.name),
-            Self::Plan(file, _) => format!("--plan {}", file.display()),
+            Self::CorpusPlan(file, _) | Self::Plan(file, _) => format!("--plan {}", file.display()),
         }
     }
 }

@@ -1,32 +1,56 @@
-//! The corpus: seeds that once failed, a line each: the seed, then the promise that it broke.
+//! The corpus: plans that once failed, a file each. A list of seeds can stand in for it.
 
-use anyhow::{Context, bail};
+use std::{fs, path::Path};
 
-/// A seed that once failed.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Entry {
-    pub(crate) seed: u64,
-    /// The promise that it broke.
-    pub(crate) showed: String,
-}
+use anyhow::{Context, anyhow, bail};
+use simulations::plans::Plans;
+
+use crate::case::Case;
+
+/// Where the corpus is, from the root of the repository.
+pub(crate) const FOLDER: &str = "simulations/corpus";
+
+/// Name and text of its files, when this program was built.
+const BUILT_IN: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/corpus.rs"));
 
 /// The corpus that belongs to this program.
-pub(crate) const BUILT_IN: &str = include_str!("../../corpus.txt");
-
-/// Parse a corpus. Lines that are empty or begin with `#` are for people.
-pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Entry>> {
-    let lines = text.lines().enumerate().map(|(number, line)| (number + 1, line.trim()));
-    let entries = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    entries.map(|(number, line)| entry(line).with_context(|| format!("line {number} of the corpus"))).collect()
+pub(crate) fn built_in() -> anyhow::Result<Vec<Case>> {
+    BUILT_IN.iter().map(|(name, text)| plan(&Path::new(FOLDER).join(name), text)).collect()
 }
 
-fn entry(line: &str) -> anyhow::Result<Entry> {
+/// The plans in a folder, or the seeds in a file.
+pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Case>> {
+    let unreadable = |path: &Path| format!("cannot read {}", path.display());
+    let text = |file: &Path| fs::read_to_string(file).with_context(|| unreadable(file));
+    if !path.is_dir() {
+        return seeds(&text(path)?);
+    }
+    let files = fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut files: Vec<_> = files.with_context(|| unreadable(path))?;
+    files.retain(|file| file.extension().is_some_and(|end| end == "json"));
+    files.sort();
+    files.iter().map(|file| plan(file, &text(file)?)).collect()
+}
+
+fn plan(file: &Path, text: &str) -> anyhow::Result<Case> {
+    let plans = Plans::read(text).map_err(|problem| anyhow!("{} is no plan: {problem}", file.display()))?;
+    Ok(Case::CorpusPlan(file.to_owned(), Box::new(plans)))
+}
+
+/// Each line has a seed, then the promise that it broke. Lines that are empty or begin with `#` are for people.
+fn seeds(text: &str) -> anyhow::Result<Vec<Case>> {
+    let lines = text.lines().enumerate().map(|(number, line)| (number + 1, line.trim()));
+    let entries = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    entries.map(|(number, line)| seed(line).with_context(|| format!("line {number} of the corpus"))).collect()
+}
+
+fn seed(line: &str) -> anyhow::Result<Case> {
     let (seed, showed) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     let seed = seed.parse().with_context(|| format!("{seed:?} is not a seed"))?;
     if showed.trim().is_empty() {
         bail!("seed {seed} does not say what it showed");
     }
-    Ok(Entry { seed, showed: showed.trim().into() })
+    Ok(Case::Corpus(seed, showed.trim().into()))
 }
 
 #[cfg(test)]
@@ -35,9 +59,9 @@ mod tests {
 
     #[test]
     fn a_line_is_a_seed_and_what_it_showed() {
-        let entries = parse("# for people\n\n 7  a run was open twice\n8\tb\n").unwrap();
-        assert_eq!(entries[0], Entry { seed: 7, showed: "a run was open twice".into() });
-        assert_eq!(entries[1].seed, 8);
+        let cases = seeds("# for people\n\n 7  a run was open twice\n8\tb\n").unwrap();
+        let read: Vec<_> = cases.iter().map(|case| (case.name(), case.note())).collect();
+        assert_eq!(read, [("7".into(), Some("a run was open twice")), ("8".into(), Some("b"))]);
     }
 
     #[test]
@@ -47,13 +71,17 @@ mod tests {
     }
 
     #[test]
-    fn the_corpus_of_this_program_can_be_read() {
-        parse(BUILT_IN).unwrap();
+    fn every_plan_of_the_corpus_can_be_read_and_says_why_it_is_kept() {
+        let cases = built_in().unwrap();
+        assert!(!cases.is_empty());
+        for case in cases {
+            assert!(case.note().is_some_and(|note| !note.is_empty()), "{}", case.name());
+        }
     }
 
     #[track_caller]
     fn check(text: &str, error: &str) {
-        let found = format!("{:#}", parse(text).unwrap_err());
+        let found = format!("{:#}", seeds(text).unwrap_err());
         assert!(found.starts_with(error), "{found}");
     }
 }

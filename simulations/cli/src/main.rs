@@ -62,6 +62,7 @@ fn carry_out(args: &Args, out: &mut impl Write) -> anyhow::Result<Verdict> {
         Command::Replay(replay) => command::replay::replay(replay, out),
         Command::Conversations(which) => command::conversations::conversations(which, out),
         Command::Shrink(shrink) => command::shrink::shrink(shrink, out),
+        Command::Keep(keep) => command::keep::keep(keep, out),
         #[cfg(feature = "servers")]
         Command::Servers(servers) => command::servers::servers(servers, out),
         #[cfg(feature = "mutants")]

@@ -79,6 +79,21 @@ fn what_keeps_its_promises_is_not_shrunk() {
 }
 
 #[test]
+fn a_kept_plan_plays_the_worlds_of_its_seed() {
+    let (folder, with_quorum) = (tempfile::tempdir().unwrap(), "8000000000000001");
+    let file = folder.path().join("kept.json");
+    let keep = ["keep", with_quorum, "--note", "it broke", "--out", path(&file)];
+    kept(&simulate(&keep));
+    refused(&keep, "is there already");
+    let played = |which: &[&str]| {
+        let result: Value =
+            serde_json::from_str(&kept(&simulate(&[&["run", "--format=json"], which].concat()))).unwrap();
+        ["worlds", "trace", "exercised"].map(|field| result[field].clone())
+    };
+    assert_eq!(played(&["--corpus", path(folder.path()), "--seeds=0"]), played(&["--seed", with_quorum]));
+}
+
+#[test]
 fn stories_are_listed() {
     assert!(kept(&simulate(&["scenarios"])).contains("cadence#5006"));
 }

@@ -18,11 +18,8 @@ use replicator::{
     version::{ClusterName, FailoverVersion},
 };
 
-use self::{
-    copies::Copies,
-    host::Host,
-    plan::{Fault, Plan},
-};
+pub use self::plan::Plan;
+use self::{copies::Copies, host::Host, plan::Fault};
 use crate::{
     agenda::Agenda,
     checkers::{Finding, Violation},
@@ -85,10 +82,10 @@ fn namespace(number: usize) -> NamespaceId {
 }
 
 impl Council {
-    /// The one of a seed.
+    /// The one of a plan.
     #[must_use]
-    pub fn new(seed: u64, keeps_lines: bool) -> Self {
-        let plan = Plan::draw(seed);
+    pub fn new(plan: Plan, keeps_lines: bool) -> Self {
+        let seed = plan.seed;
         let random = Random::of(seed, "quorum", 1);
         let hosts = (0..plan.members).map(|number| Host::new(number, &plan, seed)).collect();
         let mut council = Self {

@@ -3,18 +3,25 @@
 use std::time::Duration;
 
 use quorum::Durability;
+use serde::{Deserialize, Serialize};
 
-use crate::random::{Random, Range};
+use crate::{
+    random::{Random, Range},
+    written::time,
+};
 
 /// The plan of one world.
-#[derive(Clone, Debug)]
-pub(super) struct Plan {
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct Plan {
+    /// Feeds what the plan leaves to chance.
+    pub(super) seed: u64,
     /// Members: clusters first, then witnesses.
     pub(super) members: usize,
     pub(super) clusters: usize,
     pub(super) namespaces: usize,
     pub(super) is_fast: bool,
     pub(super) returns: bool,
+    #[serde(with = "DurabilityName")]
     pub(super) durability: Durability,
     pub(super) latency: Range,
     pub(super) disk: Range,
@@ -23,34 +30,90 @@ pub(super) struct Plan {
     pub(super) doubled: u32,
     /// By how many millionths each member's clock is fast.
     pub(super) rates: Vec<i64>,
+    #[serde(with = "timed_faults")]
     pub(super) faults: Vec<(Duration, Fault)>,
     /// Whoever has voted is restarted at once.
     pub(super) restarts_voters: bool,
     /// In the end a cluster loses only its store. This is the time from a short sleep of the other members until then.
+    #[serde(with = "time::optional")]
     pub(super) store_dies: Option<Duration>,
     /// Until everything is mended.
+    #[serde(with = "time")]
     pub(super) duration: Duration,
 }
 
 /// Something that breaks, and for how long.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub(super) enum Fault {
     /// A member is gone, with what it had not written.
-    Crash(usize, Duration),
+    Crash(usize, #[serde(with = "time")] Duration),
     /// A process does not run, while its clock does.
-    Sleep(usize, Duration),
+    Sleep(usize, #[serde(with = "time")] Duration),
     /// Nothing comes from one member to another.
-    Cut(usize, usize, Duration),
+    Cut(usize, usize, #[serde(with = "time")] Duration),
     /// A member comes back with an old backup.
-    Restore(usize, Duration),
+    Restore(usize, #[serde(with = "time")] Duration),
     /// What comes to a member comes late.
-    Clog(usize, Duration),
+    Clog(usize, #[serde(with = "time")] Duration),
     /// A cluster does not serve as it should, and says so.
-    Sick(usize, Duration),
+    Sick(usize, #[serde(with = "time")] Duration),
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(remote = "Durability")]
+enum DurabilityName {
+    Local,
+    Remote,
+    RemoteOrWait,
+}
+
+/// Writes faults like the steps of a world's plan.
+mod timed_faults {
+    use serde::{Deserializer, Serializer};
+
+    use super::{Deserialize, Duration, Fault, Serialize, time};
+
+    #[derive(Deserialize, Serialize)]
+    struct Step {
+        #[serde(with = "time")]
+        at: Duration,
+        what: Fault,
+    }
+
+    pub(super) fn serialize<S: Serializer>(faults: &[(Duration, Fault)], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(faults.iter().cloned().map(|(at, what)| Step { at, what }))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(Duration, Fault)>, D::Error> {
+        Ok(Vec::<Step>::deserialize(from)?.into_iter().map(|step| (step.at, step.what)).collect())
+    }
 }
 
 impl Plan {
-    pub(super) fn draw(seed: u64) -> Self {
+    /// Whether a plan from a file can be played.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let Self { members, clusters, .. } = *self;
+        if !(3..=5).contains(&members) || !(2..=members).contains(&clusters) {
+            return Err("quorum.members: there must be 3 to 5, and at least 2 of them clusters".into());
+        }
+        if !(1..=2).contains(&self.namespaces) {
+            return Err("quorum.namespaces: there must be 1 or 2".into());
+        }
+        if self.rates.len() != members {
+            return Err(format!("quorum.rates: {} clocks, and there are {members} members", self.rates.len()));
+        }
+        let is_there = |fault: &Fault| match *fault {
+            Fault::Crash(one, _) | Fault::Sleep(one, _) | Fault::Restore(one, _) | Fault::Clog(one, _) => one < members,
+            Fault::Cut(one, other, _) => one.max(other) < members,
+            Fault::Sick(one, _) => one < clusters,
+        };
+        match self.faults.iter().position(|(_, fault)| !is_there(fault)) {
+            Some(number) => Err(format!("quorum.faults: fault {number} names a member that is not there")),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn draw(seed: u64) -> Self {
         let mut random = Random::of(seed, "quorum", 0);
         let (clusters, witnesses) = *random.pick(&[(2, 1), (2, 1), (3, 0), (3, 2), (2, 3)]);
         let members = clusters + witnesses;
@@ -119,6 +182,7 @@ impl Plan {
         let mut last = Random::of(seed, "quorum's last fault", 0);
         let store_dies = last.chance(400_000).then(|| last.duration(Range::millis(0, 5_000)));
         Self {
+            seed,
             store_dies,
             members,
             clusters,

@@ -1,6 +1,7 @@
 //! A file for each command.
 
 pub(crate) mod conversations;
+pub(crate) mod keep;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;
 #[cfg(feature = "defects")]

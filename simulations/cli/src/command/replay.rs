@@ -3,7 +3,7 @@
 use std::{fs, io::Write, path::Path};
 
 use anyhow::{Context, bail};
-use simulations::{report::page, run, scenario, written};
+use simulations::{plans::Plans, report::page, run, scenario};
 
 use crate::{
     Verdict,
@@ -48,7 +48,7 @@ pub(crate) fn replay(args: &Replay, out: &mut impl Write) -> anyhow::Result<Verd
 pub(crate) fn which(which: &Which) -> anyhow::Result<Case> {
     if let Some(file) = &which.plan {
         let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-        return match written::read(&text) {
+        return match Plans::read(&text) {
             Ok(plan) => Ok(Case::Plan(file.clone(), Box::new(plan))),
             Err(problem) => bail!("{} is no plan: {problem}", file.display()),
         };

@@ -78,8 +78,8 @@ fn first_broken(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
         others.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         writeln!(out)?;
     }
-    if let Case::Corpus(seed, showed) = &first.case {
-        writeln!(out, "{seed} failed before. It broke this promise: {showed}")?;
+    if let Some(showed) = first.case.note() {
+        writeln!(out, "{} failed before. It broke this promise: {showed}", first.case.title())?;
     }
     let outcome = first.case.run(true);
     text::broken(&first.case.name(), violation, &outcome, out)
@@ -107,16 +107,12 @@ impl Order {
         if let Some(name) = &args.scenario {
             return Ok(Self { before: vec![named(name)?], first: 0, count: 0, time: None });
         }
-        let corpus = match (&args.corpus, args.from) {
-            (Some(file), _) => {
-                let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-                corpus::parse(&text)?
-            }
+        let before = match (&args.corpus, args.from) {
+            (Some(path), _) => corpus::read(path)?,
             (None, Some(_)) => Vec::new(),
-            (None, None) => corpus::parse(corpus::BUILT_IN)?,
+            (None, None) => corpus::built_in()?,
         };
         let count = if args.time.is_some() { u64::MAX } else { args.seeds };
-        let before = corpus.into_iter().map(|entry| Case::Corpus(entry.seed, entry.showed)).collect();
         Ok(Self { before, first: args.from.unwrap_or_else(seed_of_now), count, time: args.time })
     }
 
@@ -124,7 +120,7 @@ impl Order {
         match self.before.as_slice() {
             [] => {}
             [Case::Scenario(scenario)] => writeln!(out, "{}: {}", scenario.name, scenario.title)?,
-            failed => writeln!(out, "{} seeds that once failed", failed.len())?,
+            failed => writeln!(out, "{} worlds that once failed", failed.len())?,
         }
         match (self.count, self.time) {
             (_, Some(time)) => writeln!(out, "seeds from {} for {time:?}", self.first)?,

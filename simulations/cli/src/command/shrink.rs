@@ -60,7 +60,7 @@ pub(crate) fn shrink(args: &Shrink, out: &mut impl Write) -> anyhow::Result<Verd
     }
     writeln!(out)?;
     let outcome = run::run(&shrunk.plan, true, None);
-    let name = Case::Plan(file, Box::new(shrunk.plan)).name();
+    let name = Case::Plan(file, Box::new(shrunk.plan.into())).name();
     text::broken(&name, &shrunk.violation, &outcome, out)?;
     Ok(Verdict::Broken)
 }

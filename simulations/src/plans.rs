@@ -1,0 +1,80 @@
+//! All that a seed draws before its worlds run. In a file it keeps its meaning when the generator changes.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{plan::Plan, quorum, swarm, written};
+
+/// The plan of a world, and what may go with it. Its file is that of a [`Plan`] with up to two more fields.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Plans {
+    /// The world of the shards.
+    #[serde(flatten)]
+    pub world: Plan,
+    /// The world of a quorum, which is played after it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<quorum::Plan>,
+    /// Why it is kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+impl Plans {
+    /// Those that a seed draws.
+    #[must_use]
+    pub fn of_seed(seed: u64) -> Self {
+        Self { quorum: swarm::quorum(seed).map(quorum::Plan::draw), ..swarm::plan(seed).into() }
+    }
+
+    /// Read what [`written::write`] wrote.
+    ///
+    /// # Errors
+    ///
+    /// Says what is wrong with the text, or what it names that is not there.
+    pub fn read(text: &str) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Additions {
+            quorum: Option<quorum::Plan>,
+            note: Option<String>,
+        }
+        let world = written::read(text)?;
+        let Additions { quorum, note } = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        quorum.iter().try_for_each(quorum::Plan::check)?;
+        Ok(Self { world, quorum, note })
+    }
+}
+
+impl From<Plan> for Plans {
+    fn from(world: Plan) -> Self {
+        Self { world, quorum: None, note: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn plans_are_read_as_they_were_written() {
+        for seed in (0..40).flat_map(|number| [number, swarm::LARGE + number]) {
+            let plans = Plans { note: Some("a \"note\"".into()), ..Plans::of_seed(seed) };
+            assert_eq!(Plans::read(&written::write(&plans)), Ok(plans), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_quorum_that_cannot_be_played_is_refused_by_its_field() {
+        for (field, value) in [
+            ("members", json!(9)),
+            ("namespaces", json!(0)),
+            ("rates", json!([0])),
+            ("faults", json!([{"at": "1s", "what": {"Cut": [0, 7, "1s"]}}])),
+        ] {
+            let mut file: Value = serde_json::to_value(Plans::of_seed(swarm::QUORUMS)).unwrap();
+            file["quorum"][field] = value;
+            let refusal = Plans::read(&file.to_string()).unwrap_err();
+            assert!(refusal.starts_with(&format!("quorum.{field}:")), "{refusal}");
+        }
+    }
+}
