@@ -37,6 +37,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{
     Code, Request, Status,
     metadata::MetadataValue,
+    service::Routes,
     transport::{Channel, Server},
 };
 
@@ -66,6 +67,11 @@ impl Background {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.0.lock().expect("whole").push(tokio::spawn(task).abort_handle());
     }
+
+    fn serve(&self, listener: TcpListener, routes: Routes) {
+        let server = Server::builder().add_routes(routes).serve_with_incoming(TcpListenerStream::new(listener));
+        self.spawn(async move { drop(server.await) });
+    }
 }
 
 impl World {
@@ -76,12 +82,29 @@ impl World {
 
     /// Cluster `a` or `b`.
     pub async fn of(number: usize) -> Self {
+        Self::on(&sqlite::Location::Memory, number).await
+    }
+
+    /// The same with its store at a location.
+    pub async fn on(location: &sqlite::Location, number: usize) -> Self {
         // `RUST_LOG` shows what the hosts say.
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
         let spawner: store::Spawner = Arc::new(|task| drop(tokio::spawn(task)));
-        let store = sqlite::open(&sqlite::Location::Memory, &spawner).await;
-        Self { store: Arc::new(store.expect("memory opens")), number, hosts: AtomicU64::new(1), partitions: None }
+        let store = sqlite::open(location, &spawner).await;
+        Self { store: Arc::new(store.expect("the store opens")), number, hosts: AtomicU64::new(1), partitions: None }
+    }
+
+    /// Start the whole cluster as one process.
+    pub async fn start_alone(&self) -> Host {
+        let (public, tasks) = (listen().await, Background::default());
+        let (address, spawned) = (address(&public), tasks.clone());
+        let spawn = Arc::new(move |task| spawned.spawn(task));
+        let ports = Ports { seed: 1, spawn, ..Ports::real(tracing::Span::none()) };
+        let cluster =
+            Cluster::start_on(self.store.clone(), &config(&address, self.number), ports).await.expect("it starts");
+        tasks.serve(public, cluster.routes());
+        Host { cluster, address, tasks }
     }
 
     /// Start a host that runs these services.
@@ -117,10 +140,8 @@ impl World {
             ..Ports::real(tracing::Span::none())
         };
         let cluster = Cluster::start_on(self.store.clone(), &config, ports).await.expect("it starts");
-        for (listener, routes) in [(public, cluster.routes()), (inside, cluster.internal_routes())] {
-            let server = Server::builder().add_routes(routes).serve_with_incoming(TcpListenerStream::new(listener));
-            tasks.spawn(async move { drop(server.await) });
-        }
+        tasks.serve(public, cluster.routes());
+        tasks.serve(inside, cluster.internal_routes());
         Host { cluster, address, tasks }
     }
 }
