@@ -2,7 +2,6 @@
 
 use std::{
     env, fs,
-    io::{self, Write},
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -39,11 +38,7 @@ const LOOK: &str = r##"<script>
 
 #[test]
 fn a_person_sees_lanes_messages_faults_failovers_branches_and_the_broken_promise() {
-    let Some(browser) = browser() else {
-        // No test of what a browser shows can pass without one; that it was not made is said where it is read.
-        writeln!(io::stderr(), "skipped: there is no headless Chromium (Debian: apt-get install chromium)").unwrap();
-        return;
-    };
+    let browser = browser().expect("cannot run: there is no Chromium (Debian: apt-get install chromium)");
     let conflict = scenario::named("conflict").unwrap();
     let mut outcome = conflict.play();
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

@@ -3,7 +3,7 @@
 use std::{
     env,
     fs::{File, OpenOptions},
-    io::{self, BufRead, BufReader, Write},
+    io::{BufRead, BufReader, Write},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -26,30 +26,20 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// `CHROMIUM`, or the first that lies in the path; `None`: there is none.
-    #[must_use]
-    pub fn installed() -> Option<PathBuf> {
-        if let Some(named) = env::var_os("CHROMIUM") {
-            return Some(named.into());
-        }
-        let folders: Vec<PathBuf> = env::split_paths(&env::var_os("PATH")?).collect();
-        let names = ["chromium", "chromium-browser", "chromium-headless-shell", "google-chrome"];
-        names.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name))).find(|file| file.is_file())
-    }
-
-    /// What [`Self::installed`] finds. Without a browser nobody can see anything, and that is said.
+    /// `CHROMIUM`, or the first that lies in the path.
     ///
     /// # Panics
     ///
-    /// When nobody can be told.
+    /// When there is none.
     #[must_use]
-    pub fn or_skipped() -> Option<PathBuf> {
-        let installed = Self::installed();
-        if installed.is_none() {
-            let why = "skipped: there is no headless Chromium (Debian: apt-get install chromium)";
-            writeln!(io::stderr(), "{why}").expect("standard error");
+    pub fn installed() -> PathBuf {
+        if let Some(named) = env::var_os("CHROMIUM") {
+            return named.into();
         }
-        installed
+        let folders: Vec<PathBuf> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
+        let names = ["chromium", "chromium-browser", "chromium-headless-shell", "google-chrome"];
+        let mut files = names.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
+        files.find(|file| file.is_file()).expect("cannot run: there is no Chromium (Debian: apt-get install chromium)")
     }
 
     /// Start a program that [`Self::installed`] found, with its files in a scratch folder.

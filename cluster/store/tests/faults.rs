@@ -5,6 +5,7 @@
 
 use std::{
     path::{Path, PathBuf},
+    process::Command,
     sync::Arc,
 };
 
@@ -119,18 +120,28 @@ async fn a_full_disk_is_unavailable_until_there_is_room() {
     owner.commits(start(&run("new", 900))).await;
 }
 
-/// By hand, on a file system of a few megabytes that is named in the environment:
-///
-/// ```text
-/// mount -t tmpfs -o size=4M none /mnt/small && STORE_SMALL_DISK=/mnt/small cargo test -p store --test faults small
-/// ```
+/// A file system of four megabytes, mounted until this is dropped.
+struct SmallDisk(tempfile::TempDir);
+
+impl SmallDisk {
+    fn mount() -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=4M", "none"]).arg(folder.path()).output();
+        assert!(mounted.is_ok_and(|done| done.status.success()), "cannot run: mounting a small file system needs root");
+        Self(folder)
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(self.0.path()).output();
+    }
+}
+
 #[tokio::test]
 async fn a_small_disk_fills_and_empties() {
-    let Ok(folder) = std::env::var("STORE_SMALL_DISK") else { return };
-    let (path, ballast) = (Path::new(&folder).join("cluster.db"), Path::new(&folder).join("ballast"));
-    for end in ["", "-wal", "-shm", ".lock"] {
-        let _ = std::fs::remove_file(format!("{}{end}", path.display()));
-    }
+    let disk = SmallDisk::mount();
+    let (path, ballast) = (disk.0.path().join("cluster.db"), disk.0.path().join("ballast"));
     std::fs::write(&ballast, vec![1; 1 << 20]).expect("written");
     let owner = owner(open(&path).await).await;
     let mut stored = Vec::new();

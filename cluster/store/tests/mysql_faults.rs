@@ -397,7 +397,7 @@ async fn a_process_that_stood_still_goes_on() {
 /// The same of a real network, in the middle of writes: there are answers under way that nobody takes.
 #[tokio::test]
 async fn a_machine_that_vanishes_in_the_middle_of_writes_is_replaced() {
-    let Some(machine) = vanish::Machine::new() else { return };
+    let machine = vanish::Machine::new();
     let server = Server::start(&["skip-networking=0", &format!("bind-address={}", machine.server())]);
     server.query("mysql", "CREATE USER machine; GRANT ALL ON *.* TO machine");
     let name = server.create();

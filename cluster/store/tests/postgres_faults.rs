@@ -380,7 +380,7 @@ async fn a_process_that_stood_still_goes_on() {
 /// The same of a real network, in the middle of writes: there are answers under way that nobody takes.
 #[tokio::test]
 async fn a_machine_that_vanishes_in_the_middle_of_writes_is_replaced() {
-    let Some(machine) = vanish::Machine::new() else { return };
+    let machine = vanish::Machine::new();
     let server = Server::start(&["fsync=off", &format!("listen_addresses={}", machine.server())]);
     let access = server.folder().join("data/pg_hba.conf");
     std::fs::write(access, "local all all trust\nhost all all samenet trust\n").expect("written");

@@ -12,7 +12,7 @@ use tests::{
 
 #[test]
 fn a_person_sees_workflows_and_asks_them() {
-    let Some(browser) = Browser::or_skipped() else { return };
+    let browser = Browser::installed();
     let server = Server::meridian("web-ui", 1, &[]);
     let (_pages, pages) = Server::temporal_with_ui("web-ui-pages");
     let ui = Ui::before(&pages, &http(server.address(0)));

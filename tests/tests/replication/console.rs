@@ -16,7 +16,7 @@ use tests::{
 
 #[test]
 fn an_operator_moves_namespaces_and_looks_after_quarantine() {
-    let Some(program) = Browser::or_skipped() else { return };
+    let program = Browser::installed();
     let [a, mut b] = pair::start("console", Keep::OnDisk);
     pair::join(&a, &b);
     pair::register(&a, "shop");
@@ -95,7 +95,7 @@ fn an_operator_moves_namespaces_and_looks_after_quarantine() {
 
 #[test]
 fn many_namespaces_and_strange_names_stay_usable() {
-    let Some(program) = Browser::or_skipped() else { return };
+    let program = Browser::installed();
     let server = Server::meridian("console-many", 1, &[]);
     let address = server.address(0).to_owned();
     let registering = thread::spawn(move || {

@@ -11,8 +11,8 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// A machine that reaches this one; `None`, and the reason in the test's output, where there cannot be one.
-    pub(crate) fn new() -> Option<Self> {
+    /// A machine that reaches this one.
+    pub(crate) fn new() -> Self {
         let number = std::process::id();
         // A network for measurements, which nobody else has.
         let machine = Self { name: format!("gone{number}"), network: format!("198.18.{}", number % 256) };
@@ -25,13 +25,8 @@ impl Machine {
             format!("-netns {name} address add {network}.2/30 dev eth0"),
             format!("-netns {name} link set eth0 up"),
         ];
-        match steps.iter().find(|step| !ip(step)) {
-            None => Some(machine),
-            Some(step) => {
-                println!("skipped: a network of its own needs root and iproute2, and `ip {step}` failed");
-                None
-            }
-        }
+        assert!(steps.iter().all(|step| ip(step)), "cannot run: a network namespace needs root and iproute2");
+        machine
     }
 
     /// The address at which this machine is reached from there.
