@@ -2,9 +2,11 @@
 
 import os
 import re
+import sqlite3
 import sys
 import tempfile
 import unittest
+from contextlib import closing
 from pathlib import Path
 
 from clusters import pair
@@ -13,13 +15,18 @@ from machine import end, free_ports, mariadb, meridian, postgres, run, start, to
 EARLIER = os.environ.get("MERIDIAN_EARLIER")
 
 
+def format_of_file(cluster):
+    with closing(sqlite3.connect(cluster.folder / f"cluster-{cluster.name}.db")) as database:
+        return database.execute("PRAGMA user_version").fetchone()
+
+
 @unittest.skipUnless(EARLIER, "MERIDIAN_EARLIER names no program of an earlier release")
 class Upgrade(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def test_clusters_with_files(self):
-        self.upgraded(pair(self, self.folder, [EARLIER]), lambda cluster: None)
+        self.upgraded(pair(self, self.folder, [EARLIER]), lambda cluster: None, format_of_file)
 
     def test_clusters_with_postgresql(self):
         (port,) = free_ports(1)
@@ -49,11 +56,16 @@ class Upgrade(unittest.TestCase):
         for name in "ab":
             run(EARLIER, "schema", "setup", "--store", stores[name])
         clusters = pair(self, self.folder, [EARLIER], [{**sql, "databaseName": name} for name in "ab"])
-        self.upgraded(clusters, lambda cluster: run(meridian(), "schema", "update", "--store", stores[cluster.name]))
 
-    def upgraded(self, clusters, prepare):
+        def schema(command, **options):
+            return lambda cluster: run(meridian(), "schema", command, "--store", stores[cluster.name], **options)
+
+        self.upgraded(clusters, schema("update"), schema("version", fails=None))
+
+    def upgraded(self, clusters, prepare, format_of):
         """One cluster is upgraded after the other, while workflows run in both."""
         a, b = clusters
+        earlier_format = format_of(b)
         here = Path(__file__).resolve().parent
         load = start(self, self.folder, sys.executable, here / "load.py", "shop", a.address, b.address)
         steps = [(self.upgrade, b, prepare), (self.move, b), (self.upgrade, a, prepare), (self.move, a)]
@@ -66,9 +78,14 @@ class Upgrade(unittest.TestCase):
         for cluster in [a, b]:
             until("every run to be over", lambda cluster=cluster: self.counted(cluster) == completed)
         a.meridian("replication", "verify", "shop", "--to", "b")
-        # There is no way back on the same tables, and the earlier release says so.
         b.stop()
-        self.assertIn("version", run(EARLIER, "server", "--config", "cluster.yaml", cwd=b.folder, fails=True))
+        if format_of(b) == earlier_format:
+            b.command = [EARLIER]
+            b.start()
+            self.assertEqual(self.counted(b), completed)
+        else:
+            # There is no way back on newer tables, and the earlier release says so.
+            self.assertIn("version", run(EARLIER, "server", "--config", "cluster.yaml", cwd=b.folder, fails=True))
 
     def upgrade(self, cluster, prepare):
         self.assertEqual(cluster.stop(), 0)
