@@ -1,12 +1,14 @@
 #!/bin/sh
-# Provisions what the tests drive: the published Python SDK, CLI and dev server below tests/.provision, and the published
-# TypeScript SDK in tests/sdk/typescript/node_modules, and a program with the published Go SDK. The test run calls it by itself. Does nothing when nothing changed.
-# PostgreSQL, MariaDB, faketime and Java come from the system: where they are missing, root gets them from Debian's packages, and anybody
-# else is told.
+# Provisions what the tests drive: the published Python SDK, CLI and dev server below tests/.provision, the published
+# TypeScript SDK in tests/sdk/typescript/node_modules, and a program with the published Go SDK. The test run calls it by
+# itself. Does nothing when nothing changed.
+# PostgreSQL, MariaDB, faketime, Java, Chromium and iproute2 come from the system: where they are missing, root gets them from
+# Debian's packages, and anybody else is told.
 set -eu
 cd "$(dirname "$0")"
 provision=.provision
 python=sdk/python/requirements.txt
+compatibility=compatibility/requirements.txt
 typescript=sdk/typescript
 
 # Runs "$2" unless it already succeeded for the same content of the files "$3"...
@@ -24,7 +26,8 @@ once() {
 python_sdk() {
     rm -rf "$provision/python"
     python3 -m venv "$provision/python"
-    "$provision/python/bin/pip" install --quiet --disable-pip-version-check --no-deps --requirement "$python"
+    "$provision/python/bin/pip" install --quiet --disable-pip-version-check --no-deps --requirement "$python" \
+        --requirement "$compatibility"
     "$provision/python/bin/pip" check
 }
 
@@ -44,62 +47,42 @@ go_sdk() {
     (cd sdk/go && go build -buildvcs=false -mod=readonly -o "../../$provision/go/driver" .)
 }
 
-postgres() {
-    for programs in /usr/lib/postgresql/*/bin; do
-        if [ -x "$programs/initdb" ]; then return; fi
+# Whether any of these files exists.
+exists() {
+    for file in "$@"; do
+        if [ -e "$file" ]; then return; fi
     done
-    if command -v initdb >/dev/null && command -v pg_ctl >/dev/null; then return; fi
-    if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-        apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends postgresql
-    else
-        echo "tests/provision.sh: PostgreSQL 15 or newer is missing (Debian: apt-get install postgresql)" >&2
-        exit 1
-    fi
+    return 1
 }
 
-mariadb() {
-    if command -v mariadbd >/dev/null && command -v mariadb-install-db >/dev/null; then return; fi
-    if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-        apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends mariadb-server
-    else
-        echo "tests/provision.sh: MariaDB 10.11 or newer is missing (Debian: apt-get install mariadb-server)" >&2
-        exit 1
-    fi
+has() {
+    command -v "$1" >/dev/null
 }
 
-faketime() {
-    for library in /usr/lib/*/faketime/libfaketimeMT.so.1 /usr/lib/faketime/libfaketimeMT.so.1; do
-        if [ -e "$library" ]; then return; fi
-    done
-    if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-        apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends faketime
-    else
-        echo "tests/provision.sh: faketime is missing (Debian: apt-get install faketime)" >&2
-        exit 1
+# Installs the Debian packages "$2"..., or says that "$1" is missing.
+install() {
+    what=$1
+    shift
+    if [ "$(id -u)" != 0 ] || ! has apt-get; then
+        echo "tests/provision.sh: $what is missing (Debian: apt-get install $*)" >&2
+        return 1
     fi
-}
-
-java() {
-    for compiler in /usr/lib/jvm/*17*/bin/javac; do
-        if [ -x "$compiler" ] && command -v mvn >/dev/null; then return; fi
-    done
-    if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-        apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends openjdk-17-jdk-headless maven
-    else
-        echo "tests/provision.sh: Java 17 or Maven is missing (Debian: apt-get install openjdk-17-jdk-headless maven)" >&2
-        exit 1
-    fi
+    apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@"
 }
 
 mkdir -p "$provision"
-postgres
-mariadb
-faketime
-once python python_sdk "$python"
+exists /usr/lib/postgresql/*/bin/initdb || { has initdb && has pg_ctl; } || install "PostgreSQL 15 or newer" postgresql
+{ has mariadbd && has mariadb-install-db; } || install "MariaDB 10.11 or newer" mariadb-server
+exists /usr/lib/*/faketime/libfaketimeMT.so.1 /usr/lib/faketime/libfaketimeMT.so.1 || install faketime faketime
+{ exists /usr/lib/jvm/*17*/bin/javac && has mvn; } || install "Java 17 or Maven" openjdk-17-jdk-headless maven
+# Without these two, the tests that need them are counted as skipped.
+[ -n "${CHROMIUM:-}" ] || has chromium || has chromium-browser || has chromium-headless-shell || has google-chrome ||
+    install Chromium chromium || true
+has ip || install iproute2 iproute2 || true
+once python python_sdk "$python" "$compatibility"
 once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"
 once workflows typescript_workflows "$typescript"/*.js "$typescript/package-lock.json"
 once go go_sdk sdk/go/*
-java
 for server in cassandra opensearch s3; do
     mkdir -p "$provision/$server"
     flock "$provision/$server" "servers/$server" provision "$provision/$server"

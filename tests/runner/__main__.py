@@ -1,0 +1,79 @@
+"""The options of `tests/run`, and the order of its steps."""
+
+import argparse
+import os
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+from . import cargo, changes, extended, lint, machine, suites
+from .results import Report, allowed_skips
+from .steps import ROOT, Step, Stop
+
+# Each program runs as many tests at once as there are processors. With more, members of a quorum answer too late.
+AT_ONCE = 3
+
+
+def read_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="tests/run", description="Provisions what the tests need, and runs them.")
+    which = parser.add_mutually_exclusive_group()
+    which.add_argument(
+        "--all", action="store_true", help="also packaging, upgrades under load, long simulations, mutants and fuzzing"
+    )
+    which.add_argument(
+        "--changed",
+        nargs="?",
+        const="HEAD",
+        metavar="COMMIT",
+        help="only what the differences from this commit can have broken (default: HEAD)",
+    )
+    parser.add_argument("--only", metavar="TEXT", help="only the steps whose names contain this text")
+    return parser.parse_args()
+
+
+def run_all(arguments: argparse.Namespace, report: Report) -> None:
+    machine.check()
+    affected = changes.since(arguments.changed, cargo.packages()) if arguments.changed else None
+
+    def is_wanted(step: Step) -> bool:
+        return (affected is None or affected.has(step)) and (arguments.only or "") in step.name
+
+    def run(step: Step) -> None:
+        if is_wanted(step):
+            report.run(step)
+
+    pool, background = ThreadPoolExecutor(AT_ONCE), ThreadPoolExecutor(1)
+    try:
+        # Most of provisioning waits for the network, so it runs while cargo compiles.
+        provisioning = background.submit(report.require, machine.provisioning())
+        build = cargo.build(report)
+        provisioning.result()
+        # Tests of servers mostly wait. The simulation takes the processor time that they leave.
+        running = [background.submit(run, suites.simulation(build))]
+        steps = [*suites.compatibility(build), *suites.rust(build), suites.runner(), *lint.steps()]
+        running += [pool.submit(run, step) for step in sorted(steps, key=suites.longest_first)]
+        for one in running:
+            one.result()
+    finally:
+        for executor in (pool, background):
+            executor.shutdown(cancel_futures=True)
+    if arguments.all:
+        extended.run(build, report, is_wanted)
+    if report.is_empty():
+        raise Stop(f"no step has {arguments.only!r} in its name")
+
+
+def main() -> int:
+    arguments = read_arguments()
+    allowed = allowed_skips((ROOT / "tests/allowed-skips.txt").read_text()) if os.environ.get("CI") == "true" else None
+    report = Report(allowed)
+    try:
+        run_all(arguments, report)
+    except Stop as stop:
+        report.fail("tests/run", str(stop))
+    except KeyboardInterrupt:
+        report.fail("tests/run", "interrupted")
+    print(report.summary())
+    return 1 if report.failed else 0
+
+
+sys.exit(main())

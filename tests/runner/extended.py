@@ -1,0 +1,100 @@
+"""What `tests/run --all` adds. Each step has the machine to itself."""
+
+import os
+import re
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+from . import cargo, suites
+from .results import Report
+from .steps import ROOT, Finished, Outcome, Step, by_exit_code, output_of
+
+# The commits of the earlier releases, which are upgraded under load.
+RELEASES = ("4c97147", "250960a6")
+
+FUZZ_SECONDS = 10
+
+# What cargo-fuzz passes to the compiler, without the sanitizers that need a nightly one.
+COVERAGE = ["level=4", "inline-8bit-counters", "pc-table", "trace-compares"]
+FUZZ_FLAGS = " ".join(["-Cpasses=sancov-module", *(f"-Cllvm-args=-sanitizer-coverage-{flag}" for flag in COVERAGE)])
+
+Wanted = Callable[[Step], bool]
+
+
+def run(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    for part in (packaging, upgrades, simulations, fuzzing):
+        part(build, report, is_wanted)
+
+
+def packaging(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    folder = ROOT / "tests/packaging"
+    files = sorted(set(folder.glob("test_*.py")) - {folder / "test_upgrade.py"})
+    steps = [suites.python(file, suites.under_test(build)) for file in files]
+    steps += [
+        Step(f"packaging go vet {name}", ["go", "vet", "."], folder=folder / name) for name in ("dockerfile", "helm")
+    ]
+    if steps := list(filter(is_wanted, steps)):
+        report.require(Step("provision the tools of packaging", [folder / "provision.sh"]))
+    for step in steps:
+        report.run(step)
+
+
+def upgrades(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    folder = cargo.target_folder() / "earlier"
+    for commit in RELEASES:
+        program = folder / f"meridian-{commit}"
+        variables = {**suites.under_test(build), "MERIDIAN_EARLIER": str(program)}
+        step = suites.python(ROOT / "tests/packaging/test_upgrade.py", variables, f"upgrade from {commit}")
+        if not is_wanted(step):
+            continue
+        if not program.exists():
+            # Outside the repository, or cargo would take it for a part of this workspace.
+            with tempfile.TemporaryDirectory() as source:
+                report.require(earlier_build(commit, Path(source), folder))
+            (folder / "debug/meridian").replace(program)
+        report.run(step)
+
+
+def earlier_build(commit: str, source: Path, target: Path) -> Step:
+    output_of("git", "archive", f"--output={source}/source.tar", commit)
+    # With the present time, so that cargo does not take another release's build for this one's.
+    output_of("tar", "--extract", "--touch", f"--file={source}/source.tar", f"--directory={source}")
+    command = ["cargo", "build", "--locked", "--bin=meridian", f"--target-dir={target}"]
+    flags = {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_DEBUG": "false"}
+    return Step(f"build {commit}", command, folder=source, variables=flags)
+
+
+def simulations(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    simulate = build.programs["simulate"]
+    steps = [
+        Step("long simulation of worlds", [simulate, "run", "--for=5m", "--keep-going"], suites.read_simulation),
+        Step("long simulation of servers", [simulate, "servers", "--seeds=100"], suites.read_simulation),
+        Step("mutants", [simulate, "mutants", "--sample=10", "--seeds=200"], with_output),
+    ]
+    for step in filter(is_wanted, steps):
+        report.run(step)
+
+
+def with_output(finished: Finished) -> Outcome:
+    return by_exit_code(finished) if finished.code else Outcome(passed=1, remark=finished.output)
+
+
+def fuzzing(_: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    folder, target = ROOT / "tests/fuzz", cargo.target_folder() / "fuzz"
+    host = re.findall(r"^host: (.*)", output_of("rustc", "--version", "--verbose"), re.MULTILINE)[0]
+    steps = []
+    for name in sorted(file.stem for file in (folder / "fuzz_targets").glob("*.rs")):
+        # libFuzzer writes into the first corpus, so the repository's stays as it is.
+        found = target / "found" / name
+        found.mkdir(parents=True, exist_ok=True)
+        options = [f"-max_total_time={FUZZ_SECONDS}", "-verbosity=0", f"-artifact_prefix={found}{os.sep}"]
+        steps.append(
+            Step(f"fuzzing {name}", [target / host / "debug" / name, *options, found, folder / "corpus" / name])
+        )
+    if steps := list(filter(is_wanted, steps)):
+        # With a target named, the flags do not reach build scripts.
+        command = ["cargo", "build", "--locked", f"--target={host}", f"--target-dir={target}"]
+        report.require(Step("build the fuzz targets", command, folder=folder, variables={"RUSTFLAGS": FUZZ_FLAGS}))
+    for step in steps:
+        report.run(step)

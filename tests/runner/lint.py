@@ -1,0 +1,60 @@
+"""Formatters, linters and type checkers. Clippy runs as part of the builds."""
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from .steps import PYTHON_TOOLS, ROOT, Step
+
+# The product's Python that is older than its type check.
+UNTYPED = (Path("deploy/package"), Path("deploy/packaging/licences.py"))
+
+NODE = ROOT / "tests/sdk/typescript"
+
+
+def steps() -> Iterator[Step]:
+    sources = list(files(ROOT))
+    python = [file for file in sources if is_python(ROOT / file)]
+    yield Step("rustfmt", ["cargo", "fmt", "--all", "--check"], subject="rust")
+    lock = ["cargo", "tree", "--locked", "--depth=0", "--manifest-path=tests/fuzz/Cargo.toml"]
+    yield Step("lock file of tests/fuzz", lock, subject="manifests")
+    for command in (["check"], ["format", "--check"]):
+        ruff: list[str | Path] = [PYTHON_TOOLS / "ruff", *command, "--no-cache", *python]
+        yield Step(f"ruff {command[0]}", ruff, subject="python")
+    mypy: list[str | Path] = [PYTHON_TOOLS / "mypy", "--strict", "--scripts-are-modules"]
+    mypy += ["--cache-dir=tests/.provision/mypy", *filter(needs_types, python)]
+    yield Step("mypy", mypy, subject="python")
+    scripts = [file for file in sources if is_product(file) and file.suffix in (".js", ".mjs", ".ts")]
+    tsc: list[str | Path] = [NODE / "node_modules/.bin/tsc", "--noEmit", "--allowJs", "--checkJs", "--strict"]
+    yield Step("tsc", [*tsc, "--target", "es2022", "--lib", "es2022,dom", *scripts], subject="javascript")
+    eslint = NODE / "node_modules/.bin/eslint"
+    yield Step("eslint of tests", [eslint, "."], subject="javascript", folder=NODE)
+    yield Step("eslint", [eslint, "--config", NODE / "browser.config.js", *scripts], subject="javascript")
+    yield Step("go vet", ["go", "vet", "."], subject="go", folder=ROOT / "tests/sdk/go")
+    go = [file for file in sources if file.suffix == ".go"]
+    yield Step(
+        "gofmt", ["sh", "-c", 'found=$(gofmt -l "$@") && echo "$found" && [ -z "$found" ]', "sh", *go], subject="go"
+    )
+
+
+def files(root: Path) -> Iterator[Path]:
+    """The files below a folder, without what is built, provisioned or hidden."""
+    for folder, below, names in os.walk(root):
+        below[:] = sorted(name for name in below if name not in ("target", "node_modules") and name[0] != ".")
+        yield from (Path(folder, name).relative_to(root) for name in sorted(names))
+
+
+def is_python(file: Path) -> bool:
+    if file.suffix or not file.is_file():
+        return file.suffix == ".py"
+    with file.open("rb") as opened:
+        return opened.readline(100).startswith(b"#!/usr/bin/env python")
+
+
+def is_product(file: Path) -> bool:
+    return "tests" not in file.parts
+
+
+def needs_types(file: Path) -> bool:
+    is_runner = file.is_relative_to("tests/runner") and not file.name.startswith("test_")
+    return is_runner or (is_product(file) and file not in UNTYPED)

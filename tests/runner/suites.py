@@ -1,0 +1,84 @@
+"""The steps that run tests."""
+
+import json
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from . import libtest, unittests
+from .cargo import Build, TestProgram
+from .steps import PYTHON_TOOLS, ROOT, Finished, Outcome, Step, by_exit_code, output_of
+
+FRESH_SEEDS = 2_000
+
+# The steps that take longest start first, so that none of them runs alone in the end.
+LONGEST = ("tests deployment", "compatibility", "tests api", "tests replication", "visibility", "store", "membership")
+
+
+def longest_first(step: Step) -> tuple[int, str]:
+    return next((rank for rank, name in enumerate(LONGEST) if step.name.startswith(name)), len(LONGEST)), step.name
+
+
+def rust(build: Build) -> Iterator[Step]:
+    for program in build.tests:
+        folder = ROOT / program.package.folder
+        variables = {"CARGO_MANIFEST_DIR": str(folder), **under_test(build)}
+        for name, filters in parts(program).items():
+            command: list[str | Path] = [program.path, *filters]
+            yield Step(name, command, libtest.read, program.package.name, folder, variables)
+
+
+def parts(program: TestProgram) -> dict[str, list[str]]:
+    """The processes of a program, by name. Each module of the package `tests` gets one, and its servers end with it."""
+    name = f"{program.package.name} {program.target}"
+    if program.package.name != "tests" or program.target in ("lib", "house"):
+        return {name: []}
+    modules: dict[str, list[str]] = defaultdict(lambda: ["--exact"])
+    for line in output_of(program.path, "--list", "--format=terse").splitlines():
+        modules[f"{name} {line.split(':')[0]}"].append(line.removesuffix(": test"))
+    return modules
+
+
+def under_test(build: Build) -> dict[str, str]:
+    """Tests take the program of this build, whatever older one lies about."""
+    return {"MERIDIAN_BIN": str(build.programs["meridian"])}
+
+
+def simulation(build: Build) -> Step:
+    """The corpus, and seeds that nobody has seen."""
+    command: list[str | Path] = [build.programs["simulate"], "run", f"--seeds={FRESH_SEEDS}"]
+    return Step("simulation", command, read_simulation, "simulate", is_background=True)
+
+
+def read_simulation(finished: Finished) -> Outcome:
+    """Also says which seeds were played, so that `simulate run --from` plays them again anywhere."""
+    if finished.code:
+        return by_exit_code(finished)
+    lines = [line for line in finished.output.splitlines() if "seeds " in line or " worlds " in line]
+    return Outcome(passed=1, remark="\n".join(f"{'':30}{line}" for line in lines))
+
+
+def compatibility(build: Build) -> Iterator[Step]:
+    for file in sorted((ROOT / "tests/compatibility").glob("test_*.py")):
+        yield python(file, under_test(build))
+
+
+def runner() -> Step:
+    """The tests of this program."""
+    command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, "runner", "test_*.py"]
+    return Step("runner", command, read_python, "runner", ROOT / "tests")
+
+
+def python(file: Path, variables: Mapping[str, str], name: str = "") -> Step:
+    """The tests in a file."""
+    subject = file.parent.name
+    command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, ".", file.name]
+    name = name or f"{subject} {file.stem.removeprefix('test_')}"
+    return Step(name, command, read_python, subject, file.parent, variables)
+
+
+def read_python(finished: Finished) -> Outcome:
+    marked = [line for line in finished.output.splitlines() if line.startswith(unittests.MARK)]
+    if finished.code or not marked:
+        return by_exit_code(Finished(finished.code or 1, finished.output))
+    return Outcome(*json.loads(marked[-1].removeprefix(unittests.MARK)))

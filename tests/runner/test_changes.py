@@ -1,0 +1,50 @@
+"""`--changed` selects what an edit can have broken, and the type checkers find what is added to the product."""
+
+import re
+import unittest
+from pathlib import Path
+
+from . import cargo, lint
+from .changes import affected_by
+from .steps import ROOT
+
+PACKAGES = cargo.packages()
+
+
+def affected(file):
+    return affected_by([file], PACKAGES).names - {"tests house"}
+
+
+class Changes(unittest.TestCase):
+    def test_an_edit_of_the_engine_reaches_its_users_and_no_store(self):
+        names = affected("replicator/src/shard/turn.rs")
+        self.assertLessEqual({"replicator", "history", "cluster", "simulate", "tests", "compatibility", "rust"}, names)
+        self.assertFalse({"store", "metadata", "matching", "cli", "console", "replicator-types"} & names)
+
+    def test_an_edit_of_a_test_reaches_no_other_package(self):
+        self.assertEqual(affected("replicator/src/shard/tests/world.rs"), {"replicator", "rust"})
+        self.assertEqual(affected("tests/tests/api/differential/start.rs"), {"tests api differential", "rust"})
+        self.assertEqual(affected("tests/tests/deployment/tls.rs"), {"tests deployment tls", "rust"})
+
+    def test_a_document_is_checked_by_the_house_rules(self):
+        self.assertEqual(affected_by(["README.md", "tests/fuzz/README.md"], PACKAGES).names, {"tests house"})
+
+    def test_the_lock_file_affects_everything(self):
+        self.assertIsNone(affected_by(["README.md", "Cargo.lock"], PACKAGES))
+
+    def test_a_file_affects_every_package_that_includes_it(self):
+        for source in (file for file in lint.files(ROOT) if file.suffix == ".rs"):
+            owners = [package for package in PACKAGES if source.is_relative_to(package.folder)]
+            owner = max(owners, key=lambda package: len(package.folder.parts))
+            for path in re.findall(r'include_(?:str|bytes)!\(\s*"([^"]+)"', (ROOT / source).read_text()):
+                included = (ROOT / source.parent / path).resolve().relative_to(ROOT)
+                self.assertIn(owner.name, affected(str(included)), f"add {included} to READERS")
+
+
+class Types(unittest.TestCase):
+    def test_new_python_of_the_product_is_checked(self):
+        files = ["deploy/new.py", "cluster/tool", "deploy/package", "tests/packaging/load.py"]
+        self.assertEqual([lint.needs_types(Path(file)) for file in files], [True, True, False, False])
+
+    def test_a_script_is_known_by_its_first_line(self):
+        self.assertEqual([lint.is_python(ROOT / file) for file in ["deploy/package", "tests/run"]], [True, False])
