@@ -1,0 +1,275 @@
+"""The fields of every command's JSON output, and the metrics, in clusters whose state makes optional parts appear."""
+
+import json
+import re
+import socket
+import unittest
+from collections.abc import Iterator
+from typing import Any
+
+from deployment import Deployment
+from scenario import Scenario, quarantine, replace_state, wait_for_quarantine, wait_for_quorum
+from servers import Cluster, Json, command, command_json, start_worker
+from stores import Postgresql, Sqlite
+from support import eventually, free_port, machine, program, temporary_folder
+
+from workflows import Workflow, connect, diverge, move, register
+
+TYPES = {bool: "boolean", int: "number", float: "number", str: "string", type(None): "null"}
+
+
+def fields(value: Any, path: str = "") -> Iterator[str]:
+    """The path and the type of each field, in the notation of jq."""
+    if isinstance(value, dict):
+        if path:
+            yield f"{path} object"
+        for key, inner in value.items():
+            yield from fields(inner, f"{path}.{key}")
+    elif isinstance(value, list):
+        yield f"{path} array"
+        for inner in value:
+            yield from fields(inner, f"{path}[]")
+    else:
+        yield f"{path} {TYPES[type(value)]}"
+
+
+class Outputs:
+    """Runs all commands that a release has. `json` and `metrics` are the entries of the two lists."""
+
+    def __init__(self, owner: unittest.TestCase, release: str) -> None:
+        self.owner, self.json, self.metrics = owner, set[str](), set[str]()
+        self.deployment = Deployment(owner, release, "sqlite", any_ports=True)
+        self.a, self.b = self.deployment.a, self.deployment.b
+        self.has_0_2 = self.deployment.since("0.2")
+
+    def observe(self) -> None:
+        a, b = self.a, self.b
+        a.start()
+        b.start()
+        connect(a, b)
+        register("shop", a, b)
+        self.conflict()
+        self.quarantine()
+        self.outage()
+        self.failovers()
+        if self.has_0_2:
+            self.maintenance()
+            self.drills()
+            self.quorum()
+        self.scrape(a, b)
+        self.restore()
+        self.without_a_server()
+        self.several_processes()
+
+    def run(self, name: str, *arguments: object, at: Cluster | None = None, exit_code: int = 0) -> Json:
+        """Run a command until it ends as expected, and note its fields. The name has the flags that choose a form."""
+        line = [*name.split(), *arguments, *(["--address", at.address] if at else [])]
+        return self.note(name, eventually(f"meridian {name}", lambda: command_json(*line, exit_code=exit_code)))
+
+    def note(self, name: str, output: Json) -> Json:
+        self.json.update(f"meridian {name}: {field}" for field in fields(output))
+        return output
+
+    def scrape(self, *clusters: Cluster) -> None:
+        for cluster in clusters:
+            _, text = eventually("the metrics", lambda cluster=cluster: machine.page(cluster.metrics, "/metrics"))
+            self.metrics.update(f"{name}: type {kind}" for name, kind in re.findall(r"(?m)^# TYPE (\S+) (\w+)", text))
+            for name, labels in re.findall(r"(?m)^(\w+)\{(.*)\} ", text):
+                self.metrics.update(
+                    f"{name}: label {label}" for label in re.findall(r'(\w+)="(?:[^"\\]|\\.)*"', labels)
+                )
+
+    def scrape_until(self, cluster: Cluster, metric: str) -> None:
+        eventually(f"the metric {metric}", lambda: self.scrape(cluster) or f"{metric}: label cluster" in self.metrics)
+
+    def conflict(self) -> None:
+        a, b = self.a, self.b
+        diverge(Workflow(a, "shop", "diverged").start(), b)
+        self.scrape(a, b)
+        move("shop", a)
+        self.run("workflow tree", "-n", "shop", "-w", "diverged", at=a)
+        for cluster in (a, b):
+            self.run("workflow divergence", "-n", "shop", "-w", "diverged", at=cluster)
+            self.run("replication report", "shop", at=cluster)
+        self.scrape(a, b)
+
+    def quarantine(self) -> None:
+        """In a namespace of its own, which stays different in the two clusters."""
+        a, b, store = self.a, self.b, self.deployment.stores["b"]
+        register("damaged", a, b)
+        damaged = Workflow(a, "damaged", "damaged").start()
+        sound = quarantine(damaged, b, store)
+        damaged.signal("note", "behind")
+        tasks = wait_for_quarantine(b, signals=2)
+        self.run("replication quarantine list", at=b)
+        self.run("replication quarantine show", *tasks, at=b)
+        self.run("replication quarantine retry", *tasks, at=b)
+        self.run("failover --plan", "damaged", "--to", "b", at=a, exit_code=3)
+        self.scrape(a, b)
+        self.run("replication quarantine skip", *tasks, at=b)
+        # The sender must not repeat the skipped tasks after the restart.
+        eventually("acknowledgements", lambda: a.meridian("failover", "damaged", "--to", "b", "--plan"))
+        b.stop()
+        replace_state(store, damaged, sound)
+        b.start()
+
+        def has_a_difference() -> bool:
+            found = self.run("replication verify", "damaged", "--patience", 1, at=a, exit_code=1)
+            return any(difference["aspects"] for difference in found["differences"])
+
+        eventually("the skipped events to be missed", has_a_difference)
+
+    def outage(self) -> None:
+        a, b = self.a, self.b
+        self.run("status", at=a)
+        register("twin", b)
+        b.stop()
+        Workflow(a, "shop", "unsent").start()
+        if self.has_0_2:
+            both = {"clusters": [{"clusterName": "a"}, {"clusterName": "b"}], "activeClusterName": "a"}
+            register("twin", a, isGlobalNamespace=True, **both)
+        self.run("status", at=a)
+        self.run("failover --plan", "shop", "--to", "b", at=a, exit_code=3)
+        self.scrape(a)
+        b.start()
+        if self.has_0_2:
+            eventually("a collision", lambda: self.run("status", at=b)["collisions"])
+
+    def failovers(self) -> None:
+        a, b = self.a, self.b
+        self.note("failover", move("shop", b))
+        self.run("failover --force", "shop", "--to", "a", "--yes", at=a)
+        self.run("replication verify", "shop", at=a)
+        self.run("failover --plan", "shop", "--to", "b", at=a)
+
+    def maintenance(self) -> None:
+        a = self.a
+        eventually("a stalled run", lambda: self.run("replication returned", "shop", "--gap", "1ms", at=a)["runs"])
+        self.run("replication returned --close", "shop", "--gap", "1ms", "-w", "unsent", "--yes", at=a)
+        self.run("visibility rebuild", at=self.b)
+        register("local", a, **Scenario.archival())
+        Workflow(a, "local", "archived").start().call("TerminateWorkflowExecution")
+        eventually("the archive", lambda: len(list(a.folder.glob("archive/**/*.json"))) == 2)
+        # A file stands where the archive of this namespace belongs.
+        (a.folder / "archive" / "blocked").touch()
+        register("blocked", a, **Scenario.archival())
+        Workflow(a, "blocked", "archived").start().call("TerminateWorkflowExecution")
+        self.scrape_until(a, "archival_backlog")
+        self.scrape(self.b)
+
+    def drills(self) -> None:
+        a = self.a
+        register("reports", a, self.b)
+        workers = [start_worker(cluster, "reports/main") for cluster in (a, self.b)]
+        queue = {"namespace": "reports", "taskQueue": {"name": "main"}}
+        for cluster in (a, self.b):
+            eventually("a worker", lambda cluster=cluster: cluster.call("DescribeTaskQueue", **queue).get("pollers"))
+        options = ["--to", "b", "--stay", "100ms", "--max-pause", "60s", "--workers", "main"]
+        drill = self.run("drill run", "reports", *options, at=a)
+        for worker in workers:
+            machine.end(worker)
+        self.run("drill show", drill["id"], at=a)
+        self.run("drill run", "reports", "--to", "b", "--workers", "nobody", at=a, exit_code=1)
+        endless = ["drill", "run", "reports", "--to", "b", "--stay", "1h", "--address", a.address]
+        process = machine.start(self.owner, self.deployment.folder, program(), *endless)
+
+        def running() -> list[str]:
+            return [one["id"] for one in self.run("drill list", at=a)["drills"] if one["state"] == "running"]
+
+        # Like `failover --abort`, this prints no JSON.
+        machine.run(program(), "drill", "abort", *eventually("a running drill", running), "--address", a.address)
+        process.wait(300)
+
+    def quorum(self) -> None:
+        a, witness = self.a, self.deployment.witness
+        witness.start()
+        self.run("quorum add", "b", at=a)
+        self.run("quorum add", "--witness", witness.address, at=a)
+        wait_for_quorum(a)
+        self.run("quorum status", at=a)
+        self.run("policy", "shop", "--mode", "recommend", at=a)
+        # A key that is not known refuses this file.
+        policy = {"mode": "recommend", "order": ["a", "b"], "detection": "fast", "minimumStay": "10m"}
+        policy |= {"returns": True, "durability": "local"}
+        file = self.deployment.folder / "policies.yaml"
+        file.write_text(json.dumps({"policies": {"reports": policy}}))
+        self.run("apply", "-f", file, at=a)
+        self.run("policy", at=a)
+        move("shop", self.b)
+        self.run("quorum pause", "--reason", "maintenance", at=a)
+        self.run("quorum resume", at=a)
+        self.run("quorum journal", at=a)
+        self.run("status", at=a)
+        self.scrape(a)
+        self.run("quorum remove", "w", at=a)
+
+    def restore(self) -> None:
+        """Afterwards `a` is up, and waits for `b`."""
+        a, store = self.a, self.deployment.stores["a"]
+        if self.has_0_2:
+            self.run("store backup", "--from", store.url, "--to", Sqlite().url)
+        self.b.stop()
+        a.stop()
+        self.run("schema restored", "--store", store.url)
+        a.start()
+        self.run("status", at=a)
+        if self.has_0_2:
+            self.run("failover --plan", "shop", "--to", "a", at=a, exit_code=3)
+        # The restored cluster answers UNAVAILABLE.
+        command("workflow", "tree", "-n", "damaged", "-w", "damaged", "--address", a.address)
+        self.scrape(a)
+
+    def without_a_server(self) -> None:
+        folder = temporary_folder(self.owner)
+        file = folder / "config.yaml"
+        file.write_text(json.dumps(self.a.config | {"services": {}, "dynamicConfigClient": {}}, indent=1))
+        self.run("validate-config", file, exit_code=1)
+        self.run("validate-config", machine.REPOSITORY / "deploy/cluster-a.yaml")
+
+        port = free_port(self.owner, [0, 10, 20])
+        options = ["--clusters", 1, "--port", port, "--db-dir", ".", "--log-level", "error", "-o", "json"]
+        process = machine.start(self.owner, folder, program(), "dev", *options)
+        output = eventually("meridian dev", lambda: re.search(r"(?ms)^\{$.*^\}$", (folder / "log").read_text()))
+        self.note("dev", json.loads(output[0]))
+        machine.end(process)
+
+    def several_processes(self) -> None:
+        """Two processes on PostgreSQL that call each other by TLS."""
+        store, folder = Postgresql(), temporary_folder(self.owner)
+        for name in ("version", "setup", "update", "version"):
+            self.run(f"schema {name}", "--store", store.url)
+        machine.run(machine.REPOSITORY / "deploy/tls/certificates.sh", folder)
+        server = {
+            "certFile": "../a.pem",
+            "keyFile": "../a.key",
+            "clientCaFiles": ["../ca.pem"],
+            "requireClientAuth": True,
+        }
+        processes = []
+        for name in ("first", "second"):
+            process = Cluster(self.owner, folder / name, "a", free_port(self.owner), [store.datastore])
+            internal = free_port(self.owner)
+            rpc = {"grpcPort": internal, "membershipPort": internal + 1, "bindOnLocalHost": True}
+            # So many that each process has some.
+            process.config["persistence"]["numHistoryShards"] = 24
+            process.config["services"]["history"] = {"rpc": rpc}
+            process.config["global"]["tls"] = {
+                "internode": {"server": server, "client": {"rootCaFiles": ["../ca.pem"]}}
+            }
+            process.config["global"]["membership"] = {"gossipKeyFile": "../gossip.key", "failureDetection": "1m"}
+            process.arguments += ("--services", "frontend,history,matching,worker")
+            process.start()
+            processes.append(process)
+        first = processes[0]
+        eventually("both processes", lambda: len(self.run("cluster members", at=first)["members"]) == 2)
+        self.run("cluster shards", at=first)
+        self.run("cluster drain", f"127.0.0.1:{internal}", at=first)
+        eventually("shards to return", lambda: self.run("cluster resume", f"127.0.0.1:{internal}", at=first)["shards"])
+        with socket.create_connection(("127.0.0.1", internal)) as without_tls:
+            without_tls.sendall(b"no handshake\n")
+            self.scrape_until(processes[-1], "tls_handshakes_refused")
+        self.scrape(*processes)
+        for process in processes:
+            process.stop()
+        if self.has_0_2:
+            self.run("store copy", "--from", store.url, "--to", Sqlite().url)

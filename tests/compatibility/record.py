@@ -1,0 +1,86 @@
+"""Records the fixtures and interface lists of a release, with the program of that release."""
+
+import argparse
+import contextlib
+import getpass
+import json
+import os
+import re
+import socket
+import unittest
+from collections.abc import Iterator
+from pathlib import Path
+
+from deployment import Deployment, kinds_of, pack
+from interface import LISTS, Interface
+from scenario import Scenario
+from servers import command
+from support import RELEASES, machine, temporary_folder
+
+
+@contextlib.contextmanager
+def new_owner() -> Iterator[unittest.TestCase]:
+    owner = unittest.TestCase()
+    try:
+        yield owner
+    finally:
+        owner.doCleanups()
+
+
+def check_anonymous(folder: Path) -> None:
+    """No file may name a folder, the host or the user of this machine, also not in the hexadecimal text of a dump."""
+    paths = [machine.REPOSITORY, Path.home(), folder.parent]
+    names = [socket.gethostname(), getpass.getuser()]
+    patterns = [re.escape(f"{path}/".encode()) for path in paths]
+    for name in (name.encode() for name in names):
+        # A short name is in random bytes by chance. So it counts in an identity, or as a whole protobuf string.
+        patterns += [b"@" + re.escape(name) + rb"\b", re.escape(bytes([len(name)]) + name), b'"%s"' % re.escape(name)]
+    for file in (path for path in folder.rglob("*") if path.is_file()):
+        content = file.read_bytes()
+        blobs = [bytes.fromhex(blob.decode()) for blob in re.findall(rb"x((?:[0-9a-fA-F]{2})+)", content)]
+        found = re.search(b"|".join(patterns), b"\n".join([content, *blobs]))
+        assert not found, f"{file.name} has {found[0]!r}, which belongs to this machine"
+
+
+def record_store(release: Path, kind: str) -> None:
+    with new_owner() as owner:
+        folder = temporary_folder(owner)
+        expected = Scenario(Deployment(owner, release.name, kind)).record(folder)
+        (folder / "expected.json").write_text(json.dumps(expected, indent=1, sort_keys=True))
+        check_anonymous(folder)
+        pack(folder, release / f"{kind}.tar.xz")
+
+
+def record_interface(release: Path) -> None:
+    """What appears only by chance, such as the metric of a retry, is left out: the lists have what three runs share."""
+    runs = []
+    for _ in range(3):
+        with new_owner() as owner:
+            interface = Interface(owner, release.name)
+            runs.append({name: interface.entries(name) for name in LISTS})
+    for name in LISTS:
+        entries = set.intersection(*(run[name] for run in runs))
+        (release / f"{name}.txt").write_text("".join(f"{entry}\n" for entry in sorted(entries)))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program", type=Path, help="the `meridian` of the release")
+    parser.add_argument("parts", nargs="*", help="`interface`, or kinds of store. Default: what is not recorded yet")
+    arguments = parser.parse_args()
+    os.environ["MERIDIAN_BIN"] = str(arguments.program)
+    release = RELEASES / re.search(r"\d+\.\d+", command("--version").stdout)[0]
+    files = {kind: f"{kind}.tar.xz" for kind in kinds_of(release.name)} | {"interface": "commands.txt"}
+    if unknown := set(arguments.parts) - set(files):
+        parser.error(f"release {release.name} has no {', '.join(sorted(unknown))}; it has {', '.join(files)}")
+    release.mkdir(parents=True, exist_ok=True)
+    for part in arguments.parts or [part for part, file in files.items() if not (release / file).exists()]:
+        print(f"recording {part} of {release.name}", flush=True)
+        if part == "interface":
+            record_interface(release)
+        else:
+            record_store(release, part)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,200 @@
+"""Meridian's processes, and how they are called: commands, clusters, witnesses and workers."""
+
+import base64
+import json
+import os
+import subprocess
+import sys
+import time
+import unittest
+import uuid
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from support import HERE, eventually, free_port, is_listening, machine, program
+
+# isort: split
+import grpc
+from google.protobuf import json_format
+from temporalio.api.operatorservice.v1 import request_response_pb2 as operator_service
+from temporalio.api.workflowservice.v1 import request_response_pb2 as workflow_service
+
+Json = dict[str, Any]
+
+SERVICES = {
+    "temporal.api.workflowservice.v1.WorkflowService": workflow_service,
+    "temporal.api.operatorservice.v1.OperatorService": operator_service,
+}
+WRONG_COMMAND_LINE = 2
+CHANNEL_OPTIONS = [
+    ("grpc.enable_http_proxy", 0),
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 100),
+]
+
+
+def command(*arguments: object, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
+    """Run the program under test, whatever its exit code. Unlike `machine.run`, this keeps its two outputs apart."""
+    return subprocess.run(
+        [program(), *map(str, arguments)],
+        cwd=folder,
+        env={**os.environ, "USER": "operator"},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=300,
+    )
+
+
+def command_json(*arguments: object, exit_code: int = 0) -> Json:
+    """The JSON output of a command that must end with this exit code."""
+    done = command(*arguments, "-o", "json")
+    said = f"meridian {' '.join(map(str, arguments))}: exit code {done.returncode}\n{done.stderr}{done.stdout}"
+    if done.returncode == WRONG_COMMAND_LINE:
+        # No assertion, because waiting does not help.
+        raise ValueError(said)
+    assert done.returncode == exit_code and done.stdout, said
+    return json.loads(done.stdout)
+
+
+def payload(value: object) -> Json:
+    """A value as the SDKs encode it."""
+    encoding, data = (base64.b64encode(text.encode()).decode() for text in ("json/plain", json.dumps(value)))
+    return {"metadata": {"encoding": encoding}, "data": data}
+
+
+def payloads(*values: object) -> Json:
+    return {"payloads": [payload(value) for value in values]}
+
+
+def decoded(encoded: Json) -> Any:
+    """The value of a payload."""
+    return json.loads(base64.b64decode(encoded["data"]))
+
+
+def clock(at: float, *, frozen: bool) -> dict[str, str]:
+    """The variables under which a process sees this time of day now. Its monotonic clock stays real."""
+    libraries = [*Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), *Path("/usr/lib/faketime").glob("*MT.so.1")]
+    if not libraries:
+        raise unittest.SkipTest("faketime is not installed: run tests/provision.sh")
+    setting = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(at)) if frozen else f"{round(at - time.time()):+}"
+    return {
+        "LD_PRELOAD": str(libraries[0]),
+        "FAKETIME": setting,
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+        "TZ": "UTC",
+    }
+
+
+class CallError(AssertionError):
+    """A gRPC call was answered with an error."""
+
+    def __init__(self, method: str, error: grpc.RpcError) -> None:
+        self.code: grpc.StatusCode = error.code()
+        super().__init__(f"{method}: {self.code.name}: {error.details()}")
+
+
+class Server:
+    """A process of the program under test, with a folder and a configuration file of its own."""
+
+    def __init__(self, owner: unittest.TestCase, folder: Path, port: int, config: Json, *arguments: str) -> None:
+        self.owner, self.folder, self.port, self.config, self.arguments = owner, folder, port, config, arguments
+        self.address = f"127.0.0.1:{port}"
+        folder.mkdir(exist_ok=True)
+
+    def start(self, variables: Mapping[str, str] | None = None) -> None:
+        (self.folder / "config.yaml").write_text(json.dumps(self.config, indent=1))
+        line = [program(), *self.arguments, "--config", "config.yaml"]
+        self.process = machine.start(self.owner, self.folder, *line, env={**os.environ, **(variables or {})})
+        eventually(f"{self.folder.name} to start", lambda: self.process.poll() is not None or self.is_ready())
+        assert self.process.poll() is None, f"{self.folder.name} does not start:\n{self.log()}"
+
+    def stop(self) -> None:
+        assert machine.end(self.process) == 0, f"{self.folder.name} did not stop cleanly:\n{self.log()}"
+
+    def is_ready(self) -> bool:
+        return is_listening(self.port)
+
+    def log(self) -> str:
+        return (self.folder / "log").read_text()
+
+
+class Witness(Server):
+    """The witness `w`."""
+
+    def __init__(self, owner: unittest.TestCase, folder: Path, port: int) -> None:
+        witness = {"name": "w", "rpcAddress": f"127.0.0.1:{port}", "grpcPort": port, "bindOnLocalHost": True}
+        super().__init__(owner, folder, port, {"witness": {**witness, "file": "witness.db"}}, "witness")
+
+
+class Cluster(Server):
+    """The cluster `a` or `b`. It has gRPC at its port and HTTP at the next one. Lists are in the last datastore."""
+
+    def __init__(self, owner: unittest.TestCase, folder: Path, name: str, port: int, datastores: list[Json]) -> None:
+        self.name, self.http, self.metrics = name, port + 1, free_port(owner)
+        stores = dict(zip(["default", "lists"], datastores, strict=False))
+        own = {"enabled": True, "initialFailoverVersion": "ab".index(name) + 1, "rpcAddress": f"127.0.0.1:{port}"}
+        config = {
+            "log": {"level": "warn", "format": "text"},
+            "persistence": {
+                "defaultStore": "default",
+                "visibilityStore": list(stores)[-1],
+                "numHistoryShards": 2,
+                "datastores": stores,
+            },
+            "global": {"metrics": {"prometheus": {"listenAddress": f"127.0.0.1:{self.metrics}"}}},
+            "services": {"frontend": {"rpc": {"grpcPort": port, "httpPort": self.http, "bindOnLocalHost": True}}},
+            "clusterMetadata": {
+                "enableGlobalNamespace": True,
+                "failoverVersionIncrement": 10,
+                "masterClusterName": name,
+                "currentClusterName": name,
+                "clusterInformation": {name: own},
+            },
+            "dcRedirectionPolicy": {"policy": "noop"},
+        }
+        super().__init__(owner, folder, port, config, "server")
+        self.channel = owner.enterContext(grpc.insecure_channel(self.address, CHANNEL_OPTIONS))
+
+    def set_dynamic(self, values: Json) -> None:
+        """Give the cluster a dynamic configuration, before it starts."""
+        (self.folder / "dynamic.yaml").write_text(json.dumps({key: [{"value": values[key]}] for key in values}))
+        self.config["dynamicConfigClient"] = {"filepath": "dynamic.yaml"}
+
+    def is_ready(self) -> bool:
+        return (machine.page(self.http, "/readyz") or [0])[0] == 200
+
+    def meridian(self, *arguments: object) -> Json:
+        """The JSON output of a command that asks this cluster."""
+        return command_json(*arguments, "--address", self.address)
+
+    def call(self, name: str, /, **request: object) -> Json:
+        """Call Temporal's API with the SDK's messages, in their JSON form. Like an SDK, it retries UNAVAILABLE."""
+        service, messages = next(pair for pair in SERVICES.items() if hasattr(pair[1], f"{name}Request"))
+        message = getattr(messages, f"{name}Request")()
+        if hasattr(message, "identity"):
+            message.identity = "client"
+        if hasattr(message, "request_id"):
+            message.request_id = str(uuid.uuid4())
+        json_format.ParseDict(request, message)
+        send = self.channel.unary_unary(f"/{service}/{name}")
+        deadline = time.monotonic() + 120
+        while True:
+            try:
+                answer = send(message.SerializeToString(), timeout=120)
+                return json_format.MessageToDict(getattr(messages, f"{name}Response").FromString(answer))
+            except grpc.RpcError as error:
+                if error.code() != grpc.StatusCode.UNAVAILABLE or time.monotonic() > deadline:
+                    raise CallError(name, error) from None
+            time.sleep(0.1)
+
+
+def start_worker(cluster: Cluster, *task_queues: str) -> subprocess.Popen[bytes]:
+    """Start worker.py on task queues that are named as NAMESPACE/QUEUE."""
+    folder = cluster.folder.parent / "worker"
+    folder.mkdir(exist_ok=True)
+    return machine.start(cluster.owner, folder, sys.executable, HERE / "worker.py", cluster.address, *task_queues)

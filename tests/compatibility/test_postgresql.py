@@ -1,0 +1,14 @@
+"""PostgreSQL databases and backups of earlier releases open, and their workflows go on."""
+
+import unittest
+
+from upgrade import for_every_release
+
+
+@for_every_release("postgresql")
+class Postgresql(unittest.TestCase):
+    pass
+
+
+if __name__ == "__main__":
+    unittest.main()
