@@ -1,6 +1,9 @@
 //! Limits that change while a server runs.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use serde_json::{Value, json};
 use tests::{
@@ -18,7 +21,7 @@ use tonic::Code;
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_follow_their_file() {
     let file = provision::scratch("limits").join("limits.yaml");
-    let write = |text: &str| fs::write(&file, text).expect("write limits");
+    let write = |text: &str| replace(&file, text);
     write("");
     let more = format!("dynamicConfigClient: {{filepath: {}, pollInterval: 100ms}}", file.display());
     let server = pair::alone("dynamic", Keep::InMemory, &more);
@@ -93,6 +96,13 @@ limit.maxIDLength: [{value: 40}]",
     assert!(start(elsewhere).await.is_ok(), "other namespaces have the usual limit");
 }
 
+/// At once, so that no look finds half of it.
+fn replace(file: &Path, text: &str) {
+    let next = file.with_extension("next");
+    fs::write(&next, text).expect("write limits");
+    fs::rename(&next, file).expect("replace the limits");
+}
+
 /// A server whose dynamic configuration is in a file, and who writes that.
 struct Limited {
     server: Server,
@@ -113,11 +123,8 @@ impl Limited {
         (Self { server, file }, client)
     }
 
-    /// At once, so that no look finds half of it.
     fn write(&self, text: &str) {
-        let next = self.file.with_extension("next");
-        fs::write(&next, text).expect("write limits");
-        fs::rename(&next, &self.file).expect("replace the limits");
+        replace(&self.file, text);
     }
 
     fn log(&self) -> String {
@@ -216,16 +223,16 @@ async fn as_many_workflows_are_in_memory_as_the_file_says() {
         client.call("StartWorkflowExecution", request::start(&number.to_string(), "q")).await.expect("started");
     }
     let of_workflows = [("cache_type", "mutablestate")];
-    let metrics = limited.metrics();
-    assert_eq!(metrics.sum("cache_entries", &of_workflows), RUNS, "{}", metrics.text());
+    // A shard updates the gauge after it has answered.
+    let until_cached = |count: f64| {
+        wait::until(&format!("{count} workflows in memory"), || {
+            let cached = limited.metrics().sum("cache_entries", &of_workflows);
+            if cached == count { Ok(()) } else { Err(cached) }
+        });
+    };
+    until_cached(RUNS);
     limited.write("history.hostLevelCacheMaxSizeBytes: [{value: 0}]");
-    wait::until("no workflow in memory", || {
-        let metrics = limited.metrics();
-        match metrics.sum("cache_entries", &of_workflows) {
-            0.0 => Ok(()),
-            some => Err(some),
-        }
-    });
+    until_cached(0.0);
     let metrics = limited.metrics();
     assert_eq!(metrics.sum("cache_size", &of_workflows), 0.0);
     assert_eq!(metrics.sum("cache_evictions", &of_workflows), RUNS);
