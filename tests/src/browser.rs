@@ -23,6 +23,7 @@ pub struct Browser {
     /// Names the page in calls.
     session: Value,
     _process: Process,
+    _interfaces: File,
 }
 
 impl Browser {
@@ -49,7 +50,7 @@ impl Browser {
     /// When it does not start.
     #[must_use]
     pub fn start(program: &PathBuf, name: &str) -> Self {
-        let folder = provision::scratch(name);
+        let (folder, _interfaces) = (provision::scratch(name), scratch_ports::keep_interfaces());
         let [calls, answers] = ["calls", "answers"].map(|pipe| folder.join(pipe));
         let made = Command::new("mkfifo").args([&calls, &answers]).status().expect("run mkfifo");
         assert!(made.success(), "mkfifo: {made}");
@@ -61,7 +62,7 @@ impl Browser {
         let process = Process::start(command, &folder.join("log"), false);
         let calls = OpenOptions::new().write(true).open(calls).expect("a pipe");
         let answers = BufReader::new(File::open(answers).expect("a pipe"));
-        let mut browser = Self { calls, answers, number: 0, session: Value::Null, _process: process };
+        let mut browser = Self { calls, answers, number: 0, session: Value::Null, _process: process, _interfaces };
         let page = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let page = json!({"targetId": page["targetId"], "flatten": true});
         browser.session = browser.call("Target.attachToTarget", page)["sessionId"].take();

@@ -25,15 +25,43 @@ const FIRST: u16 = 10_000;
 
 /// The first port of this process, and the lock by which others know.
 static PART: LazyLock<(u16, Option<File>)> = LazyLock::new(|| {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.provision");
-    fs::create_dir_all(&folder).expect("create tests/.provision");
     let taken = (0..PARTS).find_map(|part| {
-        let lock = File::create(folder.join(format!("ports-{part}"))).expect("create a lock");
+        let lock = lock_file(&format!("ports-{part}"));
         lock.try_lock().is_ok().then_some((part, Some(lock)))
     });
     let (part, lock) = taken.unwrap_or((u16::try_from(process::id() % u32::from(PARTS)).expect("small"), None));
     (FIRST + part * HUNDREDS * HUNDRED, lock)
 });
+
+fn lock_file(name: &str) -> File {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.provision");
+    fs::create_dir_all(&folder).expect("create tests/.provision");
+    File::create(folder.join(name)).expect("create a lock")
+}
+
+/// Until this is dropped, no test adds or removes a network interface. A browser aborts its requests when that happens.
+///
+/// # Panics
+///
+/// When the lock cannot be taken.
+#[must_use]
+pub fn keep_interfaces() -> File {
+    let lock = lock_file("interfaces");
+    lock.lock_shared().expect("take the lock");
+    lock
+}
+
+/// Until this is dropped, the caller may add and remove network interfaces.
+///
+/// # Panics
+///
+/// When the lock cannot be taken.
+#[must_use]
+pub fn change_interfaces() -> File {
+    let lock = lock_file("interfaces");
+    lock.lock().expect("take the lock");
+    lock
+}
 
 /// The first of `clusters` times a hundred free ports. No other thread gets them while this one lives.
 ///

@@ -1,6 +1,6 @@
 //! A machine of its own, as far as the network goes, on which a process writes until the machine vanishes.
 
-use std::process::Command;
+use std::{fs::File, process::Command};
 
 use crate::kill::Acknowledged;
 
@@ -8,6 +8,7 @@ use crate::kill::Acknowledged;
 pub(crate) struct Machine {
     name: String,
     network: String,
+    _interfaces: File,
 }
 
 impl Machine {
@@ -15,8 +16,12 @@ impl Machine {
     pub(crate) fn new() -> Self {
         let number = std::process::id();
         // A network for measurements, which nobody else has.
-        let machine = Self { name: format!("gone{number}"), network: format!("198.18.{}", number % 256) };
-        let Self { name, network } = &machine;
+        let machine = Self {
+            name: format!("gone{number}"),
+            network: format!("198.18.{}", number % 256),
+            _interfaces: scratch_ports::change_interfaces(),
+        };
+        let Self { name, network, .. } = &machine;
         let steps = [
             format!("netns add {name}"),
             format!("link add {name} type veth peer name eth0 netns {name}"),
