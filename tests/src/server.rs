@@ -164,6 +164,15 @@ impl Server {
         if temporal_is_under_test() { Self::temporal(name, &[]) } else { Self::meridian(name, 1, &[]) }
     }
 
+    /// The real dev server with these dynamic settings.
+    #[must_use]
+    pub fn temporal_with_settings(name: &str, settings: &[(&str, impl fmt::Display)]) -> Self {
+        let arguments: Vec<_> =
+            settings.iter().map(|(key, value)| format!("--dynamic-config-value={key}={value}")).collect();
+        let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
+        Self::temporal(name, &arguments)
+    }
+
     /// The server under test and the real dev server, each with these dynamic settings.
     ///
     /// # Panics
@@ -171,12 +180,9 @@ impl Server {
     /// When the settings cannot be written.
     #[must_use]
     pub fn both_with_settings(name: &str, settings: &[(&str, impl fmt::Display)]) -> [Self; 2] {
-        let arguments: Vec<_> =
-            settings.iter().map(|(key, value)| format!("--dynamic-config-value={key}={value}")).collect();
-        let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
-        let theirs = Self::temporal(&format!("{name}-temporal"), &arguments);
+        let theirs = Self::temporal_with_settings(&format!("{name}-temporal"), settings);
         if temporal_is_under_test() {
-            return [Self::temporal(&format!("{name}-under-test"), &arguments), theirs];
+            return [Self::temporal_with_settings(&format!("{name}-under-test"), settings), theirs];
         }
         let text: String = settings.iter().map(|(key, value)| format!("{key}: [{{value: {value}}}]\n")).collect();
         let file = provision::scratch(&format!("{name}-settings")).join("settings.yaml");

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     fmt::Write,
     fs,
+    panic::{self, AssertUnwindSafe},
     path::PathBuf,
     sync::{LazyLock, Mutex},
 };
@@ -20,39 +21,61 @@ use super::{
 const WIDTH: usize = 300;
 
 /// The servers, started by the first script that needs them.
-static SERVERS: LazyLock<[Server; 2]> =
-    LazyLock::new(|| [Server::under_test("under-test"), Server::temporal("temporal", &[])]);
+static SERVERS: LazyLock<Servers> = LazyLock::new(|| Servers {
+    both: [Server::under_test("under-test"), Server::temporal("temporal", &[])],
+    settings: Vec::new(),
+    prepare: |_| {},
+});
+
+/// Meridian and the real server, and what it takes to start another real one like it.
+pub(crate) struct Servers {
+    both: [Server; 2],
+    settings: Vec<(&'static str, String)>,
+    prepare: fn(&Server),
+}
+
+impl Servers {
+    /// Two with these dynamic settings. Each is prepared before its first script.
+    pub(crate) fn start(name: &str, settings: &[(&'static str, impl ToString)], prepare: fn(&Server)) -> Self {
+        let settings: Vec<_> = settings.iter().map(|(key, value)| (*key, value.to_string())).collect();
+        let both = Server::both_with_settings(name, &settings);
+        both.iter().for_each(prepare);
+        Self { both, settings, prepare }
+    }
+
+    fn another_temporal(&self, script: &str) -> Server {
+        let server = Server::temporal_with_settings(&format!("temporal for {script}"), &self.settings);
+        (self.prepare)(&server);
+        server
+    }
+}
 
 /// Names of the scripts so far: they name queues and workflows.
 static SCRIPTS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Run the script on both and compare all its steps.
 ///
-/// On a busy machine the real server can be too slow for a script's timeouts. So after a difference, a new one gets the script
-/// once more. Meridian has no second try.
+/// On a busy machine the real server can be too slow for a script's timeouts. So if the script fails there, or after a
+/// difference, a new one gets the script once more. Meridian has no second try.
 ///
 /// # Panics
 ///
 /// When a step differs that is not known to, or does not differ although it is known to.
 #[track_caller]
 pub(crate) fn compare(script: &str, run: impl AsyncFn(&mut Side)) {
-    let [ours, mut theirs] = play_on_both(&SERVERS, script, &run);
-    if !differences(script, &ours, &theirs).is_empty() {
-        theirs = play(&Server::temporal(&format!("temporal for {script}"), &[]), script, &run);
-    }
-    insist_on_same(script, &ours, &theirs);
+    compare_on(&SERVERS, script, run);
 }
 
-/// The same on servers of one's own, Meridian's first. Neither has a second try.
+/// The same on servers of one's own.
 #[track_caller]
-pub(crate) fn compare_on(servers: &[Server; 2], script: &str, run: impl AsyncFn(&mut Side)) {
-    let [ours, theirs] = play_on_both(servers, script, &run);
-    insist_on_same(script, &ours, &theirs);
-}
-
-fn play_on_both(servers: &[Server; 2], script: &str, run: &impl AsyncFn(&mut Side)) -> [Vec<Step>; 2] {
+pub(crate) fn compare_on(servers: &Servers, script: &str, run: impl AsyncFn(&mut Side)) {
     assert!(SCRIPTS.lock().expect("no panic here").insert(script.to_owned()), "two scripts are called {script}");
-    servers.each_ref().map(|server| play(server, script, run))
+    let [meridian, temporal] = &servers.both;
+    let ours = play(meridian, script, &run);
+    let theirs = panic::catch_unwind(AssertUnwindSafe(|| play(temporal, script, &run))).ok();
+    let theirs = theirs.filter(|theirs| differences(script, &ours, theirs).is_empty());
+    let theirs = theirs.unwrap_or_else(|| play(&servers.another_temporal(script), script, &run));
+    insist_on_same(script, &ours, &theirs);
 }
 
 fn play(server: &Server, script: &str, run: &impl AsyncFn(&mut Side)) -> Vec<Step> {

@@ -9,14 +9,16 @@ use tests::{
         command::{child, complete, continue_as_new},
         merged,
     },
-    server::Server,
     wait,
 };
 use tokio::{select, time::sleep};
 
-use super::{compare::compare_on, side::Side};
+use super::{
+    compare::{Servers, compare_on},
+    side::Side,
+};
 
-static SERVERS: LazyLock<[Server; 2]> = LazyLock::new(|| {
+static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
     let settings = [
         ("matching.wv.VersionDrainageStatusVisibilityGracePeriod", "\"1s\""),
         ("matching.wv.VersionDrainageStatusRefreshInterval", "\"1s\""),
@@ -28,7 +30,7 @@ static SERVERS: LazyLock<[Server; 2]> = LazyLock::new(|| {
         ("frontend.workflowRulesAPIsEnabled", "true"),
         ("matching.wv.ReachabilityBuildIdVisibilityGracePeriod", "\"1s\""),
     ];
-    Server::both_with_settings("deployments", &settings)
+    Servers::start("deployments", &settings, |_| {})
 });
 
 /// What the real server's own workflows keep, or say at times of their own. It may carry a change out twice, and then

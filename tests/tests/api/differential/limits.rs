@@ -13,28 +13,33 @@ use tests::{
     server::Server,
 };
 
-use super::{compare::compare_on, side::Side};
+use super::{
+    compare::{Servers, compare_on},
+    side::Side,
+};
 
 /// Events that a run may have.
 const MOST_EVENTS: u64 = 12;
 
-static SERVERS: LazyLock<[Server; 2]> = LazyLock::new(|| {
+static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
     let settings = [
         ("limit.historyCount.error", MOST_EVENTS),
         ("limit.historyCount.suggestContinueAsNew", 5),
         ("limit.historySize.error", 20_000),
         ("limit.numPendingActivities.error", 2),
     ];
-    let servers = Server::both_with_settings("limits", &settings);
+    Servers::start("limits", &settings, register)
+});
+
+fn register(server: &Server) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     // What one of them has from the start.
     runtime.block_on(async {
-        let client = Client::connect(servers[0].address(0)).await.expect("connect");
+        let client = Client::connect(server.address(0)).await.expect("connect");
         let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
         let _ = client.call("RegisterNamespace", request).await;
     });
-    servers
-});
+}
 
 fn check(script: &str, run: impl AsyncFn(&mut Side)) {
     compare_on(&SERVERS, script, run);

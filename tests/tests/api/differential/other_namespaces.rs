@@ -9,28 +9,30 @@ use tests::{
     server::Server,
 };
 
-use super::{compare::compare_on, side::Side};
+use super::{
+    compare::{Servers, compare_on},
+    side::Side,
+};
 
-static SERVERS: LazyLock<[Server; 2]> = LazyLock::new(|| {
-    let servers = Server::both_with_settings("other-namespaces", &[("system.enableCrossNamespaceCommands", true)]);
+static SERVERS: LazyLock<Servers> =
+    LazyLock::new(|| Servers::start("other-namespaces", &[("system.enableCrossNamespaceCommands", true)], register));
+
+fn register(server: &Server) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        for server in &servers {
-            let client = Client::connect(server.address(0)).await.expect("connect");
-            for name in ["default", "other"] {
-                let request = json!({"namespace": name, "workflowExecutionRetentionPeriod": "86400s"});
-                // One of them has one from the start.
-                let _ = client.call("RegisterNamespace", request).await;
-            }
-            let count = json!({"namespace": "other"});
-            tests::wait::until_async("the namespace", async || {
-                client.call("CountWorkflowExecutions", count.clone()).await.map_err(|refusal| refusal.to_string())
-            })
-            .await;
+        let client = Client::connect(server.address(0)).await.expect("connect");
+        for name in ["default", "other"] {
+            let request = json!({"namespace": name, "workflowExecutionRetentionPeriod": "86400s"});
+            // One of them has one from the start.
+            let _ = client.call("RegisterNamespace", request).await;
         }
+        let count = json!({"namespace": "other"});
+        tests::wait::until_async("the namespace", async || {
+            client.call("CountWorkflowExecutions", count.clone()).await.map_err(|refusal| refusal.to_string())
+        })
+        .await;
     });
-    servers
-});
+}
 
 async fn history_there(side: &mut Side, name: &str) {
     let request = json!({"namespace": "other", "execution": {"workflowId": side.id(name)}});
