@@ -16,6 +16,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "sdk/python"))
 
 from temporalio.client import Client  # noqa: E402
+from temporalio.common import WorkflowIDReusePolicy  # noqa: E402
 from temporalio.exceptions import WorkflowAlreadyStartedError  # noqa: E402
 from temporalio.service import RPCError  # noqa: E402
 from temporalio.worker import Worker  # noqa: E402
@@ -31,7 +32,9 @@ async def complete(clients, name):
     """Run one workflow to its end, whatever happens to the clusters meanwhile."""
     for client in itertools.cycle(clients):
         try:
-            handle = await client.start_workflow("Greeting", "you", id=name, task_queue=QUEUE)
+            # A retry must not start a second run when the first has completed meanwhile.
+            once = WorkflowIDReusePolicy.REJECT_DUPLICATE
+            handle = await client.start_workflow("Greeting", "you", id=name, task_queue=QUEUE, id_reuse_policy=once)
         except WorkflowAlreadyStartedError:
             handle = client.get_workflow_handle(name)
         except RPCError:

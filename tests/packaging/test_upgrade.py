@@ -76,7 +76,8 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(end(load), 0, (self.folder / "log").read_text())
         completed = int(re.search(r"^completed (\d+)$", (self.folder / "log").read_text(), re.MULTILINE)[1])
         for cluster in [a, b]:
-            until("every run to be over", lambda cluster=cluster: self.counted(cluster) == completed)
+            until("every run to be over", lambda cluster=cluster: self.counted(cluster) >= completed)
+            self.assertEqual(self.counted(cluster), completed, "a workflow ran twice")
         a.meridian("replication", "verify", "shop", "--to", "b")
         b.stop()
         if format_of(b) == earlier_format:
