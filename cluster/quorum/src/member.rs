@@ -561,6 +561,7 @@ impl Member {
                 let members = self.node.apply_conf_change(&change).expect("a change of one member is simple");
                 let log = self.node.mut_store();
                 (log.members, log.membership) = (members, one.index);
+                self.step_down_if_removed();
             }
             let log = self.node.mut_store();
             log.applied = (one.index, one.term);
@@ -574,6 +575,14 @@ impl Member {
             log.compact();
             self.outbox.later(Output::Decided(log.decisions.clone()));
             answers.into_iter().for_each(|(ticket, verdict)| self.settle(ticket, verdict));
+        }
+    }
+
+    /// `raft` lets a leader that was removed go on: it drops every proposal, and its heartbeats prevent an election.
+    fn step_down_if_removed(&mut self) {
+        if self.node.raft.state == StateRole::Leader && !self.is_voter(self.me.id) {
+            let term = self.node.raft.term;
+            self.node.raft.become_follower(term, raft::INVALID_ID);
         }
     }
 

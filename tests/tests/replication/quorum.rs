@@ -178,3 +178,16 @@ fn a_policy_that_cannot_be_kept_is_refused() {
     let refused = at_a(&["quorum", "add", "c"]).refused();
     assert!(refused.contains("cluster c is not connected here"), "{refused}");
 }
+
+#[test]
+fn the_quorum_goes_on_when_its_leader_is_removed_and_keeps_running() {
+    let quorum = Quorum::start("quorum-leader-leaves");
+    let leader = || quorum.at_b(&["quorum", "status", "-o", "json"]).json()["leader"].as_str().map(str::to_owned);
+    let removed = wait::until("a leader", || leader().ok_or("none"));
+    let asked = |words: &[&str]| if removed == "b" { quorum.at_a(words) } else { quorum.at_b(words) };
+    let _ = asked(&["quorum", "remove", &removed]).ok();
+    wait::until("another decision", || asked(&["quorum", "pause"]).success.then_some(()).ok_or("refused"));
+    let status = asked(&["quorum", "status", "-o", "json"]).json();
+    assert_eq!(status["members"].as_array().map(Vec::len), Some(2), "{status}");
+    assert_ne!(status["leader"], *removed);
+}

@@ -75,7 +75,7 @@ impl Member {
                 let rest: Vec<_> = decisions.members.values().filter(|peer| peer.id != *id).collect();
                 let mut automatic = decisions.namespaces.values().filter(|one| one.policy.mode != Mode::Manual);
                 let needs = automatic.find(|one| {
-                    let is_named = one.policy.order.contains(&leaver.name);
+                    let is_named = one.policy.order.contains(&leaver.name) || one.holder == leaver.name;
                     let stays = rest.iter().any(|peer| peer.name == leaver.name);
                     is_named && !stays || one.policy.mode == Mode::Automatic && rest.len() < 3
                 });
