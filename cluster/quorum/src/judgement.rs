@@ -70,7 +70,7 @@ impl Moment<'_> {
         let peer = self.decisions.cluster(cluster)?;
         let (report, ago) = match self.reports.of(peer.id, self.now) {
             Some((report, ago)) => (Some(report), ago),
-            None => (None, self.now.since(self.leads_since)),
+            None => (None, self.now.since(self.leads_since.max(self.reports.known_since(peer.id)))),
         };
         if patience <= ago && self.reports.have_let_go(cluster, self.voters, self.now) {
             return Some((format!("cluster {cluster} has not answered for {} s", ago.as_secs()), true));
@@ -133,5 +133,35 @@ impl Finding {
             (Ok(to), _) => format!("namespace {name} should move to {to}: {why}"),
             (Err(obstacles), _) => format!("namespace {name} cannot leave its cluster: {why}. {obstacles}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replicator_types::ids::ClusterId;
+
+    use super::*;
+    use crate::{
+        decisions::{MemberId, Peer, Versions},
+        reports::Report,
+    };
+
+    #[test]
+    fn a_new_member_is_silent_only_since_it_joined() {
+        let at = |seconds| Steady(Duration::from_secs(seconds));
+        let versions = Some(Versions { initial: ClusterId(1), increment: 10 });
+        let new = Peer { id: MemberId(9), name: "a".into(), address: String::new(), versions, joined: 7 };
+        let decisions = Decisions { members: [(new.id, new)].into(), ..Decisions::default() };
+        let trouble_at = |now| {
+            let mut reports = Reports::default();
+            reports.expect(&decisions.members, at(20));
+            reports.hear(MemberId(1), now, Report::default());
+            let wall = Timestamp::ZERO;
+            let moment =
+                Moment { decisions: &decisions, reports: &reports, voters: &[1], now, wall, leads_since: at(0) };
+            moment.trouble(&"a".into(), Duration::from_secs(5), Duration::ZERO).map(|(text, _)| text)
+        };
+        assert_eq!(trouble_at(at(21)), None);
+        assert_eq!(trouble_at(at(25)).unwrap(), "cluster a has not answered for 5 s");
     }
 }

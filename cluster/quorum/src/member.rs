@@ -573,6 +573,7 @@ impl Member {
         if !answers.is_empty() {
             let log = self.node.mut_store();
             log.compact();
+            self.reports.expect(&log.decisions.members, self.now);
             self.outbox.later(Output::Decided(log.decisions.clone()));
             answers.into_iter().for_each(|(ticket, verdict)| self.settle(ticket, verdict));
         }

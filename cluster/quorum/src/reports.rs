@@ -13,7 +13,7 @@ use replicator_types::{
 };
 
 use crate::{
-    decisions::MemberId,
+    decisions::{MemberId, Peer},
     timing::{FRESH, Steady},
     wire::{Malformed, names, namespace_bytes, namespace_of},
 };
@@ -110,16 +110,34 @@ impl TryFrom<&wire::Report> for Report {
 
 /// The latest report of every member.
 #[derive(Debug, Default)]
-pub(crate) struct Reports(BTreeMap<MemberId, (Steady, Report)>);
+pub(crate) struct Reports {
+    latest: BTreeMap<MemberId, (Steady, Report)>,
+    /// Since when each member is known here. It cannot have been silent for longer.
+    known_since: BTreeMap<MemberId, Steady>,
+}
 
 impl Reports {
     pub(crate) fn hear(&mut self, from: MemberId, now: Steady, report: Report) {
-        self.0.insert(from, (now, report));
+        self.latest.insert(from, (now, report));
+    }
+
+    /// These are the members now.
+    pub(crate) fn expect(&mut self, members: &BTreeMap<MemberId, Peer>, now: Steady) {
+        self.latest.retain(|id, _| members.contains_key(id));
+        self.known_since.retain(|id, _| members.contains_key(id));
+        for id in members.keys() {
+            self.known_since.entry(*id).or_insert(now);
+        }
+    }
+
+    /// Since when a member is known here.
+    pub(crate) fn known_since(&self, member: MemberId) -> Steady {
+        self.known_since.get(&member).copied().unwrap_or_default()
     }
 
     /// What a member said last, and how long ago.
     pub(crate) fn of(&self, member: MemberId, now: Steady) -> Option<(&Report, Duration)> {
-        self.0.get(&member).map(|(at, report)| (report, now.since(*at)))
+        self.latest.get(&member).map(|(at, report)| (report, now.since(*at)))
     }
 
     /// What a member said just now.
