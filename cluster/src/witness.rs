@@ -13,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{
     Request, Status,
+    metadata::MetadataValue,
     service::{Interceptor, Routes, interceptor::InterceptedService},
     transport::server::TcpIncoming,
 };
@@ -74,7 +75,8 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
     (ports.spawn)(Box::pin(service.clone().keep_company()));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_service_status("", ServingStatus::Serving).await;
-    let members = InterceptedService::new(MemberServiceServer::new(service), Known(tokens));
+    let members =
+        InterceptedService::new(MemberServiceServer::new(service), Known { tokens, name: witness.name.clone() });
     let routes = Routes::new(members).add_service(health_service);
     let (closing, metrics) = (CancellationToken::new(), Metrics::new(&witness.name));
     span.in_scope(|| security.watch(&ports, &metrics));
@@ -102,14 +104,21 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
 
 /// Refuses callers that do not show the secret of a cluster, if there are any.
 #[derive(Clone)]
-struct Known(ClusterTokens);
+struct Known {
+    tokens: ClusterTokens,
+    /// The witness's own. A refusal has it, because a caller chooses its secret by that name.
+    name: String,
+}
 
 impl Interceptor for Known {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let shown = request.metadata().get(ClusterTokens::HEADER).and_then(|shown| shown.to_str().ok());
-        match self.0.is_empty() || shown.is_some_and(|shown| self.0.caller(shown).is_some()) {
-            true => Ok(request),
-            false => Err(Status::permission_denied("the caller does not show the secret of a cluster")),
+        if self.tokens.is_empty() || shown.is_some_and(|shown| self.tokens.caller(shown).is_some()) {
+            return Ok(request);
         }
+        let text = format!("the caller does not show a secret that it shares with witness {}", self.name);
+        let mut refusal = Status::permission_denied(text);
+        refusal.metadata_mut().insert_bin(Ways::WITNESS_NAME, MetadataValue::from_bytes(self.name.as_bytes()));
+        Err(refusal)
     }
 }

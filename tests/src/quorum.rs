@@ -112,10 +112,21 @@ impl Witness {
     /// When its file cannot be written.
     #[must_use]
     pub fn start(name: &str) -> Self {
+        Self::start_with(name, "")
+    }
+
+    /// The same with more in its configuration.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn start_with(name: &str, more: &str) -> Self {
         let (folder, port) = (provision::scratch(name), free_port(1));
         let address = format!("127.0.0.1:{port}");
         let place = format!("name: w, rpcAddress: '{address}', grpcPort: {port}, bindOnLocalHost: true, file: w.db");
-        fs::write(folder.join("witness.yaml"), format!("witness: {{{place}}}\n")).expect("write the configuration");
+        fs::write(folder.join("witness.yaml"), format!("witness: {{{place}}}\n{more}\n"))
+            .expect("write the configuration");
         let process = launch(&folder);
         Self { folder, address, process }
     }

@@ -110,18 +110,18 @@ impl QuorumService for Service {
         if self.is_one_of_several {
             return Err(Status::unimplemented("a cluster of several processes cannot be a member of a quorum yet"));
         }
-        let (name, address) = match (cluster.as_str(), address.as_str()) {
+        let (greeted, address) = match (cluster.as_str(), address.as_str()) {
             ("", "") => return Err(Status::invalid_argument("cluster or address is missing")),
-            ("", address) => (String::new(), address.to_owned()),
+            ("", address) => (self.ways.greet_witness(address).await, address.to_owned()),
             (name, "") => {
                 let view = self.metadata()?.clusters().view();
                 let peer = view.peers.get(&name.into());
                 let peer = peer.ok_or_else(|| Status::not_found(format!("cluster {name} is not connected here")))?;
-                (name.to_owned(), peer.address.clone())
+                (self.ways.greet(name, &peer.address).await, peer.address.clone())
             }
             _ => return Err(Status::invalid_argument("cluster and address exclude each other")),
         };
-        let there = self.ways.greet(&name, &address).await.map_err(|status| {
+        let there = greeted.map_err(|status| {
             Status::new(status.code(), format!("{address} cannot become a member: {}", status.message()))
         })?;
         let peer =

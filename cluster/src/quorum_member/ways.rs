@@ -37,6 +37,9 @@ pub(crate) struct Ways {
 type Lane = (String, mpsc::Sender<Packet>);
 
 impl Ways {
+    /// The header in which a witness that refuses a caller gives its own name.
+    pub(crate) const WITNESS_NAME: &str = "meridian-witness-bin";
+
     pub(crate) fn new(clusters: Option<Clusters>, connect: Connector, sign: Sign, spawn: Spawner) -> Self {
         Self { clusters, connect, sign, spawn, lanes: Arc::default() }
     }
@@ -57,6 +60,21 @@ impl Ways {
         let mut client = MemberServiceClient::new(self.channel(name, address));
         let answer = timeout(PATIENCE, client.greet(GreetRequest {})).await;
         answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))).map(tonic::Response::into_inner)
+    }
+
+    /// The same for a witness whose name is not known yet. If it wants a secret, its refusal says which one.
+    pub(super) async fn greet_witness(&self, address: &str) -> Result<GreetResponse, Status> {
+        let refusal = match self.greet("", address).await {
+            Ok(answer) => return Ok(answer),
+            Err(refusal) => refusal,
+        };
+        let name = refusal.metadata().get_bin(Self::WITNESS_NAME).and_then(|name| name.to_bytes().ok());
+        let Some(name) = name.and_then(|name| String::from_utf8(name.into()).ok()) else { return Err(refusal) };
+        // It must not get the secret of a cluster by taking that one's name.
+        if self.clusters.as_ref().is_some_and(|all| all.view().records.contains_key(&name.as_str().into())) {
+            return Err(Status::failed_precondition(format!("the witness has the name of cluster {name}")));
+        }
+        self.greet(&name, address).await
     }
 
     fn channel(&self, name: &str, address: &str) -> PeerChannel {

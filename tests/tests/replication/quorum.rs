@@ -8,7 +8,7 @@ use tests::{
     cli, pages,
     pair::{self, Keep},
     provision,
-    quorum::Quorum,
+    quorum::{Quorum, Witness},
     server::Server,
     wait,
 };
@@ -190,4 +190,28 @@ fn the_quorum_goes_on_when_its_leader_is_removed_and_keeps_running() {
     let status = asked(&["quorum", "status", "-o", "json"]).json();
     assert_eq!(status["members"].as_array().map(Vec::len), Some(2), "{status}");
     assert_ne!(status["leader"], *removed);
+}
+
+#[test]
+fn a_witness_that_wants_a_secret_joins_those_who_share_one_with_it() {
+    let folder = provision::scratch("quorum-secrets");
+    let [secret, other] = ["secret", "other"].map(|name| {
+        fs::write(folder.join(name), format!("a-{name}-that-is-long-enough\n")).expect("write a secret");
+        folder.join(name).display().to_string()
+    });
+    let [a, b] = pair::start_with_global("quorum-secrets", Keep::OnDisk, &format!("clusterTokens: {{w: {secret}}}"));
+    pair::join(&a, &b);
+    let quorum = |words: &[&str]| cli::meridian(&[&["quorum"], words, &["--address", a.address(0)]].concat());
+    let _ = quorum(&["add", "b"]).ok();
+    let witness =
+        |name, file| Witness::start_with(name, &format!("global: {{clusterTokens: {{a: {file}, b: {file}}}}}"));
+
+    let stranger = witness("quorum-secrets-stranger", &other);
+    wait::until("a refusal", || {
+        let said = quorum(&["add", "--witness", stranger.address()]).refused();
+        said.contains("does not show a secret that it shares with witness w").then_some(()).ok_or(said)
+    });
+    let known = witness("quorum-secrets-witness", &secret);
+    wait::until("it to join", || quorum(&["add", "--witness", known.address()]).success.then_some(()).ok_or("refused"));
+    wait::until_eq(&json!(1), || quorum(&["status", "-o", "json"]).json()["spare"].clone());
 }
