@@ -97,7 +97,7 @@ impl Cluster {
         let (view, active) = (self.metadata.clusters().view(), &namespace.active);
         let not_now = |why: String| Some(Whereabouts::NotNow(why));
         if namespace.is_active_in(view.current()) {
-            return match self.quorum.lease()(&namespace) {
+            return match self.quorum.lease(self.metadata.namespaces())(&namespace) {
                 _ if !self.is_ready() => not_now("this cluster is stopping".into()),
                 Ok(()) => Some(Whereabouts::Here),
                 Err(refusal) => not_now(refusal.text),

@@ -83,6 +83,7 @@ impl Plan {
                     enable_global_namespace: true,
                     rpc_address: at(0).to_string(),
                     http_address: Some(at(HEALTH).to_string()),
+                    peers: Default::default(),
                 },
                 redirection: Redirection::AllApis,
             }

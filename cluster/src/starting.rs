@@ -307,6 +307,7 @@ impl Engine {
         let (history, matching, metadata) = (self.history.clone(), self.matching.clone(), ground.metadata.clone());
         match self.among.clone() {
             None => {
+                metadata.defer_to(quorum_member::arbiter(self.quorum.clone(), self.ways.clone(), metadata.clone()));
                 metadata.start();
                 // A cluster that was disconnected would otherwise give its workers tasks that another cluster did long
                 // ago.
@@ -358,7 +359,7 @@ fn frontend(
         hosts: ground.hosts.clone(),
         lists: Arc::new(ground.store.clone()),
         archives: ground.archiving.as_ref().map(|archiving| archiving.archives.clone()),
-        lease: engine.quorum.lease(),
+        lease: engine.quorum.lease(metadata.namespaces()),
         peers: peers(metadata),
         policy: match config.redirection {
             Redirection::Noop => Policy::Noop,
@@ -382,6 +383,7 @@ fn frontend(
 async fn notifications(ground: &Ground, engine: &Engine, config: &Config, ports: &Ports) -> Notifications {
     let parts = notifications::Parts {
         receivers: config.notifications.clone(),
+        clusters: ground.metadata.clusters().clone(),
         cluster: ClusterName::from(config.cluster.name.as_str()),
         store: ground.store.clone(),
         clock: ports.now.clone(),
@@ -470,6 +472,7 @@ fn own(config: &Config, cluster_id: Uuid) -> Own {
         is_master: cluster.master == cluster.name,
         history_archival: archiving::offer(config.archival.history.as_ref()),
         visibility_archival: archiving::offer(config.archival.visibility.as_ref()),
+        configured_peers: cluster.peers.iter().map(|(name, address)| (name.as_str().into(), address.clone())).collect(),
     }
 }
 

@@ -69,7 +69,16 @@ impl Quorum {
 
     fn joined(name: &str, [a, b]: [Server; 2]) -> Self {
         pair::register(&a, "shop");
-        let witness = Witness::start(&format!("{name}-witness"));
+        Self::found(a, b, Witness::start(&format!("{name}-witness")))
+    }
+
+    /// Make a quorum of clusters that share the namespace `shop`.
+    ///
+    /// # Panics
+    ///
+    /// When one refuses.
+    #[must_use]
+    pub fn found(a: Server, b: Server, witness: Witness) -> Self {
         let quorum = Self { a, b, witness };
         let _ = quorum.at_a(&["quorum", "add", "b"]).ok();
         let _ = quorum.at_a(&["quorum", "add", "--witness", quorum.witness.address()]).ok();

@@ -23,10 +23,13 @@ pub struct Cluster {
     /// The address of this cluster's HTTP endpoint, as other clusters are told, if there is one: `host:port`, not
     /// resolved.
     pub http_address: Option<String>,
+    /// The other enabled clusters, with their addresses. A cluster that was restored from a backup asks them.
+    pub peers: BTreeMap<String, String>,
 }
 
 /// One entry of `clusterInformation`.
 struct Entry {
+    is_enabled: bool,
     initial_failover_version: i64,
     rpc_address: String,
     http_address: Option<String>,
@@ -55,7 +58,7 @@ impl Cluster {
             _ => None,
         };
         metadata.finish(report);
-        let own = own?;
+        let (own, peers) = own?;
         Some(Self {
             name: name?,
             master: master?,
@@ -64,14 +67,21 @@ impl Cluster {
             enable_global_namespace: enable_global_namespace?,
             rpc_address: own.rpc_address,
             http_address: own.http_address,
+            peers,
         })
     }
 }
 
-/// Read every entry, because a file that Temporal refuses must not be accepted here. Returns that of cluster `own`.
-fn read_entries(mut entries: Section<'_>, own: &str, increment: Option<i64>, report: &mut Report) -> Option<Entry> {
+/// Read every entry, because a file that Temporal refuses must not be accepted here. Returns that of cluster `own`,
+/// and the addresses of the other enabled ones.
+fn read_entries(
+    mut entries: Section<'_>,
+    own: &str,
+    increment: Option<i64>,
+    report: &mut Report,
+) -> Option<(Entry, BTreeMap<String, String>)> {
     let mut first_with_version = BTreeMap::new();
-    let mut found = None;
+    let (mut found, mut peers) = (None, BTreeMap::new());
     for name in entries.names() {
         if name.is_empty() {
             report.problem(entries.path(name), "has an empty name; give the cluster one");
@@ -87,11 +97,15 @@ fn read_entries(mut entries: Section<'_>, own: &str, increment: Option<i64>, rep
         }
         if name == own {
             found = entry;
+        } else if let Some(entry) = entry.filter(|entry| entry.is_enabled) {
+            let text = "is only asked after a restore: clusters are joined with temporal operator cluster upsert";
+            report.notice(entries.path(name), text);
+            peers.insert(name.to_owned(), entry.rpc_address);
         } else {
             entries.inert(name, "other clusters are joined at run time, with temporal operator cluster upsert", report);
         }
     }
-    found
+    Some((found?, peers))
 }
 
 fn read_entry(mut entry: Section<'_>, is_own: bool, increment: Option<i64>, report: &mut Report) -> Option<Entry> {
@@ -118,6 +132,7 @@ fn read_entry(mut entry: Section<'_>, is_own: bool, increment: Option<i64>, repo
         entry.finish(report);
     }
     Some(Entry {
+        is_enabled: enabled?,
         initial_failover_version: initial_failover_version?,
         rpc_address: rpc_address?,
         http_address: http_address?,
@@ -165,6 +180,7 @@ mod tests {
             enable_global_namespace: true,
             rpc_address: "a:7233".into(),
             http_address: Some("a:7243".into()),
+            peers: BTreeMap::new(),
         };
         assert_eq!((cluster, lines), (Some(expected), vec![]));
     }

@@ -190,6 +190,7 @@ impl World {
             tell: None,
         };
         let own = Own {
+            configured_peers: Default::default(),
             history_archival: Default::default(),
             visibility_archival: Default::default(),
             name: "a".into(),

@@ -50,6 +50,8 @@ pub struct Own {
     pub history_archival: Offer,
     /// Where they may archive records for lists.
     pub visibility_archival: Offer,
+    /// The other clusters that its configuration names, with their addresses. They are asked after a restore.
+    pub configured_peers: BTreeMap<ClusterName, String>,
 }
 
 /// The known clusters at one moment.
@@ -173,7 +175,7 @@ impl Clusters {
             let text = format!("{:?} is not an address: host:port", join.address);
             return Err(invalid_config(&text));
         }
-        let answer = match self.ask(&join.address).await {
+        let answer = match self.ask(&join.address, "").await {
             Ok(answer) => answer,
             Err(cause) => match self.known_at(&join.address) {
                 Some(known) if !join.connection => known,
@@ -282,9 +284,10 @@ impl Clusters {
         Ok(())
     }
 
-    async fn ask(&self, address: &str) -> Result<DescribeClusterResponse, Status> {
+    /// What the cluster at an address knows of the one with this name; of itself if the name is empty.
+    pub(crate) async fn ask(&self, address: &str, name: &str) -> Result<DescribeClusterResponse, Status> {
         let mut peer = AdminServiceClient::new((self.ports.dial)(address));
-        let question = peer.describe_cluster(DescribeClusterRequest::default());
+        let question = peer.describe_cluster(DescribeClusterRequest { cluster_name: name.to_owned() });
         let answer = tokio::time::timeout(DESCRIBE, question).await;
         answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer within 10 s"))).map(|a| a.into_inner())
     }

@@ -20,6 +20,7 @@ mod confirm;
 mod detached;
 mod documents;
 mod feed;
+mod named_peers;
 mod names;
 pub mod nexus_endpoints;
 mod pull;
@@ -34,11 +35,13 @@ pub use certificate::Certificate;
 pub use clusters::{Clusters, Join, OpenError, Own, View};
 pub use endpoint::{MessageStream, ReplicationEndpoint};
 pub use introduction::{Guard, Introduction};
+pub use named_peers::name_peers;
 pub use namespaces::Namespaces;
 pub use nexus_endpoints::NexusEndpoints;
 pub use peer::{Peer, PeerChannel, Signature};
 pub use ports::{Ports, Sign};
 pub use pull::SetAside;
+pub use recall::{Arbiter, Ruling};
 pub use routings::Routings;
 
 use std::{
@@ -55,7 +58,7 @@ use replicator_types::{
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::{feed::Feed, pull::Pullers, refresh::Refresher};
+use crate::{feed::Feed, named_peers::NamedPeers, pull::Pullers, recall::Recall, refresh::Refresher};
 
 /// Namespaces and clusters. Clones share them.
 #[derive(Clone)]
@@ -67,6 +70,7 @@ pub struct Metadata {
     routings: Routings,
     feed: Feed,
     pullers: Pullers,
+    recall: Recall,
     refresher: Refresher,
     stop: CancellationToken,
 }
@@ -87,13 +91,20 @@ impl Metadata {
             namespaces: namespaces.clone(),
             stop: stop.clone(),
         };
-        let pullers = Pullers::new(ports.clone(), clusters.clone(), namespaces.clone(), stop.clone());
+        let named = NamedPeers::open(ports.store.clone(), clusters.clone(), &namespaces).await;
+        let recall = Recall::new(clusters.clone(), namespaces.clone(), named.map_err(OpenError::Unavailable)?);
+        let pullers = Pullers::new(ports.clone(), clusters.clone(), namespaces.clone(), recall.clone(), stop.clone());
         let refresher = Refresher::new(clusters.clone(), namespaces.clone());
         let nexus_endpoints = NexusEndpoints::new(ports.clone(), clusters.clone());
         nexus_endpoints.read().await.map_err(OpenError::Unavailable)?;
         let routings = Routings::new(ports.clone(), clusters.clone(), namespaces.clone());
         routings.read().await.map_err(OpenError::Unavailable)?;
-        Ok(Self { ports, clusters, namespaces, nexus_endpoints, routings, feed, pullers, refresher, stop })
+        Ok(Self { ports, clusters, namespaces, nexus_endpoints, routings, feed, pullers, recall, refresher, stop })
+    }
+
+    /// After a restore, no namespace goes on without this one's ruling. Called once, before [`Self::start`].
+    pub fn defer_to(&self, arbiter: Arbiter) {
+        self.recall.defer_to(arbiter);
     }
 
     /// From now on receive the namespaces of every connected peer.
@@ -104,7 +115,7 @@ impl Metadata {
     /// Wait until every connected peer has sent its namespaces, but no longer than `patience`. They may have failed
     /// over while this cluster was down.
     pub async fn first_word(&self, patience: Duration) {
-        self.pullers.first_word(patience).await;
+        self.recall.first_word(patience).await;
     }
 
     /// Receive the namespaces of every connected peer until `stop`. In a cluster of several hosts only one does so.
@@ -235,7 +246,7 @@ impl Metadata {
     /// know of it.
     #[must_use]
     pub fn resting(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
-        self.pullers.resting()
+        self.recall.resting()
     }
 
     pub(crate) fn feed(&self) -> &Feed {

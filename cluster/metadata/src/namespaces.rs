@@ -30,6 +30,7 @@ use crate::{
     detached::detached,
     names::Names,
     ports::Ports,
+    recall::Ruling,
     status::{namespace_not_found, refused, unavailable},
 };
 
@@ -112,6 +113,12 @@ impl Namespaces {
     /// The life of the store.
     pub(crate) fn life(&self) -> Life {
         self.shared.life
+    }
+
+    /// Whether a namespace waits for other clusters, because the store was restored from a backup.
+    #[must_use]
+    pub fn is_waiting(&self, namespace: &Namespace) -> bool {
+        recovery::is_waiting(namespace, self.shared.life)
     }
 
     /// Compares names with those of peers.
@@ -294,12 +301,15 @@ impl Namespaces {
     /// # Errors
     ///
     /// When there is no such namespace, or the store does not answer.
-    pub(crate) async fn resume(&self, name: String) -> Result<i64, Status> {
+    pub(crate) async fn resume(&self, name: String, ruling: Ruling) -> Result<i64, Status> {
         let (clock, life) = (self.shared.ports.clock.clone(), self.shared.life);
         let known = name.clone();
         let resume = move |table: &Table, federation: &Federation| {
             let old = table.by_name(&known).ok_or_else(|| Refusal::NotFound(known.clone()))?;
-            Ok(recovery::resume(old, life, clock(), federation))
+            Ok(match ruling {
+                Ruling::Ungoverned if old.is_global => recovery::resume(old, life, clock(), federation),
+                _ => recovery::is_waiting(old, life).then(|| recovery::resume_unchanged(old, life)),
+            })
         };
         self.write(resume).await?;
         self.resolve(&name).map(|namespace| namespace.failover_version.0)

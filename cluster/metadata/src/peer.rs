@@ -84,7 +84,8 @@ impl Peer {
 }
 
 /// Whether an address has a host and a port, so that it can be dialled.
-pub(crate) fn is_address(text: &str) -> bool {
+#[must_use]
+pub fn is_address(text: &str) -> bool {
     let parts = text.parse::<tonic::codegen::http::uri::Authority>();
     parts.is_ok_and(|parts| !parts.host().is_empty() && parts.port_u16().is_some() && !text.contains('@'))
 }

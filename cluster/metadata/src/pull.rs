@@ -1,7 +1,7 @@
 //! Reads the namespace replication queues of peers, all the time.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -48,8 +48,13 @@ pub struct SetAside {
 }
 
 impl Pullers {
-    pub(crate) fn new(ports: Ports, clusters: Clusters, namespaces: Namespaces, stop: CancellationToken) -> Self {
-        let recall = Recall::new(clusters.clone(), namespaces.clone());
+    pub(crate) fn new(
+        ports: Ports,
+        clusters: Clusters,
+        namespaces: Namespaces,
+        recall: Recall,
+        stop: CancellationToken,
+    ) -> Self {
         Self { ports, clusters, namespaces, recall, stop, aside: Arc::default() }
     }
 
@@ -61,16 +66,6 @@ impl Pullers {
     /// The latest messages that could not be applied, oldest first.
     pub(crate) fn aside(&self) -> Vec<SetAside> {
         self.aside.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
-    }
-
-    /// Namespaces that wait after a restore, and the clusters that still have to be asked about each.
-    pub(crate) fn resting(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
-        self.recall.resting()
-    }
-
-    /// Wait until every connected peer has sent its namespaces, but no longer than `patience`.
-    pub(crate) async fn first_word(&self, patience: Duration) {
-        self.recall.first_word(patience).await;
     }
 
     /// Run one reader for each connected peer, until `stop`.

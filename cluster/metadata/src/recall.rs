@@ -2,31 +2,60 @@
 //! ([`replicator_types::namespace::recovery`]).
 //!
 //! Every peer is asked for all its namespaces: what it sent after the backup is lost here, and it would not send that
-//! again. A namespace goes on when all its other clusters have answered. Clusters that an operator has removed from the
-//! namespace or disconnected do not count, because they may be gone for good.
+//! again. A namespace of the backup waits for every peer, because it may have been shared with any of them since. Clusters
+//! that an operator has disconnected, or has taken out of the namespace since this process started, do not count: they
+//! may be gone for good. Last, the [`Arbiter`] says whether a quorum decides about the namespace.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use replicator_types::{ids::Life, namespace::recovery, version::ClusterName};
+use futures_util::{
+    StreamExt as _,
+    future::{BoxFuture, join},
+    stream,
+};
+use replicator_types::{
+    ids::{Life, NamespaceId},
+    namespace::{Namespace, recovery},
+    version::ClusterName,
+};
 use tokio_util::sync::CancellationToken;
 
-use crate::{clusters::Clusters, namespaces::Namespaces};
+use crate::{clusters::Clusters, named_peers::NamedPeers, namespaces::Namespaces, peer::Peer};
+
+/// Says how a namespace goes on whose peers have all answered, or why it cannot yet.
+pub type Arbiter = Arc<dyn Fn(Arc<Namespace>, Vec<Peer>) -> BoxFuture<'static, Result<Ruling, String>> + Send + Sync>;
+
+/// How a namespace goes on after a restore.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Ruling {
+    /// No quorum decides about it. If it is active here, this cluster takes a new failover version by itself.
+    Ungoverned,
+    /// Its record says what the quorum has decided since the restore.
+    Decided,
+}
 
 /// The peers that have answered since this process started.
 #[derive(Clone)]
 pub(crate) struct Recall {
     clusters: Clusters,
     namespaces: Namespaces,
+    named: NamedPeers,
     heard: Arc<watch::Sender<BTreeSet<ClusterName>>>,
+    /// The namespaces that waited when this process started, each with the clusters that it was in.
+    restored: Arc<BTreeMap<NamespaceId, BTreeSet<ClusterName>>>,
+    arbiter: Arc<OnceLock<Arbiter>>,
 }
 
 impl Recall {
-    pub(crate) fn new(clusters: Clusters, namespaces: Namespaces) -> Self {
-        let recall = Self { clusters, namespaces, heard: Arc::new(watch::Sender::new(BTreeSet::new())) };
+    pub(crate) fn new(clusters: Clusters, namespaces: Namespaces, named: NamedPeers) -> Self {
+        let all = namespaces.list().into_iter().filter(|known| recovery::is_waiting(known, namespaces.life()));
+        let restored = Arc::new(all.map(|known| (known.id, known.members().cloned().collect())).collect());
+        let heard = Arc::new(watch::Sender::new(BTreeSet::new()));
+        let recall = Self { clusters, namespaces, named, heard, restored, arbiter: Arc::default() };
         for (namespace, others) in recall.resting().into_iter().filter(|(_, others)| !others.is_empty()) {
             tracing::warn!(
                 namespace,
@@ -35,6 +64,11 @@ impl Recall {
             );
         }
         recall
+    }
+
+    /// From now on no namespace goes on without the arbiter's ruling.
+    pub(crate) fn defer_to(&self, arbiter: Arbiter) {
+        assert!(self.arbiter.set(arbiter).is_ok(), "a cluster has one quorum");
     }
 
     /// Whether a peer still has to send all its namespaces.
@@ -59,54 +93,83 @@ impl Recall {
         }
     }
 
-    /// Until `stop`, let each namespace go on as soon as all its clusters were asked.
+    /// Until `stop`, let each namespace go on as soon as everybody was asked.
     pub(crate) async fn run(self, stop: CancellationToken) {
-        if !self.is_restored() {
-            return;
+        if self.is_restored() {
+            stop.run_until_cancelled(join(self.named.connect(), self.resume_all())).await;
         }
+    }
+
+    async fn resume_all(&self) {
         let (mut heard, mut clusters) = (self.heard.subscribe(), self.clusters.watch());
-        let mut namespaces = self.namespaces.watch();
+        let (mut namespaces, mut named) = (self.namespaces.watch(), self.named.watch());
+        let mut logged = BTreeMap::new();
         loop {
             heard.mark_unchanged();
             clusters.mark_unchanged();
             namespaces.mark_unchanged();
-            let is_written = self.go_on().await;
+            named.mark_unchanged();
+            let ready: Vec<_> = self.waiting().into_iter().filter(|known| self.awaited(known).is_empty()).collect();
+            let tries = stream::iter(ready).map(|known| self.resume(known)).buffered(AT_ONCE);
+            let held: BTreeMap<_, _> = tries.filter_map(|tried| std::future::ready(tried.err())).collect().await;
+            for (namespace, cause) in held.iter().filter(|(name, cause)| logged.get(*name) != Some(*cause)) {
+                tracing::warn!(namespace, cause, "cannot go on yet");
+            }
+            logged = held;
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return,
                 _ = heard.changed() => {}
                 _ = clusters.changed() => {}
                 _ = namespaces.changed() => {}
-                () = tokio::time::sleep(RETRY), if !is_written => {}
+                _ = named.changed() => {}
+                () = tokio::time::sleep(RETRY), if !logged.is_empty() => {}
             }
         }
+    }
+
+    /// Let a namespace go on whose peers have all answered, or give its name and why it cannot.
+    async fn resume(&self, known: Arc<Namespace>) -> Result<(), (String, String)> {
+        let namespace = known.name.clone();
+        let ruling = match self.arbiter.get() {
+            Some(arbiter) => arbiter(known.clone(), self.peers(&known)).await,
+            None => Ok(Ruling::Ungoverned),
+        };
+        let ruling = ruling.map_err(|cause| (namespace.clone(), cause))?;
+        let version = self.namespaces.resume(namespace.clone(), ruling).await;
+        let version = version.map_err(|status| (namespace.clone(), status.message().to_owned()))?;
+        tracing::info!(namespace, version, "goes on after the backup was brought back");
+        Ok(())
     }
 
     /// Namespaces that wait, and the clusters that still have to be asked about each.
     pub(crate) fn resting(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
-        if !self.is_restored() {
-            return BTreeMap::new();
-        }
-        let (view, heard, life) = (self.clusters.view(), self.heard.borrow().clone(), self.namespaces.life());
-        let is_asked = |name: &&ClusterName| view.peers.contains_key(*name) && !heard.contains(*name);
-        let all = self.namespaces.list().into_iter();
-        let resting = all.filter(|known| recovery::is_wanted(known, life) && known.is_on(view.current()));
-        resting.map(|known| (known.name.clone(), known.members().filter(is_asked).cloned().collect())).collect()
+        self.waiting().iter().map(|known| (known.name.clone(), self.awaited(known))).collect()
     }
 
-    /// Let namespaces go on whose clusters were all asked. Answers whether that could be written.
-    async fn go_on(&self) -> bool {
-        let mut is_written = true;
-        for (namespace, _) in self.resting().into_iter().filter(|(_, others)| others.is_empty()) {
-            match self.namespaces.resume(namespace.clone()).await {
-                Ok(version) => tracing::info!(namespace, version, "goes on after the backup was brought back"),
-                Err(status) => {
-                    tracing::warn!(namespace, cause = status.message(), "cannot go on yet");
-                    is_written = false;
-                }
-            }
+    fn waiting(&self) -> Vec<Arc<Namespace>> {
+        if !self.is_restored() {
+            return Vec::new();
         }
-        is_written
+        let (view, life) = (self.clusters.view(), self.namespaces.life());
+        let mut all = self.namespaces.list();
+        all.retain(|known| recovery::is_waiting(known, life) && known.is_on(view.current()));
+        all
+    }
+
+    /// The connected clusters that may know more of a namespace.
+    fn peers(&self, known: &Namespace) -> Vec<Peer> {
+        let (view, then) = (self.clusters.view(), self.restored.get(&known.id));
+        let counts = |peer: &&Peer| known.is_on(&peer.name) || then.is_some_and(|then| !then.contains(&peer.name));
+        view.peers.values().filter(counts).cloned().collect()
+    }
+
+    /// Those of them that have not answered, and the addresses of named peers that are not connected yet.
+    fn awaited(&self, known: &Namespace) -> BTreeSet<ClusterName> {
+        // In this order: a named peer is connected before it is struck off.
+        let named = if self.restored.contains_key(&known.id) { self.named.pending() } else { BTreeSet::new() };
+        let peers = self.peers(known).into_iter().map(|peer| peer.name);
+        let unheard = peers.filter(|name| !self.heard.borrow().contains(name));
+        unheard.chain(named.iter().map(|address| address.as_str().into())).collect()
     }
 
     /// A store that was never restored has lost nothing.
@@ -115,5 +178,8 @@ impl Recall {
     }
 }
 
-/// How long to wait before a failed write is tried again.
-const RETRY: Duration = Duration::from_secs(1);
+/// How long to wait before a namespace that could not go on is tried again.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// Namespaces about which the arbiter is asked at the same time.
+const AT_ONCE: usize = 16;

@@ -243,7 +243,8 @@ impl Member {
     pub fn tenure(&self) -> Tenure {
         Tenure {
             decisions: self.outbox.decided.clone(),
-            is_lost: self.is_restored && !self.outbox.decided.members.contains_key(&self.me.id),
+            // The first thing that a new member follows is a snapshot from after it has joined.
+            is_lost: self.is_restored && self.outbox.decided.index == 0,
             incarnation: self.incarnation,
             lease: self.lease.until(self.voters()).filter(|_| self.group != 0),
             yielded: self.yielded.iter().map(|(namespace, (revision, _))| (*namespace, *revision)).collect(),
@@ -338,6 +339,12 @@ impl Member {
     pub fn handle_force(&mut self, namespace: NamespaceId, version: FailoverVersion) {
         self.forced.insert(namespace, version);
         self.yielded.remove(&namespace);
+        self.outbox.change();
+    }
+
+    /// The backup belonged to a group that has removed this cluster since. Nobody will take it back.
+    pub fn handle_dismissal(&mut self) {
+        self.is_restored = false;
         self.outbox.change();
     }
 

@@ -9,7 +9,10 @@ use store::{cassandra, mysql, postgres, postgres::schema::Found, sqlite};
 use system::Failed;
 use visibility::search::{self, SearchIndex};
 
-use super::store_url::{Named, StoreUrl};
+use super::{
+    store_url::{Named, StoreUrl},
+    stores,
+};
 
 /// The commands about the store of a cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -19,7 +22,24 @@ pub enum Schema {
     Tables(Tables),
     /// Say that the database was brought back from a backup. No server may run on it meanwhile. When one starts, it asks all
     /// other clusters what the backup does not have before it decides anything.
-    Restored(Database),
+    Restored(Restored),
+}
+
+/// A database that was restored.
+#[derive(Debug, clap::Args)]
+pub struct Restored {
+    #[command(flatten)]
+    database: Database,
+    /// A cluster that was joined after the backup was made, and so has to be asked, too. May be repeated.
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    peer: Vec<String>,
+    /// Do not wait any more for the clusters that an earlier --peer named.
+    #[arg(long, conflicts_with = "peer")]
+    forget_peers: bool,
+}
+
+fn address(text: &str) -> Result<String, &'static str> {
+    metadata::peer::is_address(text).then(|| text.to_owned()).ok_or("host:port is required")
 }
 
 /// Those about the tables of a database server. A SQLite file is prepared by whoever opens it.
@@ -72,9 +92,7 @@ impl Schema {
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         match self {
             Self::Tables(tables) => tables.run().await.map_err(|failed| Failed(failed.0))?.write(output),
-            Self::Restored(database) => {
-                restored(&database.store).await.map_err(|failed| Failed(failed.0))?.write(output)
-            }
+            Self::Restored(restored) => restored.run().await.map_err(|failed| Failed(failed.0))?.write(output),
         }
     }
 }
@@ -117,10 +135,24 @@ impl Tables {
     }
 }
 
+impl Restored {
+    async fn run(&self) -> Result<Lives, store::Failed> {
+        let named = self.database.store.read()?;
+        let mut life = begin_life(&named).await?;
+        if self.forget_peers || !self.peer.is_empty() {
+            let store = stores::open(&named).await?;
+            // Opening it may have shown that it is a copy, which begins yet another life.
+            life = store.life().await?.number().try_into().unwrap_or(life);
+            metadata::name_peers(&*store, &self.peer).await?;
+            store.close().await;
+        }
+        Ok(Lives { store: named.to_string().into(), life })
+    }
+}
+
 /// Count another life of a store.
-async fn restored(store: &StoreUrl) -> Result<Lives, store::Failed> {
-    let store = store.read()?;
-    let life = match &store {
+async fn begin_life(store: &Named) -> Result<i64, store::Failed> {
+    Ok(match store {
         Named::File(path) => sqlite::restored(path).await?,
         Named::Postgres(options) => postgres::schema::restored(options).await?,
         Named::Mysql(options) => mysql::schema::restored(options).await?,
@@ -128,8 +160,7 @@ async fn restored(store: &StoreUrl) -> Result<Lives, store::Failed> {
         Named::Search(_) => {
             return Err(store::Failed("after an index was restored, run meridian visibility rebuild".into()));
         }
-    };
-    Ok(Lives { store: store.to_string().into(), life })
+    })
 }
 
 /// How often a store was brought back, and one more.

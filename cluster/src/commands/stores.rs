@@ -77,7 +77,7 @@ impl Stores {
 }
 
 /// Open a store that no server is using.
-async fn open(store: &Named) -> Result<Arc<dyn Whole>, Failed> {
+pub(super) async fn open(store: &Named) -> Result<Arc<dyn Whole>, Failed> {
     let spawn = Ports::real(Span::none()).spawn;
     Ok(match store {
         Named::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), &spawn).await?),

@@ -11,11 +11,16 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use config::Receiver;
 use futures_util::future::join_all;
 use hosts::Hosts;
-use metadata::Namespaces;
+use metadata::{Clusters, Namespaces};
 use prost::Message as _;
 use proto::meridian::{drill::v1::Drill, persistence::v1::Outbox};
-use quorum::{Decisions, Kind};
-use replicator::{ids::NamespaceId, namespace::Namespace, time::Timestamp, version::ClusterName};
+use quorum::{Decisions, Deed, Kind};
+use replicator::{
+    ids::NamespaceId,
+    namespace::Namespace,
+    time::Timestamp,
+    version::{ClusterName, FailoverVersion, Topology},
+};
 use store::{Spawner, Store, Unavailable};
 use tokio::{
     sync::mpsc,
@@ -42,6 +47,7 @@ pub(crate) enum News {
 pub(crate) struct Parts {
     pub(crate) receivers: Vec<Receiver>,
     pub(crate) cluster: ClusterName,
+    pub(crate) clusters: Clusters,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Clock,
     pub(crate) quorum: Quorum,
@@ -135,10 +141,9 @@ impl Teller {
             self.change(move |outbox| (outbox.looked, outbox.journal_index) = (Some(now.into()), index)).await;
             return true;
         }
+        let topology = self.parts.clusters.view().federation.topology.clone();
         let is_missed = |namespace: &&Arc<Namespace>| {
-            let last = namespace.failover_history.last();
-            namespace.active == self.parts.cluster
-                && last.is_some_and(|(at, version)| since < *at && *version == namespace.failover_version)
+            namespace.active == self.parts.cluster && last_move(namespace, &topology).is_some_and(|at| since < at)
         };
         for namespace in self.known.values().filter(is_missed).cloned().collect::<Vec<_>>() {
             self.note_move(None, &namespace).await;
@@ -165,17 +170,31 @@ impl Teller {
         }
     }
 
+    /// Tell of a move that a namespace's record shows.
     async fn note_move(&mut self, from: Option<&ClusterName>, namespace: &Namespace) {
-        let (name, to, version) = (&namespace.name, &namespace.active, namespace.failover_version);
+        let (name, version) = (&namespace.name, namespace.failover_version);
         let decisions = self.decisions();
         let is_this = |kind: &Kind| matches!(kind, Kind::Moved { version: decided, .. } if *decided == version);
         let deed = decisions.journal.iter().rev().find(|deed| deed.what == *name && is_this(&deed.kind));
+        let at = namespace.failover_history.last().map_or_else(|| (self.parts.clock)(), |(at, _)| *at);
+        self.note(self.moved(namespace, from, version, at, deed), at).await;
+    }
+
+    /// The message that a namespace came to this cluster. The record and the journal give it the same id.
+    fn moved(
+        &self,
+        namespace: &Namespace,
+        from: Option<&ClusterName>,
+        version: FailoverVersion,
+        at: Timestamp,
+        deed: Option<&Deed>,
+    ) -> Message {
+        let (name, to) = (&namespace.name, &self.parts.cluster);
         let (who, why) = deed.map_or_else(Default::default, |deed| (deed.who.clone(), deed.why.clone()));
         let way = from.map_or_else(|| format!("to {to}"), |from| format!("from {from} to {to}"));
         let reason = if why.is_empty() { String::new() } else { format!(", because {why}") };
         let by = if who.is_empty() { String::new() } else { format!(" by {who}") };
-        let at = namespace.failover_history.last().map_or_else(|| (self.parts.clock)(), |(at, _)| *at);
-        let message = Message {
+        Message {
             id: format!("moved-{}-{version}", namespace.id),
             event: "moved",
             text: format!("Namespace {name} was moved {way}{by}{reason}."),
@@ -185,8 +204,7 @@ impl Teller {
             who,
             why,
             ..self.message(at, vec![name.clone()])
-        };
-        self.note(message, at).await;
+        }
     }
 
     async fn note_drill(&mut self, drill: &Drill) {
@@ -201,25 +219,31 @@ impl Teller {
         self.note(message, now).await;
     }
 
-    /// Tell operators where the quorum would move a namespace.
+    /// Tell where the quorum has moved a namespace, or would. A record shows only the last of several quick moves.
     async fn look_at_journal(&mut self) {
         let decisions = self.decisions();
         let seen = self.kept.as_ref().map_or(0, |(_, outbox)| outbox.journal_index);
         for deed in decisions.journal.iter().filter(|deed| seen < deed.index) {
-            let Kind::Advised(to) = &deed.kind else { continue };
-            if *to == self.parts.cluster {
-                let (name, why) = (&deed.what, &deed.why);
-                let message = Message {
-                    id: format!("advised-{}", deed.index),
+            let (name, why, index) = (&deed.what, &deed.why, deed.index);
+            let message = match &deed.kind {
+                Kind::Moved { from, to, version } if *to == self.parts.cluster => {
+                    // It is told when the namespace is known here.
+                    let Some(namespace) = self.known.values().find(|known| known.name == *name) else { continue };
+                    self.moved(namespace, Some(from), *version, deed.at, Some(deed))
+                }
+                Kind::Advised(to) if *to == self.parts.cluster => Message {
+                    id: format!("advised-{index}"),
                     event: "should-move",
                     text: format!("Namespace {name} should be moved to {to}, because {why}."),
                     to: Some(to.to_string()),
                     who: deed.who.clone(),
                     why: why.clone(),
                     ..self.message(deed.at, vec![name.clone()])
-                };
-                self.note(message, deed.at).await;
-            }
+                },
+                _ => continue,
+            };
+            self.note(message, deed.at).await;
+            self.change(|outbox| outbox.journal_index = index).await;
         }
     }
 
@@ -240,11 +264,11 @@ impl Teller {
     }
 
     async fn note(&mut self, message: Message, at: Timestamp) {
-        let (names, now, index) = (self.names.clone(), (self.parts.clock)(), self.decisions().index);
+        let (names, now) = (self.names.clone(), (self.parts.clock)());
         self.change(move |outbox| {
             if outbox::add(outbox, &message, now, &names) {
                 let looked = outbox.looked.as_ref().map(Timestamp::from).unwrap_or_default();
-                (outbox.looked, outbox.journal_index) = (Some(looked.max(at).into()), index);
+                outbox.looked = Some(looked.max(at).into());
             }
         })
         .await;
@@ -327,6 +351,17 @@ impl Teller {
     fn decisions(&self) -> Arc<Decisions> {
         self.parts.quorum.decisions()
     }
+}
+
+/// When a namespace got its failover version, if that was a move. A restored cluster takes a new version without one.
+fn last_move(namespace: &Namespace, topology: &Topology) -> Option<Timestamp> {
+    let ((at, version), earlier) = namespace.failover_history.split_last()?;
+    let has_moved = match earlier.last() {
+        Some((_, before)) => topology.owner(*before) != topology.owner(*version),
+        // A namespace begins under the first version of a cluster, and its first failover stays within two rounds.
+        None => *version < topology.leap(topology.current(), FailoverVersion::EMPTY)?,
+    };
+    (has_moved && *version == namespace.failover_version).then_some(*at)
 }
 
 async fn load(store: &dyn Store) -> Result<(Option<i64>, Outbox), Unavailable> {

@@ -41,6 +41,8 @@ pub(super) enum Event {
     Record(NamespaceId, ClusterName, FailoverVersion),
     /// An operator gave a namespace to this cluster without the quorum.
     Force(NamespaceId, FailoverVersion),
+    /// The cluster was restored, and is no member of the group of its backup any more.
+    Dismissed,
     /// How the cluster is.
     State(Option<Trouble>, BTreeMap<NamespaceId, Standing>),
     /// The shards wait for the wanted partner of a namespace.
@@ -89,7 +91,7 @@ pub(crate) async fn start(parts: Parts) -> Result<Quorum, Unavailable> {
     let identity = Identity {
         me: parts.me.clone(),
         life: life.number(),
-        // If no quorum had decided about anything here, other clusters say where namespaces are, as after any restore.
+        // Whether it joined a quorum after the backup, other clusters say (`restore`).
         is_restored: life != Life::FIRST && bytes.as_deref().is_some_and(quorum::belonged),
     };
     let steady = parts.steady.clone();
@@ -183,6 +185,7 @@ impl Driver {
                 self.member.handle_record(namespace, Some((active, version)));
             }
             Event::Force(namespace, version) => self.member.handle_force(namespace, version),
+            Event::Dismissed => self.member.handle_dismissal(),
             Event::State(trouble, standings) => self.member.handle_state(trouble, standings),
             Event::Paired(namespace) => self.member.handle_paired(namespace),
             Event::Written(Some(version)) => {

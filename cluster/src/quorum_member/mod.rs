@@ -1,12 +1,14 @@
 //! The quorum's member of this cluster, or of a witness: what surrounds the [`quorum::Member`], which decides everything.
 //!
 //! One task has the member (`driver`). What it wants to be sent goes through `ways`, what is decided becomes true in the
-//! namespaces through `follower`, and `health` says how the cluster is. [`Quorum`] is how the rest of the cluster asks for
-//! something and learns for which namespaces it may answer.
+//! namespaces through `follower`, and `health` says how the cluster is. After a backup was restored, `restore` says how
+//! each namespace goes on. [`Quorum`] is how the rest of the cluster asks for something and learns for which namespaces it
+//! may answer.
 
 mod driver;
 mod follower;
 mod health;
+mod restore;
 mod service;
 mod ways;
 
@@ -34,6 +36,7 @@ pub(crate) use self::{
     driver::{Parts, start},
     follower::start as follow,
     health::start as watch_health,
+    restore::arbiter,
     service::Service,
     ways::Ways,
 };
@@ -67,11 +70,22 @@ pub(crate) struct Quorum {
 
 impl Quorum {
     /// Tells the frontend for which namespaces the cluster may answer.
-    pub(crate) fn lease(&self) -> Lease {
-        let quorum = self.clone();
-        Arc::new(move |namespace| match quorum.governs.load(Ordering::Relaxed) {
-            true => quorum.check(namespace),
-            false => Ok(()),
+    pub(crate) fn lease(&self, namespaces: &Namespaces) -> Lease {
+        let (quorum, namespaces) = (self.clone(), namespaces.clone());
+        Arc::new(move |namespace| {
+            if quorum.governs.load(Ordering::Relaxed) {
+                quorum.check(namespace)?;
+            }
+            // The caller's copy may be from before the namespace went on.
+            let is_waiting = |namespace: &Namespace| namespaces.is_waiting(namespace);
+            if is_waiting(namespace) && namespaces.get_by_id(namespace.id).is_none_or(|now| is_waiting(&now)) {
+                let (name, cluster) = (&namespace.name, &quorum.cluster);
+                let text = format!(
+                    "cluster {cluster} was restored from a backup, and asks the others about namespace {name}, try again"
+                );
+                return Err(NoLease { text, active: None });
+            }
+            Ok(())
         })
     }
 

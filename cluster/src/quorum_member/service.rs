@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{
     Quorum,
     driver::{Event, Look},
+    restore,
     ways::Ways,
 };
 
@@ -69,12 +70,14 @@ impl Service {
 
 #[async_trait]
 impl MemberService for Service {
-    async fn greet(&self, _: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
+    async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
         if self.is_one_of_several {
             return Err(Status::unimplemented("a cluster of several processes cannot be a member of a quorum yet"));
         }
         let look = self.look().await?;
-        Ok(Response::new(GreetResponse { member: Some((&look.me).into()), group: look.group }))
+        let tenure = self.quorum.tenure.borrow().clone();
+        let membership = restore::membership(&request.into_inner().cluster, &look, &tenure).into();
+        Ok(Response::new(GreetResponse { member: Some((&look.me).into()), group: look.group, membership }))
     }
 
     async fn tell(&self, request: Request<TellRequest>) -> Result<Response<TellResponse>, Status> {

@@ -57,8 +57,13 @@ impl Ways {
 
     /// Who is at an address.
     pub(super) async fn greet(&self, name: &str, address: &str) -> Result<GreetResponse, Status> {
+        self.ask(name, address, GreetRequest::default()).await
+    }
+
+    /// The same with a question.
+    pub(super) async fn ask(&self, name: &str, address: &str, request: GreetRequest) -> Result<GreetResponse, Status> {
         let mut client = MemberServiceClient::new(self.channel(name, address));
-        let answer = timeout(PATIENCE, client.greet(GreetRequest {})).await;
+        let answer = timeout(PATIENCE, client.greet(request)).await;
         answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))).map(tonic::Response::into_inner)
     }
 

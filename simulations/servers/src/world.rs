@@ -247,6 +247,7 @@ fn config(plan: &Plan, cluster: usize, number: usize) -> Config {
             enable_global_namespace: true,
             rpc_address: addresses()[cluster].clone(),
             http_address: None,
+            peers: BTreeMap::new(),
         },
         redirection: Redirection::AllApis,
     }

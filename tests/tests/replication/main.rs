@@ -11,5 +11,6 @@ mod quorum;
 mod regions;
 mod resets;
 mod restore;
+mod restored_member;
 mod returns;
 mod server_runs;

@@ -47,14 +47,17 @@ async fn a_cluster_goes_on_when_its_only_peer_is_taken_out() {
     assert_eq!(a.metadata.namespaces().get("alpha").unwrap(), alpha);
 }
 
-/// The same, and the process ends before the namespace has gone on.
+/// The backup is from before the namespace was shared with `b`, which may be active now.
 #[tokio::test]
-async fn a_cluster_whose_peers_were_taken_out_goes_on_when_it_starts() {
-    let (a, b) = shared().await;
+async fn a_namespace_that_the_backup_has_alone_waits_for_every_peer() {
+    let (a, b) = pair().await;
+    a.register("alpha", &["a"]).await.unwrap();
+    let address = b.address.to_string();
     b.stopped().await;
-    a.move_to("alpha", &["a"]).await.unwrap();
     a.store.restore();
     let a = a.restart().await;
+    assert_eq!(a.resting(), [("alpha".into(), vec!["b".into()])]);
+    a.metadata.join(Join { address, ..Join::default() }).await.unwrap();
     a.wait("alpha", has_gone_on).await;
 }
 

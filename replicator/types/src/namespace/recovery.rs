@@ -10,11 +10,17 @@ use proto::temporal::server::api::enums::v1::NamespaceOperation;
 use super::{Change, Federation, Namespace};
 use crate::{ids::Life, time::Timestamp};
 
-/// Whether the other clusters of a namespace have to be asked before this one goes on: in every life of the store but
-/// the first, once.
+/// Whether other clusters have to be asked about a namespace before this one goes on: in every life of the store but
+/// the first, once. That includes a local namespace, which may have become global after the backup.
+#[must_use]
+pub fn is_waiting(namespace: &Namespace, life: Life) -> bool {
+    life != Life::FIRST && namespace.resumed_in != Some(life)
+}
+
+/// The same for a global namespace, whose shards also wait.
 #[must_use]
 pub fn is_wanted(namespace: &Namespace, life: Life) -> bool {
-    namespace.is_global && life != Life::FIRST && namespace.resumed_in != Some(life)
+    namespace.is_global && is_waiting(namespace, life)
 }
 
 /// Every other cluster was asked, in this life of the store: go on, and if the namespace is active here, under a new
@@ -25,15 +31,21 @@ pub fn resume(old: &Namespace, life: Life, now: Timestamp, federation: &Federati
         return None;
     }
     let me = federation.topology.current();
-    let mut namespace = super::handover::change::release(old).namespace;
-    namespace.resumed_in = Some(life);
+    let mut change = resume_unchanged(old, life);
     if old.is_active_in(me) {
-        namespace.failover_version = federation.topology.leap(me, old.failover_version)?;
-        namespace.remember_failover(now);
+        change.namespace.failover_version = federation.topology.leap(me, old.failover_version)?;
+        change.namespace.remember_failover(now);
     }
+    Some(change)
+}
+
+/// Go on under the version that the record has: a quorum has given a new one already, or the namespace is local.
+#[must_use]
+pub fn resume_unchanged(old: &Namespace, life: Life) -> Change {
+    let namespace = Namespace { resumed_in: Some(life), ..super::handover::change::release(old).namespace };
     // A standby sends the record, too: only some clusters may have heard of a change that it made after the backup.
     let publish = namespace.is_replicated().then_some(NamespaceOperation::Update);
-    Some(Change { namespace, publish })
+    Change { namespace, publish }
 }
 
 #[cfg(test)]

@@ -180,6 +180,7 @@ pub async fn pair() -> (Node, Node) {
 
 pub fn own(name: &str, id: i64, address: impl ToString) -> Own {
     Own {
+        configured_peers: Default::default(),
         history_archival: Default::default(),
         visibility_archival: Default::default(),
         name: ClusterName::from(name),

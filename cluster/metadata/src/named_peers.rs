@@ -1,0 +1,126 @@
+//! Peers that a restored cluster has to ask although its backup does not know them: those of its configuration, and those
+//! that the operator names with `schema restored --peer`. Each is connected if it knows this cluster.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use replicator_types::{ids::Life, namespace::recovery};
+use store::{Store, Unavailable};
+use tonic::{Code, Status};
+
+use crate::{
+    clusters::{Clusters, Join},
+    namespaces::Namespaces,
+};
+
+/// The named peers that are still to be connected. Clones share them.
+#[derive(Clone)]
+pub(crate) struct NamedPeers {
+    store: Arc<dyn Store>,
+    clusters: Clusters,
+    /// Their addresses.
+    pending: Arc<watch::Sender<BTreeSet<String>>>,
+}
+
+/// Have the next server on a restored store ask the clusters at these addresses, in place of those named before.
+///
+/// # Errors
+///
+/// When the store does not answer.
+pub async fn name_peers(store: &dyn Store, addresses: &[String]) -> Result<(), Unavailable> {
+    loop {
+        let (version, _) = read(store).await?;
+        if store.put_document(DOCUMENT, version, addresses.join("\n").into()).await?.is_some() {
+            return Ok(());
+        }
+    }
+}
+
+impl NamedPeers {
+    pub(crate) async fn open(
+        store: Arc<dyn Store>,
+        clusters: Clusters,
+        namespaces: &Namespaces,
+    ) -> Result<Self, Unavailable> {
+        let (mut pending, life, all) = (BTreeSet::new(), namespaces.life(), namespaces.list());
+        if life != Life::FIRST {
+            pending.extend(read(&*store).await?.1);
+        }
+        // Once every namespace goes on, a cluster that the store does not know is one that an operator has removed.
+        if life != Life::FIRST && (all.is_empty() || all.iter().any(|known| recovery::is_waiting(known, life))) {
+            let view = clusters.view();
+            let unknown = clusters.own().configured_peers.iter().filter(|(name, _)| !view.records.contains_key(name));
+            pending.extend(unknown.map(|(_, address)| address.clone()));
+        }
+        Ok(Self { store, clusters, pending: Arc::new(watch::Sender::new(pending)) })
+    }
+
+    pub(crate) fn pending(&self) -> BTreeSet<String> {
+        self.pending.borrow().clone()
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.pending.subscribe()
+    }
+
+    /// Connect all of them, however long they take to answer.
+    pub(crate) async fn connect(&self) {
+        join_all(self.pending().into_iter().map(|address| self.connect_at_last(address))).await;
+    }
+
+    async fn connect_at_last(&self, address: String) {
+        let mut is_logged = false;
+        while let Err(status) = self.connect_one(&address).await {
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::warn!(address, cause = status.message(), "a peer that has to be asked is not connected yet");
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+        self.pending.send_modify(|pending| _ = pending.remove(&address));
+    }
+
+    async fn connect_one(&self, address: &str) -> Result<(), Status> {
+        let own = self.clusters.own();
+        let knows_us = match self.clusters.ask(address, own.name.as_str()).await {
+            Ok(known) => known.cluster_id == own.cluster_id.to_string(),
+            Err(status) if status.code() == Code::NotFound => false,
+            Err(status) => return Err(status),
+        };
+        if knows_us {
+            let join = Join { address: address.to_owned(), connection: true, replication: true, ..Join::default() };
+            let answer = self.clusters.greet(&join).await?;
+            if !self.clusters.view().peers.contains_key(&answer.cluster_name.as_str().into()) {
+                self.clusters.add_or_update(join, answer).await?;
+            }
+        } else {
+            tracing::warn!(address, "the cluster there does not know this one, so it is not asked");
+        }
+        self.strike_off(address).await.map_err(|cause| crate::status::unavailable(&cause))
+    }
+
+    /// If an operator disconnects it later, the next start must not connect it again.
+    async fn strike_off(&self, address: &str) -> Result<(), Unavailable> {
+        loop {
+            let (version, mut named) = read(&*self.store).await?;
+            let before = named.len();
+            named.retain(|other| other != address);
+            if named.len() == before
+                || self.store.put_document(DOCUMENT, version, named.join("\n").into()).await?.is_some()
+            {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The version of the document, and its addresses.
+async fn read(store: &dyn Store) -> Result<(Option<i64>, Vec<String>), Unavailable> {
+    let Some((version, text)) = store.document(DOCUMENT).await? else { return Ok((None, Vec::new())) };
+    Ok((Some(version), String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()))
+}
+
+/// It has an address in each line.
+const DOCUMENT: &str = "peers-to-ask";
+
+/// How long to wait before a peer that did not answer is tried again.
+const RETRY: Duration = Duration::from_millis(500);
