@@ -152,6 +152,12 @@ impl Witness {
         self.process.id()
     }
 
+    /// What it has logged.
+    #[must_use]
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.folder.join("log")).unwrap_or_default()
+    }
+
     /// `kill -9`.
     pub fn kill(&mut self) {
         self.process.kill();

@@ -109,7 +109,8 @@ pub(crate) async fn start(parts: Parts) -> Result<Quorum, Unavailable> {
         steady: steady.clone(),
     };
     let spawn = parts.spawn.clone();
-    let driver = Driver { member, parts, version, events, said, governs, asked: BTreeMap::new() };
+    let logged = tenure.decisions.index;
+    let driver = Driver { member, parts, version, events, said, governs, asked: BTreeMap::new(), logged };
     spawn(Box::pin(driver.run(inbox)));
     Ok(quorum)
 }
@@ -129,6 +130,8 @@ struct Driver {
     governs: Arc<AtomicBool>,
     /// Who waits for what becomes of a wish.
     asked: BTreeMap<u64, oneshot::Sender<Result<(), String>>>,
+    /// The last entry whose deeds are in the log of this process or of an earlier one.
+    logged: u64,
 }
 
 impl Driver {
@@ -209,7 +212,9 @@ impl Driver {
                 Output::Write(bytes) => self.write(bytes),
                 Output::Send(peer, packet) => self.parts.ways.send(&peer, *packet),
                 Output::Decided(decisions) => {
-                    if let Some(deed) = decisions.journal.back().filter(|deed| deed.index == decisions.index) {
+                    // Several entries may be applied at once.
+                    let logged = std::mem::replace(&mut self.logged, decisions.index);
+                    for deed in decisions.journal.iter().filter(|deed| logged < deed.index) {
                         info!(index = deed.index, what = deed.what, who = deed.who, why = deed.why, kind = ?deed.kind, "the quorum has decided");
                     }
                 }

@@ -215,3 +215,20 @@ fn a_witness_that_wants_a_secret_joins_those_who_share_one_with_it() {
     wait::until("it to join", || quorum(&["add", "--witness", known.address()]).success.then_some(()).ok_or("refused"));
     wait::until_eq(&json!(1), || quorum(&["status", "-o", "json"]).json()["spare"].clone());
 }
+
+/// The witness follows many entries at once when it is back.
+#[test]
+fn every_move_is_in_the_log_of_every_member() {
+    let mut quorum = Quorum::start("quorum-logs");
+    let _ = quorum.at_a(&["policy", "shop", "--mode", "automatic"]).ok();
+    quorum.witness.kill();
+    for to in ["b", "a"] {
+        let moved = || quorum.at_a(&["failover", "shop", "--to", to]).success.then_some(()).ok_or("refused");
+        wait::until("a failover", moved);
+    }
+    quorum.witness.restart();
+    let journal = quorum.at_a(&["quorum", "journal", "-o", "json"]).json();
+    let moves = journal["deeds"].as_array().expect("deeds").iter().filter(|deed| deed["deed"] == "moved").count();
+    assert!(2 <= moves, "{journal}");
+    wait::until_eq(&moves, || quorum.witness.log().lines().filter(|line| line.contains("Moved {")).count());
+}
