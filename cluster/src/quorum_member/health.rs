@@ -114,7 +114,7 @@ impl Pulse {
         }
     }
 
-    /// Whether a write took much longer than usual.
+    /// Whether a write took much longer than usual, or too long whatever is usual.
     fn judge(&mut self, took: Duration) -> Option<String> {
         let mut sorted: Vec<_> = self.usual.iter().copied().collect();
         sorted.sort_unstable();
@@ -122,6 +122,10 @@ impl Pulse {
         if let Some(usual) = usual.filter(|usual| SLOW.max(*usual * SLOWER) < took) {
             let (took, usual) = (took.as_millis(), usual.as_millis().max(1));
             return Some(format!("its store takes {took} ms for a write, and usually {usual} ms"));
+        }
+        if SLOWEST < took {
+            let (took, limit) = (took.as_millis(), SLOWEST.as_millis());
+            return Some(format!("its store takes {took} ms for a write, and the limit is {limit} ms"));
         }
         self.usual.push_back(took);
         if REMEMBERED < self.usual.len() {
@@ -147,6 +151,9 @@ const LONGEST: Duration = Duration::from_secs(1);
 const SLOW: Duration = Duration::from_millis(50);
 const SLOWER: u32 = 20;
 
+/// A store that was always slow, or became so step by step, has nothing to be compared with.
+const SLOWEST: Duration = Duration::from_millis(250);
+
 /// Writes by which it is known what is usual.
 const REMEMBERED: usize = 120;
 
@@ -167,7 +174,10 @@ mod tests {
             failing_since: None,
         };
         let millis = Duration::from_millis;
-        assert_eq!(pulse.judge(millis(900)), None, "nothing is known yet");
+        let always = pulse.judge(millis(400));
+        assert_eq!(always.unwrap(), "its store takes 400 ms for a write, and the limit is 250 ms");
+        let first_slow = (1..900).find(|took| pulse.judge(millis(*took)).is_some());
+        assert_eq!(first_slow, Some(251), "it slows down step by step");
         pulse.usual.clear();
         for _ in 0..9 {
             assert_eq!(pulse.judge(millis(3)), None);

@@ -1,6 +1,6 @@
 //! Two clusters and a witness decide by themselves where a namespace is.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use scratch_postgres::link::Link;
 use serde_json::json;
@@ -231,4 +231,19 @@ fn every_move_is_in_the_log_of_every_member() {
     let moves = journal["deeds"].as_array().expect("deeds").iter().filter(|deed| deed["deed"] == "moved").count();
     assert!(2 <= moves, "{journal}");
     wait::until_eq(&moves, || quorum.witness.log().lines().filter(|line| line.contains("Moved {")).count());
+}
+
+#[test]
+fn a_cluster_whose_database_was_always_slow_is_replaced() {
+    let database = scratch_postgres::shared();
+    let link = Link::to_postgres(database.folder());
+    let clusters = pair::start_forwarding_all_on_linked_postgres("quorum-slow", &link, database, &database.create());
+    let quorum = Quorum::of("quorum-slow", clusters);
+    // Writes are timed only once there is a policy. Each takes three round trips.
+    link.delay(Duration::from_millis(100));
+    let policy = ["policy", "shop", "--mode", "automatic", "--minimum-stay", "1s"];
+    wait::until("the policy", || quorum.at_b(&policy).success.then_some(()).ok_or("refused"));
+    quorum.until_active("b");
+    let journal = quorum.at_b(&["quorum", "journal"]).ok();
+    assert!(journal.contains("cluster a: its store "), "{journal}");
 }
