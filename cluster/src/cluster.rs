@@ -156,6 +156,12 @@ impl Cluster {
         self.is_serving.load(Ordering::Relaxed)
     }
 
+    /// What keeps this process from serving although it runs, if anything.
+    #[must_use]
+    pub fn trouble(&self) -> Option<String> {
+        self.history.trouble()
+    }
+
     /// What it counts, as Prometheus reads it.
     pub async fn metrics(&self) -> String {
         let families = self.metrics.families();
@@ -164,6 +170,8 @@ impl Cluster {
         families.pending_polls.set(gauge(polls));
         families.approximate_backlog_count.set(gauge(tasks));
         families.numshards_gauge.set(gauge(self.history.held().len()));
+        families.shards_failing.set(gauge(self.history.failing().len()));
+        families.shard_panics.inc_by(self.history.panic_count().saturating_sub(families.shard_panics.get()));
         families.memory(&self.history.memory());
         self.measure_replication().await;
         self.lists.measure();

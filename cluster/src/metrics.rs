@@ -70,6 +70,10 @@ pub struct Families {
     pub replication_seeding: IntGaugeVec,
     /// Whether a peer was disconnected for longer than tasks are kept for it.
     pub replication_gap: IntGaugeVec,
+    /// How often a shard has panicked, and was started again.
+    pub shard_panics: prometheus::IntCounter,
+    /// Shards that panic again and again.
+    pub shards_failing: IntGauge,
     /// Whether the quorum of this cluster has a leader, and so can decide.
     pub quorum_leader: IntGauge,
     /// How many members of the quorum can be lost before it has no majority.
@@ -435,6 +439,8 @@ impl Families {
                 "Whether a peer was disconnected for longer than tasks are kept for it",
                 &["to_cluster"],
             ),
+            shard_panics: counter(registry, "shard_panics", "Panics of shards", &[]).with_label_values::<&str>(&[]),
+            shards_failing: plain(registry, "shards_failing", "Shards that panic again and again"),
             quorum_leader: plain(registry, "quorum_leader", "Whether the quorum can decide"),
             quorum_spare_members: plain(
                 registry,

@@ -269,6 +269,10 @@ fn health_pages(cluster: &Arc<Cluster>) -> Pages {
         if !is_well {
             return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, trouble.to_owned())).boxed());
         }
+        // Readiness is left alone: without this process the other shards would not be reached either.
+        if let Some(trouble) = cluster.trouble().filter(|_| path == "/healthz") {
+            return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{trouble}\n"))).boxed());
+        }
         let (cluster, tells_more) = (Arc::clone(&cluster), path == "/readyz");
         let page = async move {
             let more = if tells_more { rests(&cluster).await } else { String::new() };

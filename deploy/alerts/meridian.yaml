@@ -92,6 +92,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+      - alert: MeridianShardFailing
+        expr: shards_failing > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A shard of {{ $labels.instance }} panics again and again"
       - alert: MeridianErrors
         expr: |
           sum by (cluster) (rate(service_errors{service_name="frontend"}[5m]))

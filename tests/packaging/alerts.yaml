@@ -251,3 +251,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a, namespace: shop}
             exp_annotations: {summary: "Runs of shop wait for the archive in a"}
+  - interval: 10s
+    input_series:
+      - series: shards_failing{instance="a:9090"}
+        values: 0x6 1x12
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MeridianShardFailing}
+      - eval_time: 3m
+        alertname: MeridianShardFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "a:9090"}
+            exp_annotations: {summary: "A shard of a:9090 panics again and again"}

@@ -143,6 +143,28 @@ impl History {
         self.shards.all().into_keys().collect()
     }
 
+    /// The shards of this host that panic again and again. Each starts again after a backoff.
+    #[must_use]
+    pub fn failing(&self) -> Vec<ShardId> {
+        self.shards.failing()
+    }
+
+    /// How often a shard of this host has panicked.
+    #[must_use]
+    pub fn panic_count(&self) -> u64 {
+        self.shards.panic_count()
+    }
+
+    /// A sentence about the shards that keep failing, if there are any.
+    #[must_use]
+    pub fn trouble(&self) -> Option<String> {
+        match self.failing()[..] {
+            [] => None,
+            [shard] => Some(format!("shard {} keeps failing", shard.0)),
+            [first, ref others @ ..] => Some(format!("shard {} and {} more keep failing", first.0, others.len())),
+        }
+    }
+
     /// Wait until this host has none of these shards, and all their writes are finished.
     pub async fn released(&self, shards: &[ShardId]) {
         for shard in shards {
@@ -351,7 +373,7 @@ impl History {
 
     /// Stop the shards. Callers of requests under way get no answer.
     pub fn shut_down(&self) {
-        self.shards.tell(|| Event::Stop);
+        self.shards.stop();
     }
 
     pub(crate) fn handle(&self, shard: ShardId) -> Option<Arc<Handle>> {

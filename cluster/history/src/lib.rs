@@ -12,6 +12,7 @@ mod history;
 mod neighbours;
 mod quarantine;
 mod recent;
+mod restarts;
 mod room;
 mod shards;
 mod streams;

@@ -2,9 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, resume_unwind},
     sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak},
 };
 
+use futures_util::FutureExt as _;
 use proto::temporal::api::enums::v1::ResourceExhaustedCause;
 use replicator::{
     ids::{NamespaceId, ShardId, shard_of},
@@ -13,7 +15,10 @@ use replicator::{
     shard::Shard,
     workflow::limits::Limits,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep_until},
+};
 use tracing::{Level, Span};
 
 use crate::{
@@ -21,6 +26,7 @@ use crate::{
     history::Ports,
     neighbours::Neighbours,
     recent::Recent,
+    restarts::Panics,
     room::{Room, Share},
     streams,
     watches::Watches,
@@ -49,6 +55,12 @@ struct State {
     limits: Arc<Limits>,
     /// How often each shard started here. No two of its lives may draw the same ids.
     lives: BTreeMap<ShardId, u64>,
+    /// Of shards whose task has panicked.
+    panics: BTreeMap<ShardId, Panics>,
+    /// All panics since the process started.
+    panic_count: u64,
+    /// The process is about to end, so no shard starts again.
+    is_stopping: bool,
 }
 
 /// One shard, as seen from outside its task.
@@ -116,10 +128,48 @@ impl Shards {
         }
         for shard in wanted {
             // If another host took the shard, its task has ended by itself.
-            if state.held.get(shard).is_none_or(|handle| handle.events.is_closed()) {
+            let is_backing_off = state.panics.get(shard).is_some_and(|panics| Instant::now() < panics.restart);
+            if state.held.get(shard).is_none_or(|handle| handle.events.is_closed() && !is_backing_off) {
                 self.begin(&mut state, *shard);
             }
         }
+    }
+
+    /// The task of a shard has panicked. Start it again after a backoff, from what the store has.
+    fn restart(&self, id: ShardId) {
+        self.watches.end(id);
+        let mut state = self.write();
+        let panics = Panics::after(state.panics.get(&id).copied(), Instant::now());
+        state.panics.insert(id, panics);
+        state.panic_count += 1;
+        drop(state);
+        tracing::error!(shard = id.0, backoff = ?panics.restart - Instant::now(), "a shard panicked, and starts again");
+        let myself = self.myself.clone();
+        (self.ports.spawn)(Box::pin(async move {
+            sleep_until(panics.restart).await;
+            let Some(shards) = myself.upgrade() else { return };
+            let mut state = shards.write();
+            if !state.is_stopping && state.held.get(&id).is_some_and(|handle| handle.events.is_closed()) {
+                shards.begin(&mut state, id);
+            }
+        }));
+    }
+
+    /// The shards of this host that panic again and again.
+    pub(crate) fn failing(&self) -> Vec<ShardId> {
+        let (state, now) = (self.read(), Instant::now());
+        let failing = state.panics.iter().filter(|(id, panics)| panics.is_failing(now) && state.held.contains_key(id));
+        failing.map(|(id, _)| *id).collect()
+    }
+
+    pub(crate) fn panic_count(&self) -> u64 {
+        self.read().panic_count
+    }
+
+    /// End every shard, because the process ends.
+    pub(crate) fn stop(&self) {
+        self.write().is_stopping = true;
+        self.tell(|| Event::Stop);
     }
 
     fn begin(&self, state: &mut State, id: ShardId) {
@@ -140,14 +190,19 @@ impl Shards {
             let _ = events.send(Event::Namespace(Box::new(namespace.clone())));
         }
         let _ = events.send(Event::Limits(Arc::clone(&state.limits)));
-        let before = state.leaving.remove(&id);
+        let (before, myself) = (state.leaving.remove(&id), self.myself.clone());
         (self.ports.spawn)(Box::pin(async move {
             if let Some(mut before) = before {
                 // The earlier task may still write, but only under the range that this one is about to replace.
                 let _ = before.changed().await;
             }
-            driver.run(inbox).await;
+            let ended = AssertUnwindSafe(driver.run(inbox)).catch_unwind().await;
             drop(alive);
+            if let Err(panic) = ended {
+                myself.upgrade().inspect(|shards| shards.restart(id));
+                // Whoever runs tasks sees it, too. For the simulator it breaks a promise.
+                resume_unwind(panic);
+            }
         }));
         let follow = streams::follow_clusters(self.ports.clone(), id, self.count, events.clone(), ended.clone());
         (self.ports.spawn)(Box::pin(follow));

@@ -1,5 +1,5 @@
-//! How this cluster is, as the quorum wants to know it: whether its store takes writes as fast as usual, and what keeps it
-//! from taking a namespace over.
+//! How this cluster is, as the quorum wants to know it: whether its store takes writes as fast as usual, whether its
+//! shards run, and what keeps it from taking a namespace over.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -21,9 +21,16 @@ pub(crate) fn start(quorum: &Quorum, store: Arc<dyn Store>, shards: AllShards, s
     let (tenure, events, steady) = (quorum.tenure.clone(), quorum.events.clone(), quorum.steady.clone());
     let pulse = Pulse { store, steady, version: None, usual: VecDeque::new(), failing_since: None };
     spawn(Box::pin(async move {
-        let (mut pulse, mut tenure) = (pulse, tenure);
+        let (mut pulse, mut tenure, mut shards_failing_since) = (pulse, tenure, None);
         while wait_for_work(&mut tenure).await {
-            let trouble = pulse.feel().await;
+            let (of_store, now) = (pulse.feel().await, (pulse.steady)());
+            let failing = shards.here.trouble();
+            shards_failing_since = failing.as_ref().map(|_| shards_failing_since.unwrap_or(now));
+            // The cause may be a run, which goes where its namespace goes. So the policy's minimum stay has to apply.
+            let of_shards = failing.zip(shards_failing_since);
+            let of_shards =
+                of_shards.map(|(text, since)| Trouble { text, lasted: now.saturating_sub(since), is_down: false });
+            let trouble = of_store.or(of_shards);
             let namespaces: Vec<_> = tenure.borrow().decisions.namespaces.keys().copied().collect();
             let standings = standings(&shards, namespaces).await;
             if events.send(Event::State(trouble, standings)).is_err() {

@@ -95,6 +95,11 @@ impl World {
         Self { store: Arc::new(store.expect("the store opens")), number, hosts: AtomicU64::new(1), partitions: None }
     }
 
+    /// The same with something before its store.
+    pub fn behind(self, front: impl FnOnce(Arc<dyn Store>) -> Arc<dyn Store>) -> Self {
+        Self { store: front(self.store), ..self }
+    }
+
     /// Start the whole cluster as one process.
     pub async fn start_alone(&self) -> Host {
         let (public, tasks) = (listen().await, Background::default());

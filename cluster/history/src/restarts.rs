@@ -1,0 +1,61 @@
+//! When a shard whose task panicked starts again, and when it counts as failing.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The recent panics of one shard.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Panics {
+    /// How many came in a row, each within [`STABLE`] of the shard's start.
+    in_a_row: u32,
+    /// When the shard starts again after the last one.
+    pub(crate) restart: Instant,
+}
+
+impl Panics {
+    /// One more, after those `before`.
+    pub(crate) fn after(before: Option<Self>, now: Instant) -> Self {
+        let earlier = before.filter(|before| before.is_recent(now)).map_or(0, |before| before.in_a_row);
+        let backoff = FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(earlier)).min(LONGEST_BACKOFF);
+        Self { in_a_row: earlier.saturating_add(1), restart: now + backoff }
+    }
+
+    /// Whether the shard keeps failing.
+    pub(crate) fn is_failing(self, now: Instant) -> bool {
+        FAILING <= self.in_a_row && self.is_recent(now)
+    }
+
+    fn is_recent(self, now: Instant) -> bool {
+        now < self.restart + STABLE
+    }
+}
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
+
+/// A shard that has run for so long is well.
+const STABLE: Duration = Duration::from_secs(30);
+
+/// With so many panics in a row it keeps failing.
+const FAILING: u32 = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backoff_doubles_up_to_its_limit_and_ends_when_the_shard_is_stable() {
+        let (mut now, mut panics, mut seen) = (Instant::now(), None, Vec::new());
+        for _ in 0..40 {
+            let next = Panics::after(panics, now);
+            seen.push(((next.restart - now).as_millis(), next.is_failing(now)));
+            (now, panics) = (next.restart, Some(next));
+        }
+        assert_eq!(seen[..4], [(100, false), (200, false), (400, true), (800, true)]);
+        assert_eq!(seen[39], (10_000, true));
+        let later = now + STABLE;
+        assert!(!panics.unwrap().is_failing(later));
+        assert_eq!(Panics::after(panics, later).restart - later, FIRST_BACKOFF);
+    }
+}
