@@ -23,6 +23,7 @@ mod lists;
 mod nexus_calls;
 mod notifications;
 mod operations;
+mod promotion;
 mod quorum_member;
 mod reflection;
 mod removals;

@@ -83,7 +83,7 @@ fn index(place: &ListsIn, ports: &Ports) -> Result<Option<Arc<dyn Index>>, Faile
             let spawn = ports.spawn.clone();
             Some(Arc::new(SqlIndex::new(Box::new(move || {
                 let (location, spawn) = (location.clone(), spawn.clone());
-                Box::pin(async move { storage::open(&location, false, &spawn).await })
+                Box::pin(async move { storage::open(&location, false, None, &spawn).await })
             }))))
         }
     })

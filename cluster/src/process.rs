@@ -39,6 +39,7 @@ use crate::{
     listen::Listeners,
     nexus_calls::NexusService,
     ports::{LARGEST_HEADERS, Ports},
+    promotion,
     security::{self, Security},
 };
 
@@ -161,7 +162,9 @@ impl Member {
         let gossip = listeners.gossip.zip(config.host);
         ports.gossip = gossip.map(|(socket, host)| security.gossip(socket, host.gossip_address(), ports.seed));
         ports.entrance = entrance::entrance(&config, &ports).instrument(span.clone()).await?;
-        let cluster = Cluster::start(&config, ports.clone()).instrument(span.clone()).await;
+        let start =
+            async { Cluster::start_on(promotion::open(&config, &ports.spawn).await?, &config, ports.clone()).await };
+        let cluster = start.instrument(span.clone()).await;
         let cluster = Arc::new(
             cluster.map_err(|error| Failed(format!("cannot start cluster {}: {error}", config.cluster.name)))?,
         );

@@ -74,17 +74,7 @@ pub enum StartError {
 }
 
 impl Cluster {
-    /// Start everything in a configuration except its sockets.
-    ///
-    /// # Errors
-    ///
-    /// [`StartError`].
-    pub async fn start(config: &Config, ports: Ports) -> Result<Self, StartError> {
-        let store = storage::open(&config.persistence.location, config.host.is_none(), &ports.spawn).await?;
-        Self::start_on(store, config, ports).await
-    }
-
-    /// The same with a store that is open, whatever store the configuration names.
+    /// Start everything in a configuration except its sockets, on a store that is open.
     ///
     /// # Errors
     ///

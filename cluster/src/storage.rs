@@ -3,12 +3,17 @@
 use std::sync::Arc;
 
 use config::{Keyspace, ListsIn, Location, Persistence};
-use store::{Address, Failed, Spawner, Store, Tls, cassandra, copy, mysql, postgres, sqlite};
+use store::{Address, Failed, Fence, Spawner, Store, Tls, cassandra, copy, mysql, postgres, sqlite};
 
 /// Open the store of a configuration.
 ///
-/// `exclusive`: only this process may have it open.
-pub(crate) async fn open(location: &Location, exclusive: bool, spawner: &Spawner) -> Result<Arc<dyn Store>, Failed> {
+/// `exclusive`: only this process may have it open. `fence`: what happens when another server becomes its primary.
+pub(crate) async fn open(
+    location: &Location,
+    exclusive: bool,
+    fence: Option<Fence>,
+    spawner: &Spawner,
+) -> Result<Arc<dyn Store>, Failed> {
     let store: Arc<dyn Store> = match location {
         Location::Memory => Arc::new(sqlite::open(&sqlite::Location::Memory, spawner).await?),
         Location::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), spawner).await?),
@@ -18,6 +23,7 @@ pub(crate) async fn open(location: &Location, exclusive: bool, spawner: &Spawner
             options.max_lifetime = database.max_connection_lifetime;
             // Another server that does not know of this one would only take its shards away.
             options.exclusive = exclusive;
+            options.fence = fence;
             Arc::new(postgres::open(&options, spawner).await?)
         }
         Location::Mysql(database) => {
@@ -25,6 +31,7 @@ pub(crate) async fn open(location: &Location, exclusive: bool, spawner: &Spawner
             options.max_connections = database.max_connections;
             options.max_lifetime = database.max_connection_lifetime;
             options.exclusive = exclusive;
+            options.fence = fence;
             Arc::new(mysql::open(&options, spawner).await?)
         }
         Location::Cassandra(place) => Arc::new(cassandra::open(&keyspace(place)?, spawner).await?),

@@ -75,6 +75,17 @@ fn start_as(name: &str, config: impl Fn(&str) -> String) -> [Server; 2] {
     })
 }
 
+/// Start the cluster `b` alone.
+///
+/// # Panics
+///
+/// As [`start`].
+#[must_use]
+pub fn second(name: &str, keep: Keep) -> Server {
+    let base = free_port(4);
+    Server::meridian_from_file(&format!("{name}-b"), &moved(&example("b", keep), base), base + 133)
+}
+
 /// Start the cluster `a` alone, with more in its configuration.
 ///
 /// # Panics

@@ -237,6 +237,12 @@ impl Server {
         fs::write(&file, change(&fs::read_to_string(&file).expect("read the configuration"))).expect("write it");
     }
 
+    /// Wait until its log has a text.
+    pub fn says(&self, text: &str) {
+        let log = || std::fs::read_to_string(self.folder().join("log")).unwrap_or_default();
+        crate::wait::until(text, || log().contains(text).then_some(()).ok_or_else(|| self.process().last_words()));
+    }
+
     /// `kill -9`.
     pub fn kill(&mut self) {
         self.process.kill();

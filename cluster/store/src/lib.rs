@@ -39,7 +39,7 @@ pub mod conformance;
 // For `forward!`, whose callers need not depend on it.
 #[doc(hidden)]
 pub use replicator_types as types;
-pub use server::{Address, ServerStore, Tls};
+pub use server::{Address, Fence, ServerStore, Tls};
 
 pub use contract::{
     Answer, ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,

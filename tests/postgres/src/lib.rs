@@ -107,6 +107,25 @@ impl Server {
         self.0.tell("kill");
     }
 
+    /// A standby that has what this server has now, and receives nothing more.
+    ///
+    /// # Panics
+    ///
+    /// When it cannot be made.
+    #[must_use]
+    pub fn standby(&self) -> Self {
+        let (user, folder) = (user(), kept::folder("postgres", user()));
+        let data = folder.join("data");
+        let mut copy = Command::new(programs().join("pg_basebackup"));
+        copy.args(["--checkpoint=fast", "--no-sync", "--dbname", &self.url("postgres"), "--pgdata"]).arg(&data);
+        assert!(copy.status().expect("run pg_basebackup").success());
+        fs::write(data.join("standby.signal"), "").expect("write a file");
+        if let Some(user) = user {
+            assert!(Command::new("chown").args(["-R", user]).arg(&data).status().expect("run chown").success());
+        }
+        Self::start_in(folder, user, &["fsync=off"])
+    }
+
     /// Start again after [`Self::kill`].
     pub fn restart(&self) {
         self.0.tell("start");

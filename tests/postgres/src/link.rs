@@ -29,6 +29,8 @@ pub struct Link {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The socket to which new connections lead.
+    server: Mutex<PathBuf>,
     is_lost: AtomicBool,
     /// Whether it is to be so from the next commit on.
     loses_commit: AtomicBool,
@@ -90,15 +92,26 @@ impl Link {
     fn to<P: Protocol>(server: PathBuf, client: impl Fn() -> P + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("an address").port();
-        let state = Arc::new(State::default());
+        let state = Arc::new(State { server: Mutex::new(server), ..State::default() });
         let passes = Arc::clone(&state);
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
+                let server = passes.server.lock().expect("whole").clone();
                 // Refusing is what a way without a server does.
                 let _ = pass(stream, &server, client(), &passes);
             }
         });
         Self { port, state }
+    }
+
+    /// New connections lead to the server whose socket is in this folder, as after a change of DNS.
+    ///
+    /// # Panics
+    ///
+    /// When a thread of the link has.
+    pub fn lead_to(&self, folder: &Path) {
+        let mut server = self.state.server.lock().expect("whole");
+        *server = folder.join(server.file_name().expect("a socket"));
     }
 
     /// Its port on this machine.

@@ -7,6 +7,7 @@ mod drills;
 mod failover;
 mod handover;
 mod in_flight;
+mod promotion;
 mod quorum;
 mod regions;
 mod resets;

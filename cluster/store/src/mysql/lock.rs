@@ -6,18 +6,19 @@
 
 use sqlx::{AssertSqlSafe, MySqlConnection};
 
-use super::{options::Options, trouble::before, value::arguments};
+use super::{digest, options::Options, trouble::before};
 use crate::{
     group::{Trouble, TroubleKind},
     server::writer::IN_USE,
-    table::{Columns as _, Value},
+    table::Columns as _,
 };
 
 /// Use a database. The server waits for a process that has just ended, as long as it may wait for anything.
 pub(crate) async fn join(connection: &mut MySqlConnection, options: &Options) -> Result<(), Trouble> {
     if !options.exclusive {
         // If all of them are taken, the host goes on without one.
-        let free = format!("{HOSTS} SELECT host FROM hosts WHERE GET_LOCK({HOST}, 0) = 1 LIMIT 1");
+        let host = host(&before(options.patience(), digest::of_database(connection)).await?);
+        let free = format!("{HOSTS} SELECT host FROM hosts WHERE GET_LOCK({host}, 0) = 1 LIMIT 1");
         let taken = sqlx::query(AssertSqlSafe(free)).fetch_optional(connection);
         return before(options.patience(), taken).await.map(drop);
     }
@@ -31,20 +32,23 @@ pub(crate) async fn join(connection: &mut MySqlConnection, options: &Options) ->
 
 /// Lock out everybody until the session ends. Answers whether the database was unused.
 pub(crate) async fn keep_out(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
-    let used = format!("{HOSTS} SELECT host FROM hosts WHERE GET_LOCK({HOST}, 3) <> 1 LIMIT 1");
+    let host = host(&digest::of_database(connection).await?);
+    let used = format!("{HOSTS} SELECT host FROM hosts WHERE GET_LOCK({host}, 3) <> 1 LIMIT 1");
     Ok(alone(connection, 3).await? && sqlx::query(AssertSqlSafe(used)).fetch_optional(connection).await?.is_none())
 }
 
 /// Take the lock for a single user. Answers whether that worked.
 async fn alone(connection: &mut MySqlConnection, seconds: i64) -> Result<bool, sqlx::Error> {
-    let row = sqlx::query_with(ALONE, arguments(&[Value::Integer(seconds)])).fetch_one(connection).await?;
+    let database = digest::of_database(connection).await?;
+    let take = format!("SELECT CAST(GET_LOCK('meridian {database}', {seconds}) AS SIGNED)");
+    let row = sqlx::query(AssertSqlSafe(take)).fetch_one(connection).await?;
     Ok(row.integer(0)? == Some(1))
 }
 
-const ALONE: &str = "SELECT CAST(GET_LOCK(CONCAT('meridian ', MD5(DATABASE())), ?) AS SIGNED)";
-
-/// The lock of a host.
-const HOST: &str = "CONCAT('meridian ', host, ' ', MD5(DATABASE()))";
+/// The lock of a host, in a database with this digest.
+fn host(database: &str) -> String {
+    format!("CONCAT('meridian ', host, ' {database}')")
+}
 
 /// As many as there are locks for.
 const HOSTS: &str = "WITH RECURSIVE hosts (host) AS (SELECT 0 UNION ALL SELECT host + 1 FROM hosts WHERE host < 255)";

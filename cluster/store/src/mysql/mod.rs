@@ -5,9 +5,9 @@
 //! lost a shard can write nothing, whenever its write was sent. Text is stored as bytes, because these databases
 //! compare text by the rules of a language.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 
-use sqlx::{Executor as _, mysql::MySqlPoolOptions};
+use sqlx::mysql::MySqlPoolOptions;
 use tokio::sync::mpsc;
 
 mod options;
@@ -15,9 +15,11 @@ pub mod schema;
 mod text;
 mod value;
 
+mod digest;
 mod lock;
 mod look_up;
 mod pool;
+mod primary;
 mod script;
 mod session;
 mod statement;
@@ -30,7 +32,7 @@ use crate::{
     Failed, Spawner,
     copy::Whole,
     group::{self, Queue},
-    server::{self, CONNECT_TIMEOUT, ServerStore, shared},
+    server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared},
 };
 
 /// The store.
@@ -44,15 +46,16 @@ pub type MysqlStore = ServerStore<Pool>;
 /// release does not know. Or another process has exclusive use of it. Or it could lose what it has committed.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Failed> {
     schema::known(options, schema::inspect(options).await?)?;
-    let pool = connections(options);
+    schema::add_sign(options).await;
+    let primary = Primary::new(options.fence.clone());
+    let pool = connections(options, &primary);
     let (jobs, queue) = mpsc::channel(group::QUEUE);
-    let mut writer = Writer::new(options.clone());
+    let mut writer = Writer::new(options.clone(), primary.clone());
     writer.open().await?;
     spawner(Box::pin(server::writer::run(writer, Queue::new(queue), options.silence)));
-    // If the user may not create it, another sign is used.
-    let _ = pool.execute(schema::SIGN).await;
     let pool = Pool::new(pool, options.patience());
-    let life = shared::life(&pool).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
+    let life =
+        shared::life(&pool, &primary).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
     Ok(ServerStore::new(jobs, pool, life))
 }
 
@@ -64,11 +67,15 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Fa
 pub async fn snapshot(options: &Options) -> Result<Arc<dyn Whole>, Failed> {
     schema::known(options, schema::inspect(options).await?)?;
     let begin = ["COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION READ ONLY"];
-    Ok(server::whole::snapshot(Pool::new(connections(options), options.patience()), &begin).await?)
+    let primary = Primary::new(None);
+    let pool = Pool::new(connections(options, &primary), options.patience());
+    Ok(server::whole::snapshot(pool, &primary, &begin).await?)
 }
 
-fn connections(options: &Options) -> sqlx::MySqlPool {
-    let settings = session::reading(options);
+fn connections(options: &Options, primary: &Primary) -> sqlx::MySqlPool {
+    let (settings, admits, trusts) = (session::settings(options), primary.clone(), primary.clone());
+    // The server ends a session that was idle for `silence`.
+    let idle = options.silence / 2;
     MySqlPoolOptions::new()
         .max_connections(options.max_connections.saturating_sub(1).max(1))
         .acquire_timeout(CONNECT_TIMEOUT)
@@ -76,7 +83,14 @@ fn connections(options: &Options) -> sqlx::MySqlPool {
         .max_lifetime(options.max_lifetime)
         // A broken connection fails when it is used, and is then replaced.
         .test_before_acquire(false)
-        .after_connect(move |connection, _| Box::pin(session::prepare(connection, settings.clone())))
+        .before_acquire(move |_, age| Box::pin(ready(Ok(trusts.trusts(age.age) && age.idle_for < idle))))
+        .after_connect(move |connection, _| {
+            let (settings, primary) = (settings.clone(), admits.clone());
+            Box::pin(async move {
+                session::prepare(connection, settings).await?;
+                primary.admit(primary::find(connection).await?).map_err(|why| sqlx::Error::Protocol(why.into()))
+            })
+        })
         .connect_lazy_with(options.connecting())
 }
 

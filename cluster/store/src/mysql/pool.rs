@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sqlx::{AssertSqlSafe, MySql, MySqlPool, mysql::MySqlRow};
+use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlPool, mysql::MySqlRow};
 use tokio::time::timeout;
 
 use super::{
@@ -15,7 +15,7 @@ use crate::{
     group::{Trouble, TroubleKind},
     select::{Dialect, Statement},
     server::{Connection, Database},
-    table::{Malformed, Values, counter::Counter},
+    table::{Malformed, Values},
 };
 
 /// Connections for reads, and for what shards share.
@@ -53,21 +53,6 @@ impl Database for Pool {
     type Row = MySqlRow;
 
     const DIALECT: &'static Dialect = &DIALECT;
-
-    // The files of a restored database are younger, by whatever means it was restored. Those of a table are also
-    // younger after it was optimized.
-    const PLACES: &'static [(Counter, &'static str)] = &[
-        (
-            Counter::Sign,
-            "SELECT CAST(conv(substr(md5(create_time), 1, 15), 16, 10) AS SIGNED) \
-             FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'meridian_sign'",
-        ),
-        (
-            Counter::Place,
-            "SELECT CAST(conv(substr(md5(create_time), 1, 15), 16, 10) AS SIGNED) \
-             FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'meridian_schema'",
-        ),
-    ];
 
     async fn ask<T: Send>(
         &self,
@@ -115,6 +100,10 @@ impl Connection for Changing {
         let (text, values) = translate(text, values);
         let done = sqlx::query_with(AssertSqlSafe(text), arguments(&values)).execute(&mut *self.transaction);
         Ok(before(self.patience, done).await?.rows_affected())
+    }
+
+    async fn command(&mut self, text: &'static str) -> Result<(), Trouble> {
+        before(self.patience, self.transaction.execute(text)).await.map(drop)
     }
 
     async fn commit(self) -> Result<(), Trouble> {

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, MySqlConnection};
 
 use super::{
-    lock,
+    digest, lock,
     options::Options,
+    primary,
     text::translate,
     trouble::{self, text},
     value::arguments,
@@ -100,7 +101,7 @@ const FILLED: &str = "UPDATE meridian_schema SET version = 4";
 
 /// An empty object whose age is that of the database. It is created again with all tables when a backup is restored,
 /// and stays when tables are optimized. MySQL does not have this.
-pub(crate) const SIGN: &str = "CREATE SEQUENCE IF NOT EXISTS meridian_sign";
+const SIGN: &str = "CREATE SEQUENCE IF NOT EXISTS meridian_sign";
 
 const MARK: &str = "
 CREATE TABLE IF NOT EXISTS meridian_schema (single BOOLEAN PRIMARY KEY, version BIGINT NOT NULL) ENGINE = InnoDB;
@@ -160,6 +161,16 @@ pub async fn restored(options: &Options) -> Result<i64, Failed> {
     Ok(life.unwrap_or_default())
 }
 
+/// Create the sequence of a database that was prepared without it. If that fails, another mark is used.
+pub(crate) async fn add_sign(options: &Options) {
+    let Ok(mut connection) = connect(options).await else { return };
+    // A user with many rights could write to a standby.
+    if let Ok(false) = primary::is_standby(&mut connection).await {
+        let _ = connection.execute(SIGN).await;
+    }
+    let _ = connection.close().await;
+}
+
 /// Refuse a database that a server is using.
 ///
 /// # Errors
@@ -197,7 +208,8 @@ async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Faile
     let mut connection = connect(options).await?;
     // If two processes prepare the database at the same time, the second one waits here, and then finds it prepared.
     // The lock is released with the connection.
-    let lock = sqlx::query("SELECT CAST(GET_LOCK(CONCAT('meridian schema ', MD5(DATABASE())), 60) AS SIGNED)");
+    let database = digest::of_database(&mut connection).await.map_err(failed)?;
+    let lock = sqlx::query(AssertSqlSafe(format!("SELECT CAST(GET_LOCK('meridian schema {database}', 60) AS SIGNED)")));
     let locked = lock.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
     if locked != Some(1) {
         return Err(Failed(format!("{options} cannot be prepared: somebody else prepares it for a minute already")));

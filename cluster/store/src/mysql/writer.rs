@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{
     lock, look_up,
     options::Options,
-    script, session,
+    primary, script, session,
     trouble::{self, before, silent, uncommitted, unwritten},
     value::arguments,
 };
@@ -20,13 +20,17 @@ use crate::{
     Failed,
     group::{Member, Outcome, Trouble, TroubleKind},
     plan::{self, Numbers, Plan, View},
-    server::writer::{self, Hand, Session, acquired, wanted},
+    server::{
+        primary::{Primary, STANDBY},
+        writer::{self, Hand, Session, acquired, wanted},
+    },
     table::{Columns as _, Value, bytes, column},
 };
 
 /// The hand of the writer.
 pub(crate) struct Writer {
     options: Options,
+    primary: Primary,
     connection: Option<Session<MySqlConnection>>,
     numbers: Numbers,
     /// Row numbers that are left of those that were drawn.
@@ -38,9 +42,9 @@ pub(crate) struct Writer {
 const DRAWN: i64 = 65_536;
 
 impl Writer {
-    pub(crate) fn new(options: Options) -> Self {
+    pub(crate) fn new(options: Options, primary: Primary) -> Self {
         let numbers = Numbers { row: 0, seq: 0 };
-        Self { options, connection: None, numbers, left: 0, view: View::default() }
+        Self { options, primary, connection: None, numbers, left: 0, view: View::default() }
     }
 
     /// Connect, so that opening the store fails if that is impossible.
@@ -48,8 +52,9 @@ impl Writer {
         let options = self.options.clone();
         let failed = |text: &str| Failed(format!("{options} cannot be opened: {text}"));
         writer::connect(self, &options).await.map_err(|trouble| failed(&trouble.text))?;
-        let (patience, connection) =
-            connect(&mut self.connection, &self.options).await.map_err(|trouble| failed(&trouble.text))?;
+        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary)
+            .await
+            .map_err(|trouble| failed(&trouble.text))?;
         let row = before(patience, sqlx::query(FORGETFUL).fetch_one(connection)).await;
         let row = row.map_err(|trouble| failed(&trouble.text))?;
         match row.integer(0) {
@@ -64,7 +69,7 @@ impl Writer {
         &mut self,
         times: &BTreeMap<ShardId, i64>,
     ) -> Result<BTreeMap<ShardId, (RangeId, bytes::Bytes)>, Trouble> {
-        let (patience, connection) = connect(&mut self.connection, &self.options).await?;
+        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
         before(patience, connection.execute("START TRANSACTION")).await?;
         let mut taken = BTreeMap::new();
         for (shard, times) in times {
@@ -83,7 +88,7 @@ impl Writer {
     /// Decide a group and write what holds, in one transaction.
     async fn write(&mut self, group: &[Member]) -> Result<Vec<Outcome>, Trouble> {
         self.draw(group).await?;
-        let (patience, connection) = connect(&mut self.connection, &self.options).await?;
+        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
         before(patience, connection.execute("START TRANSACTION")).await?;
         let transactions = || group.iter().filter_map(Member::transaction);
         let shards: BTreeSet<_> = transactions().map(|transaction| transaction.shard).collect();
@@ -133,7 +138,7 @@ impl Writer {
             let text = format!("a group of writes is about {needed} rows");
             return Err(Trouble { text, kind: TroubleKind::World, reconnect: false });
         }
-        let (patience, connection) = connect(&mut self.connection, &self.options).await?;
+        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
         let step = [Value::Integer(DRAWN)];
         before(patience, sqlx::query_with(DRAW, arguments(&step)).execute(&mut *connection)).await?;
         let row = before(patience, sqlx::query(DRAWN_UP_TO).fetch_one(connection)).await?;
@@ -171,14 +176,19 @@ impl Hand for Writer {
     }
 
     async fn beat(&mut self) -> Result<(), Trouble> {
-        let (patience, connection) = connect(&mut self.connection, &self.options).await?;
-        before(patience, connection.execute("SELECT 1")).await.map(drop)
+        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
+        if before(patience, primary::is_standby(connection)).await? {
+            let text = format!("the database cannot be used: {STANDBY}");
+            return Err(Trouble { text, kind: TroubleKind::World, reconnect: true });
+        }
+        Ok(())
     }
 
     fn forget(&mut self, reconnect: bool) {
         self.view = View::default();
         if reconnect {
             self.connection = None;
+            self.primary.doubt();
         }
     }
 
@@ -205,6 +215,7 @@ async fn commit(patience: Duration, connection: &mut MySqlConnection) -> Result<
 async fn connect<'c>(
     slot: &'c mut Option<Session<MySqlConnection>>,
     options: &Options,
+    primary: &Primary,
 ) -> Result<(Duration, &'c mut MySqlConnection), Trouble> {
     let session = match slot.take().and_then(|session| session.again(options)) {
         Some(session) => session,
@@ -212,7 +223,9 @@ async fn connect<'c>(
             let refused = |text| Trouble { text, kind: TroubleKind::World, reconnect: true };
             let failed = |text| refused(format!("the database does not answer: {text}"));
             let mut connection = trouble::connect(&options.connecting()).await.map_err(failed)?;
-            before(options.patience(), session::prepare(&mut connection, session::writing(options))).await?;
+            before(options.patience(), session::prepare(&mut connection, session::settings(options))).await?;
+            let found = before(options.patience(), primary::find(&mut connection)).await?;
+            primary.admit(found).map_err(|why| refused(format!("the database cannot be used: {why}")))?;
             lock::join(&mut connection, options).await?;
             Session::new(connection)
         }

@@ -5,7 +5,7 @@
 //! shard in it still has the range under which the transactions were decided. So what the writer remembers of workflows
 //! is valid for as long as its writes succeed.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use sqlx::postgres::PgPoolOptions;
 use tokio::sync::mpsc;
@@ -17,6 +17,7 @@ mod value;
 mod lock;
 mod look_up;
 mod pool;
+mod primary;
 mod script;
 mod session;
 mod statement;
@@ -29,7 +30,7 @@ use crate::{
     Failed, Spawner,
     copy::Whole,
     group::{self, Queue},
-    server::{self, CONNECT_TIMEOUT, ServerStore, shared},
+    server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared},
 };
 
 /// The store.
@@ -43,13 +44,15 @@ pub type PostgresStore = ServerStore<Pool>;
 /// release does not know. Or another process has exclusive use of it.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore, Failed> {
     schema::known(options, schema::inspect(options).await?)?;
-    let pool = connections(options);
+    let primary = Primary::new(options.fence.clone());
+    let pool = connections(options, &primary);
     let (jobs, queue) = mpsc::channel(group::QUEUE);
-    let mut writer = Writer::new(options.clone());
+    let mut writer = Writer::new(options.clone(), primary.clone());
     writer.open().await?;
     spawner(Box::pin(server::writer::run(writer, Queue::new(queue), options.silence)));
     let pool = Pool::new(pool, options.patience());
-    let life = shared::life(&pool).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
+    let life =
+        shared::life(&pool, &primary).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
     Ok(ServerStore::new(jobs, pool, life))
 }
 
@@ -64,11 +67,13 @@ pub async fn snapshot(options: &Options) -> Result<Arc<dyn Whole>, Failed> {
         "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
         "SET idle_in_transaction_session_timeout = 600000",
     ];
-    Ok(server::whole::snapshot(Pool::new(connections(options), options.patience()), &begin).await?)
+    let primary = Primary::new(None);
+    let pool = Pool::new(connections(options, &primary), options.patience());
+    Ok(server::whole::snapshot(pool, &primary, &begin).await?)
 }
 
-fn connections(options: &Options) -> sqlx::PgPool {
-    let settings = session::reading(options);
+fn connections(options: &Options, primary: &Primary) -> sqlx::PgPool {
+    let (settings, admits, trusts) = (session::reading(options), primary.clone(), primary.clone());
     PgPoolOptions::new()
         .max_connections(options.max_connections.saturating_sub(1).max(1))
         .acquire_timeout(CONNECT_TIMEOUT)
@@ -76,7 +81,14 @@ fn connections(options: &Options) -> sqlx::PgPool {
         .max_lifetime(options.max_lifetime)
         // A broken connection fails when it is used, and is then replaced.
         .test_before_acquire(false)
-        .after_connect(move |connection, _| Box::pin(session::prepare(connection, settings.clone())))
+        .before_acquire(move |_, age| Box::pin(ready(Ok(trusts.trusts(age.age)))))
+        .after_connect(move |connection, _| {
+            let (settings, primary) = (settings.clone(), admits.clone());
+            Box::pin(async move {
+                session::prepare(connection, settings).await?;
+                primary.admit(primary::find(connection).await?).map_err(|why| sqlx::Error::Protocol(why.into()))
+            })
+        })
         .connect_lazy_with(options.connecting())
 }
 

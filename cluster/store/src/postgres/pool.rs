@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sqlx::{AssertSqlSafe, PgPool, Postgres, postgres::PgRow};
+use sqlx::{AssertSqlSafe, Executor as _, PgPool, Postgres, postgres::PgRow};
 use tokio::time::timeout;
 
 use super::{
@@ -14,7 +14,7 @@ use crate::{
     group::{Trouble, TroubleKind},
     select::{Dialect, Statement},
     server::{Connection, Database},
-    table::{Malformed, Values, counter::Counter},
+    table::{Malformed, Values},
 };
 
 /// Connections for reads, and for what shards share.
@@ -41,14 +41,6 @@ impl Database for Pool {
     type Row = PgRow;
 
     const DIALECT: &'static Dialect = &DIALECT;
-
-    // A server that took over from another one, or was restored to an earlier moment, writes another timeline.
-    const PLACES: &'static [(Counter, &'static str)] = &[(
-        Counter::Place,
-        "SELECT ('x' || substr(md5(concat_ws('/', c.system_identifier, \
-         left(pg_walfile_name(pg_current_wal_lsn()), 8), d.oid)), 1, 15))::bit(60)::bigint \
-         FROM pg_control_system() AS c, pg_database AS d WHERE d.datname = current_database()",
-    )];
 
     async fn ask<T: Send>(
         &self,
@@ -102,6 +94,10 @@ impl Connection for Changing {
     async fn execute(&mut self, text: &'static str, values: Values) -> Result<u64, Trouble> {
         let done = sqlx::query_with(text, arguments(values)).execute(&mut *self.transaction);
         Ok(before(self.patience, done).await?.rows_affected())
+    }
+
+    async fn command(&mut self, text: &'static str) -> Result<(), Trouble> {
+        before(self.patience, self.transaction.execute(text)).await.map(drop)
     }
 
     async fn commit(self) -> Result<(), Trouble> {

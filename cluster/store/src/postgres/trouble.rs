@@ -53,6 +53,12 @@ pub(crate) fn is_given_up(error: &sqlx::Error) -> bool {
     said(error).is_some_and(|cause| matches!(cause.code(), "57014" | "55P03"))
 }
 
+/// Whether the server will never carry a statement out: it lacks a function, a right or a setting for it.
+pub(crate) fn is_refusal(error: &sqlx::Error) -> bool {
+    let is_lasting = matches!(class(error).as_deref(), Some("0A" | "42" | "55" | "XX"));
+    is_lasting && !is_given_up(error) && said(error).is_some_and(|cause| matches!(cause.severity(), PgSeverity::Error))
+}
+
 /// The server did not answer a statement in time.
 pub(crate) fn silent(kind: TroubleKind) -> Trouble {
     Trouble { text: "the database does not answer in time".into(), kind, reconnect: true }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::{
     lock, look_up,
     options::Options,
-    script, session,
+    primary, script, session,
     statement::Rows,
     trouble::{self, silent, unwritten, written},
     value::{Kind, bind_column},
@@ -24,13 +24,17 @@ use crate::{
     Failed,
     group::{Member, Outcome, Trouble, TroubleKind},
     plan::{self, Numbers, Plan, View},
-    server::writer::{self, Hand, Session, acquired, wanted},
+    server::{
+        primary::Primary,
+        writer::{self, Hand, Session, acquired, wanted},
+    },
     table::{Columns as _, Value, bytes, column},
 };
 
 /// The hand of the writer.
 pub(crate) struct Writer {
     options: Options,
+    primary: Primary,
     connection: Option<Session<PgConnection>>,
     numbers: Numbers,
     /// Row numbers that are left of those that were drawn.
@@ -45,9 +49,9 @@ const DRAWN: i64 = 65_536;
 const TRIES: usize = 4;
 
 impl Writer {
-    pub(crate) fn new(options: Options) -> Self {
+    pub(crate) fn new(options: Options, primary: Primary) -> Self {
         let numbers = Numbers { row: 0, seq: 0 };
-        Self { options, connection: None, numbers, left: 0, view: View::default() }
+        Self { options, primary, connection: None, numbers, left: 0, view: View::default() }
     }
 
     /// Connect, so that opening the store fails if that is impossible.
@@ -104,7 +108,7 @@ impl Writer {
                 shards.insert(transaction.shard, range);
             }
         }
-        let (patience, connection) = connect(&mut self.connection, &self.options).await?;
+        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
         reading(patience, look_up::shards(connection, &mut self.view, shards)).await?;
         let mut wanted = Vec::new();
         for transaction in group.iter().filter_map(Member::transaction) {
@@ -154,7 +158,7 @@ impl Writer {
     }
 
     async fn connection(&mut self) -> Result<(Duration, &mut PgConnection), Trouble> {
-        connect(&mut self.connection, &self.options).await
+        connect(&mut self.connection, &self.options, &self.primary).await
     }
 }
 
@@ -199,6 +203,7 @@ impl Hand for Writer {
         self.view = View::default();
         if reconnect {
             self.connection = None;
+            self.primary.doubt();
         }
     }
 
@@ -217,6 +222,7 @@ impl Hand for Writer {
 async fn connect<'c>(
     slot: &'c mut Option<Session<PgConnection>>,
     options: &Options,
+    primary: &Primary,
 ) -> Result<(Duration, &'c mut PgConnection), Trouble> {
     let session = match slot.take().and_then(|session| session.again(options)) {
         Some(session) => session,
@@ -226,6 +232,8 @@ async fn connect<'c>(
             let mut connection = trouble::connect(&options.connecting()).await.map_err(failed)?;
             let settings = session::writing(options);
             reading(options.patience(), session::prepare(&mut connection, settings)).await?;
+            let found = reading(options.patience(), primary::find(&mut connection)).await?;
+            primary.admit(found).map_err(|why| refused(format!("the database cannot be used: {why}")))?;
             lock::join(&mut connection, options).await?;
             Session::new(connection)
         }

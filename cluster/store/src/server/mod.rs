@@ -18,15 +18,19 @@ use uuid::Uuid;
 
 mod address;
 mod options;
+pub(crate) mod primary;
 mod read;
 pub(crate) mod schema;
 pub(crate) mod shared;
 pub(crate) mod whole;
 pub(crate) mod writer;
 
-pub use self::address::{Address, Tls};
 use self::writer::Never;
 pub(crate) use self::{address::CONNECT_TIMEOUT, options::Options};
+pub use self::{
+    address::{Address, Tls},
+    primary::Fence,
+};
 use crate::{
     Answer, ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
     NamespaceWrite, NamespacesWritten, ScannedRun, Store, Unavailable,
@@ -34,7 +38,7 @@ use crate::{
     page::{HISTORY_BYTES, Wanted},
     reads,
     select::{Dialect, Statement},
-    table::{Columns, Malformed, Values, counter::Counter},
+    table::{Columns, Malformed, Values},
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
@@ -65,10 +69,6 @@ pub(crate) trait Database: Clone + Send + Sync + 'static {
         read: impl Fn(&Self::Row) -> Result<T, Malformed> + Send,
     ) -> impl Future<Output = Result<Vec<T>, Unavailable>> + Send;
 
-    /// Statements that show where the database is: each returns a number that is different for a copy, together with
-    /// the counter that stores it. The first one that was stored counts.
-    const PLACES: &'static [(Counter, &'static str)];
-
     /// Begin a transaction.
     fn begin(&self) -> impl Future<Output = Result<Self::Connection, Trouble>> + Send;
 
@@ -91,6 +91,9 @@ pub(crate) trait Connection: Send {
 
     /// Change something; answers how many rows.
     fn execute(&mut self, text: &'static str, values: Values) -> impl Future<Output = Result<u64, Trouble>> + Send;
+
+    /// Send a statement as text, because it cannot be prepared.
+    fn command(&mut self, text: &'static str) -> impl Future<Output = Result<(), Trouble>> + Send;
 
     /// Make it durable.
     fn commit(self) -> impl Future<Output = Result<(), Trouble>> + Send;

@@ -2,6 +2,8 @@
 
 use std::{fmt, time::Duration};
 
+use super::Fence;
+
 /// A database of a server, and how it is used. `C`: how its driver connects.
 #[derive(Clone)]
 pub struct Options<C> {
@@ -19,6 +21,8 @@ pub struct Options<C> {
     pub silence: Duration,
     /// Whether no other process may have the database open. Hosts that share shards do not ask for this.
     pub exclusive: bool,
+    /// What happens when another server becomes the primary; `None`: the store goes on there.
+    pub fence: Option<Fence>,
 }
 
 impl<C> Options<C> {
@@ -32,6 +36,7 @@ impl<C> Options<C> {
             statement_timeout: STATEMENT_TIMEOUT,
             silence: SILENCE,
             exclusive: false,
+            fence: None,
         }
     }
 

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use replicator_types::ids::{Life, NamespaceId};
 use uuid::Uuid;
 
-use super::{Connection, Database};
+use super::{
+    Connection, Database,
+    primary::{self, Primary},
+};
 use crate::{
     ClusterRecord, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite, NamespacesWritten,
     Unavailable,
@@ -319,44 +322,37 @@ pub(crate) async fn begin_incarnation<D: Database>(database: &D, fresh: Uuid) ->
 }
 
 /// The life of a database. It is another one if the database lies elsewhere than it was last seen: then it is a copy.
-pub(crate) async fn life<D: Database>(database: &D) -> Result<Life, Unavailable> {
-    let mut places = Vec::new();
-    for (sign, text) in D::PLACES {
-        let place = database.ask(text, Values::default(), |row| column::<i64>(row, 0)).await?;
-        places.push((*sign, place.first().copied().unwrap_or(0)));
-    }
+pub(crate) async fn life<D: Database>(database: &D, primary: &Primary) -> Result<Life, Unavailable> {
     let mut connection = database.begin().await?;
+    let marks = primary.marks();
     // This lock keeps others from doing the same meanwhile.
     counter(&mut connection, Counter::Place).await?;
-    let mut life = counter(&mut connection, Counter::Life).await?;
-    let mut noted = Vec::new();
-    for (sign, _) in &places {
+    let before = counter(&mut connection, Counter::Life).await?;
+    let text = "SELECT value FROM counter WHERE counter = $1";
+    let mut noted = BTreeMap::new();
+    for mark in &marks {
         let mut values = Values::default();
-        values.add(sign.number());
-        let text = "SELECT value FROM counter WHERE counter = $1";
-        let before = connection.ask(text, values, |row| column::<i64>(row, 0)).await?;
-        noted.push((*sign, before.first().copied()));
+        values.add(mark.counter.number());
+        let found = connection.ask(text, values, |row| column::<i64>(row, 0)).await?;
+        noted.extend(found.first().map(|value| (mark.counter.number(), *value)));
     }
-    let is_noted = |((_, before), (_, now)): (&(Counter, Option<i64>), &(Counter, i64))| before.unwrap_or(0) == *now;
-    if noted.iter().zip(&places).all(is_noted) {
-        connection.roll_back().await;
-        return Ok(Life::counted(life));
-    }
-    let known = noted.iter().zip(&places).find(|((_, before), _)| before.is_some_and(|before| before != 0));
-    if known.is_some_and(|noted| !is_noted(noted)) {
-        life += 1;
+    let noted = |counter: Counter| noted.get(&counter.number()).copied();
+    let life = (before + i64::from(primary::is_copy(&marks, noted))).max(primary.first_life());
+    if life != before {
         set_counter(&mut connection, Counter::Life, life).await?;
         tracing::warn!(life, "the database is another one than before, with the same tables: it is taken for a backup");
     }
-    for ((sign, place), (_, before)) in places.into_iter().zip(noted) {
+    for (counter, value) in marks.iter().filter_map(|mark| Some((mark.counter, mark.value?))) {
         // Another process that starts may wait for this row, and must find it afterwards. So it is never deleted.
-        if before.is_some() {
-            set_counter(&mut connection, sign, place).await?;
-            continue;
+        match noted(counter) {
+            before if before.unwrap_or(0) == value => {}
+            Some(_) => set_counter(&mut connection, counter, value).await?,
+            None => {
+                let mut values = Values::default();
+                values.add(counter.number()).add(value);
+                connection.execute("INSERT INTO counter VALUES ($1, $2)", values).await?;
+            }
         }
-        let mut values = Values::default();
-        values.add(sign.number()).add(place);
-        connection.execute("INSERT INTO counter VALUES ($1, $2)", values).await?;
     }
     connection.commit().await?;
     Ok(Life::counted(life))

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, mpsc};
 use uuid::Uuid;
 
-use super::{Connection, Database, ServerStore, shared};
+use super::{Connection, Database, ServerStore, primary::Primary, shared};
 use crate::{
     Answer, Identity, Unavailable,
     copy::{self, Counters, Inventory, Whole},
     group::{Trouble, TroubleKind},
     select::{Dialect, Statement},
-    table::{Malformed, Values, column, counter::Counter, sixteen},
+    table::{Malformed, Values, column, sixteen},
 };
 
 impl<D: Database> Whole for ServerStore<D> {
@@ -45,11 +45,15 @@ impl<D: Database> Whole for ServerStore<D> {
 }
 
 /// A store that reads a database as it is now, and writes nothing. `begin` turns a transaction into such a view.
-pub(crate) async fn snapshot<D: Database>(database: D, begin: &[&'static str]) -> Result<Arc<dyn Whole>, Unavailable> {
-    let life = shared::life(&database).await?;
+pub(crate) async fn snapshot<D: Database>(
+    database: D,
+    primary: &Primary,
+    begin: &[&'static str],
+) -> Result<Arc<dyn Whole>, Unavailable> {
+    let life = shared::life(&database, primary).await?;
     let mut connection = database.begin().await?;
     for text in begin {
-        connection.execute(text, Values::default()).await?;
+        connection.command(text).await?;
     }
     let snapshot = Snapshot { database, connection: Arc::new(Mutex::new(Some(connection))) };
     Ok(Arc::new(ServerStore::new(mpsc::channel(1).0, snapshot, life)))
@@ -72,7 +76,6 @@ impl<D: Database> Database for Snapshot<D> {
     type Row = <D::Connection as Connection>::Row;
 
     const DIALECT: &'static Dialect = D::DIALECT;
-    const PLACES: &'static [(Counter, &'static str)] = D::PLACES;
 
     async fn ask<T: Send>(
         &self,

@@ -19,9 +19,10 @@ pub(crate) enum Counter {
     Life = 5,
     /// Where the store was when this was written, as a number that is different elsewhere; 0: not known.
     Place = 6,
-    /// The same, by a sign that stays the same when a machine restarts or tables are optimized. It counts before the
-    /// other one, which is for older releases; missing: not known.
+    /// The same by another mark; missing: not known. Each store says which of the two counts first.
     Sign = 7,
+    /// The same for the server that is the primary of MariaDB or MySQL.
+    Server = 8,
 }
 
 impl Counter {

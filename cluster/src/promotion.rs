@@ -1,0 +1,67 @@
+//! When a replica of the cluster's database is promoted, the process starts anew.
+//!
+//! The new primary may lack the last commits, and everything in memory may be ahead of it. The process replaces itself with the
+//! same program and arguments, so no supervisor is needed. It then treats the database as a restored backup.
+
+#![allow(clippy::disallowed_methods, reason = "this is about the real process")]
+
+use std::{env, path::PathBuf, process::Command, sync::Arc, time::Duration};
+
+use config::Config;
+use store::{Fence, Spawner, Store};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, Span, error, warn};
+
+use crate::storage;
+
+/// Open the store of a cluster. From now on the process starts anew when another server becomes its primary.
+pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Store>, store::Failed> {
+    let variable = format!("{LAST_LIFE}{}", config.cluster.initial_failover_version);
+    let last_life: Option<i64> = env::var(&variable).ok().and_then(|life| life.parse().ok());
+    let (store, replaced) = loop {
+        let replaced = CancellationToken::new();
+        let told = replaced.clone();
+        // The new primary may be an old one that came back, and does not know of the life since.
+        let first_life = last_life.map_or(1, |life| life.saturating_add(1));
+        let fence = Fence { first_life, replaced: Arc::new(move || told.cancel()) };
+        match storage::open(&config.persistence.location, config.host.is_none(), Some(fence), spawn).await {
+            Ok(store) => break (store, replaced),
+            // The database's name may lead here and there for a while, and nobody would start the process again.
+            Err(cause) if last_life.is_some() => warn!(%cause, "the new primary cannot be opened yet"),
+            Err(cause) => return Err(cause),
+        }
+        sleep(RETRY).await;
+    };
+    let life = store.life().await?.number();
+    let watch = async move {
+        replaced.cancelled().await;
+        error!("another server has become the database's primary, and may lack the last commits; starting anew");
+        let cause = start_anew(Command::new(program()).args(env::args_os().skip(1)).env(variable, life.to_string()));
+        error!(%cause, "the process cannot start anew, and ends");
+        std::process::exit(1);
+    };
+    spawn(Box::pin(watch.instrument(Span::current())));
+    Ok(store)
+}
+
+/// This program, even if a package has replaced its file.
+fn program() -> PathBuf {
+    env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
+}
+
+/// Returns only if it fails.
+#[cfg(unix)]
+fn start_anew(command: &mut Command) -> std::io::Error {
+    std::os::unix::process::CommandExt::exec(command)
+}
+
+#[cfg(not(unix))]
+fn start_anew(_: &mut Command) -> std::io::Error {
+    std::io::ErrorKind::Unsupported.into()
+}
+
+/// With the id of a cluster, the variable in which a process tells its successor the life that the store had.
+const LAST_LIFE: &str = "MERIDIAN_LAST_LIFE_";
+
+const RETRY: Duration = Duration::from_secs(1);

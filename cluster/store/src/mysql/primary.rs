@@ -1,0 +1,42 @@
+//! Which server a connection leads to.
+
+use sqlx::{Executor as _, MySqlConnection};
+
+use super::digest;
+use crate::{
+    server::primary::{Found, Mark},
+    table::{Columns as _, counter::Counter},
+};
+
+/// Ask the server.
+pub(crate) async fn find(connection: &mut MySqlConnection) -> Result<Found, sqlx::Error> {
+    if is_standby(connection).await? {
+        return Ok(Found { is_standby: true, marks: Vec::new() });
+    }
+    let mut marks = Vec::new();
+    let all = [(Counter::Sign, SEQUENCE, false), (Counter::Place, TABLE, true), (Counter::Server, SERVER, false)];
+    for (counter, text, is_fallback) in all {
+        let row = connection.fetch_optional(text).await?;
+        let text = row.as_ref().map(|row| row.blob(0)).transpose()?.flatten();
+        marks.push(Mark { counter, value: Some(text.map_or(0, digest::number)), is_fallback });
+    }
+    Ok(Found { is_standby: false, marks })
+}
+
+/// A primary becomes a standby without closing its connections, so this is asked again and again.
+pub(crate) async fn is_standby(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
+    Ok(sqlx::query(READ_ONLY).fetch_one(connection).await?.integer(0)? != Some(0))
+}
+
+const READ_ONLY: &str = "SELECT CAST(CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only AS SIGNED)";
+
+/// The files of a restored database are younger, by whatever means it was restored.
+const SEQUENCE: &str = "SELECT CAST(CONCAT(create_time) AS BINARY) FROM information_schema.tables \
+    WHERE table_schema = DATABASE() AND table_name = 'meridian_sign'";
+
+/// Those of a table are also younger after it was optimized. MySQL has no sequences.
+const TABLE: &str = "SELECT CAST(CONCAT(create_time) AS BINARY) FROM information_schema.tables \
+    WHERE table_schema = DATABASE() AND table_name = 'meridian_schema'";
+
+/// A replica may have made its tables in the same second as its primary, but the two never have the same id.
+const SERVER: &str = "SELECT CAST(CONCAT(@@server_id /*!80000 , @@server_uuid */) AS BINARY)";

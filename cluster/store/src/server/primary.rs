@@ -1,0 +1,159 @@
+//! Whether a connection leads to the primary on which the store was opened.
+//!
+//! A standby has old data, so its connections are refused. A replica that was promoted may lack the last commits, which
+//! peers already have. It counts as a restored backup. So a store that meets another primary refuses everything from then on,
+//! and its process has to start anew.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::table::counter::Counter;
+
+/// What a cluster's own store does about another primary. A store without it, as one of lists, just goes on there.
+#[derive(Clone)]
+pub struct Fence {
+    /// The life of the store is at least this one, even if the database does not know that it was replaced.
+    pub first_life: i64,
+    /// Called once, when a connection leads to another primary.
+    pub replaced: Arc<dyn Fn() + Send + Sync>,
+}
+
+/// What a connection finds at its other end.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Found {
+    pub(crate) is_standby: bool,
+    pub(crate) marks: Vec<Mark>,
+}
+
+/// A number that is different for a copy of the database.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mark {
+    /// Stores it.
+    pub(crate) counter: Counter,
+    /// `None`: the server does not tell. 0: what it is made of is missing.
+    pub(crate) value: Option<i64>,
+    /// It counts only if the mark before it cannot be compared.
+    pub(crate) is_fallback: bool,
+}
+
+/// Whether `marks` are those of another database than the one whose marks `before` gives.
+pub(crate) fn is_copy(marks: &[Mark], before: impl Fn(Counter) -> Option<i64>) -> bool {
+    let mut was_compared = false;
+    marks.iter().any(|mark| {
+        let is_needless = mark.is_fallback && was_compared;
+        let both = before(mark.counter).filter(|before| *before != 0).zip(mark.value);
+        was_compared = both.is_some();
+        !is_needless && both.is_some_and(|(before, now)| before != now)
+    })
+}
+
+/// The primary of an open store. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Primary {
+    state: Arc<Mutex<State>>,
+    fence: Option<Fence>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Those that the first connection found.
+    marks: Option<Vec<Mark>>,
+    is_replaced: bool,
+    /// When the writer last lost its connection.
+    doubted: Option<Instant>,
+}
+
+impl Primary {
+    pub(crate) fn new(fence: Option<Fence>) -> Self {
+        Self { state: Arc::default(), fence }
+    }
+
+    /// Check a new connection.
+    pub(crate) fn admit(&self, found: Found) -> Result<(), &'static str> {
+        if found.is_standby {
+            return Err(STANDBY);
+        }
+        let mut state = self.lock();
+        let first = state.marks.get_or_insert_with(|| found.marks.clone());
+        let Some(fence) = &self.fence else { return Ok(()) };
+        let before = |counter| first.iter().find(|mark| mark.counter == counter)?.value;
+        if is_copy(&found.marks, before) && !std::mem::replace(&mut state.is_replaced, true) {
+            (fence.replaced)();
+        }
+        if state.is_replaced { Err(REPLACED) } else { Ok(()) }
+    }
+
+    /// The writer has lost its connection. Those that were made before may lead to a server that is no primary any more.
+    pub(crate) fn doubt(&self) {
+        self.lock().doubted = Some(Instant::now());
+    }
+
+    /// Whether a connection of this age may still be used.
+    pub(crate) fn trusts(&self, age: Duration) -> bool {
+        let state = self.lock();
+        !state.is_replaced && state.doubted.is_none_or(|doubted| age < doubted.elapsed())
+    }
+
+    /// The marks of the database, once a connection was admitted.
+    pub(crate) fn marks(&self) -> Vec<Mark> {
+        self.lock().marks.clone().unwrap_or_default()
+    }
+
+    /// The lowest life that the store may have.
+    pub(crate) fn first_life(&self) -> i64 {
+        self.fence.as_ref().map_or(1, |fence| fence.first_life)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) const STANDBY: &str = "its server is a standby, or read-only";
+pub(crate) const REPLACED: &str = "another server has become its primary";
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn a_fallback_counts_only_where_the_mark_before_it_says_nothing() {
+        let check = |before: [Option<i64>; 3], now, expected| {
+            let noted = marks(before);
+            let before = |counter| noted.iter().find(|mark| mark.counter == counter)?.value;
+            assert_eq!(is_copy(&marks(now), before), expected, "{noted:?} {now:?}");
+        };
+        let known = [Some(1), Some(2), Some(3)];
+        check(known, known, false);
+        check(known, [Some(1), Some(9), Some(3)], false);
+        check(known, [None, Some(2), Some(3)], false);
+        check([None, Some(0), None], known, false);
+        check(known, [Some(0), Some(2), Some(3)], true);
+        check(known, [None, Some(9), Some(3)], true);
+        check([Some(0), Some(2), Some(3)], [Some(1), Some(9), Some(3)], true);
+        check(known, [Some(1), Some(2), Some(9)], true);
+    }
+
+    #[test]
+    fn after_another_primary_not_even_the_first_is_admitted() {
+        let calls = Arc::new(AtomicU32::new(0));
+        let counted = calls.clone();
+        let replaced = Arc::new(move || _ = counted.fetch_add(1, Ordering::Relaxed));
+        let primary = Primary::new(Some(Fence { first_life: 1, replaced }));
+        let admit = |value, is_standby| primary.admit(Found { is_standby, marks: marks([Some(value), None, None]) });
+        assert_eq!([admit(2, true), admit(1, false), admit(1, false)], [Err(STANDBY), Ok(()), Ok(())]);
+        assert_eq!([admit(2, false), admit(2, false), admit(1, false)], [Err(REPLACED); 3]);
+        assert_eq!((calls.load(Ordering::Relaxed), primary.trusts(Duration::ZERO)), (1, false));
+    }
+
+    fn marks([sign, place, server]: [Option<i64>; 3]) -> Vec<Mark> {
+        let mark = |counter, value, is_fallback| Mark { counter, value, is_fallback };
+        vec![mark(Counter::Sign, sign, false), mark(Counter::Place, place, true), mark(Counter::Server, server, false)]
+    }
+}
