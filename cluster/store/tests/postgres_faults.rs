@@ -434,3 +434,20 @@ async fn two_operators_prepare_one_database() {
     assert_eq!((one, other), (Ok(schema::VERSION), Ok(schema::VERSION)));
     assert_eq!(schema::update(&options).await, Ok(schema::VERSION));
 }
+
+/// Hosted servers have views of extensions in the schema, and withhold functions.
+#[tokio::test]
+async fn a_hosted_database_is_prepared_and_opened() {
+    let server = scratch_postgres::shared();
+    let name = server.create();
+    server.query(&name, "CREATE EXTENSION pg_stat_statements");
+    let options = Options::from_url(&server.url(&name)).expect("a URL");
+    schema::setup(&options).await.expect("prepared");
+    store::Store::close(&open(&options).await).await;
+
+    server.query(&name, "CREATE ROLE hosted LOGIN; GRANT pg_read_all_data, pg_write_all_data TO hosted");
+    server.query(&name, "REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn FROM PUBLIC");
+    let hosted = Options::from_url(&server.url(&name).replace("meridian@", "hosted@")).expect("a URL");
+    let life = store::Store::life(&open(&hosted).await).await;
+    assert_eq!(life, Ok(replicator_types::ids::Life::FIRST));
+}

@@ -195,7 +195,9 @@ pub(crate) async fn look(connection: &mut PgConnection, options: &Options) -> Re
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be read: {}", text(&error)));
     let look = "SELECT CAST(to_regclass('meridian_schema') IS NOT NULL AS INT)::BIGINT, \
                 (SELECT count(*) FROM pg_catalog.pg_class AS c WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S') \
-                 AND c.relnamespace = to_regnamespace(current_schema()::text))";
+                 AND c.relnamespace = to_regnamespace(current_schema()::text) \
+                 AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d \
+                 WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'))";
     let row = sqlx::query(look).fetch_one(&mut *connection).await.map_err(failed)?;
     let (ours, tables) = (row.integer(0).map_err(failed)?, row.integer(1).map_err(failed)?);
     if ours != Some(1) {
