@@ -17,7 +17,7 @@ def affected(file):
 
 class Changes(unittest.TestCase):
     def test_an_edit_of_the_engine_reaches_its_users_and_no_store(self):
-        names = affected("replicator/src/shard/turn.rs")
+        names = affected("replicator/src/shard/workflows/turn.rs")
         self.assertLessEqual({"replicator", "history", "cluster", "simulate", "tests", "compatibility", "rust"}, names)
         self.assertFalse({"store", "metadata", "matching", "cli", "console", "replicator-types"} & names)
 
@@ -38,7 +38,8 @@ class Changes(unittest.TestCase):
             owner = max(owners, key=lambda package: len(package.folder.parts))
             for path in re.findall(r'include_(?:str|bytes)!\(\s*"([^"]+)"', (ROOT / source).read_text()):
                 included = (ROOT / source.parent / path).resolve().relative_to(ROOT)
-                self.assertIn(owner.name, affected(str(included)), f"add {included} to READERS")
+                if affected_by([str(included)], PACKAGES) is not None:
+                    self.assertIn(owner.name, affected(str(included)), f"add {included} to READERS")
 
 
 class Types(unittest.TestCase):

@@ -1,7 +1,11 @@
 //! PostgreSQL as an operator meets it: prepared by a command, refused when it is not, and never with its password.
 
 use serde_json::json;
-use tests::{cli::meridian, provision};
+use tests::{
+    certificates::Environment,
+    cli::{meridian, meridian_with},
+    provision,
+};
 
 #[test]
 fn a_database_is_prepared_by_command() {
@@ -65,4 +69,18 @@ fn a_server_refuses_a_database_that_is_not_prepared() {
     let said = format!("{}{}", refused.out, refused.err);
     assert!(said.contains("has no tables yet: run meridian schema setup --store URL"), "{said}");
     assert!(!said.contains("hunter2"), "{said}");
+}
+
+#[test]
+fn a_file_of_authorities_replaces_those_of_the_system() {
+    let server = scratch_postgres::TlsServer::start();
+    let system = Environment::default().and("SSL_CERT_FILE", &server.authority.display().to_string());
+    let url = format!("postgres://meridian@{}:{}/postgres?sslmode=", scratch_postgres::NAME, server.port);
+    let look = |rest: &str| meridian_with(&system, &["schema", "version", "--store", &format!("{url}{rest}")]);
+    let _ = look("verify-full").ok();
+    let _ = look(&format!("require&sslrootcert={}", server.authority.display())).ok();
+    for mode in ["require", "verify-ca", "verify-full"] {
+        let refusal = look(&format!("{mode}&sslrootcert={}", server.stranger.display())).refused();
+        assert!(refusal.contains("invalid peer certificate"), "{mode}: {refusal}");
+    }
 }

@@ -330,3 +330,11 @@ fn text(file: &Path) -> String {
 fn none(findings: &[String]) {
     assert!(findings.is_empty(), "\n{}\n", findings.join("\n"));
 }
+
+/// Cargo only warns when it passes a patch over. sqlx would then trust every public authority beside a `caFile`.
+#[test]
+fn the_list_of_authorities_that_sqlx_bundles_is_the_empty_one() {
+    let lock = include_str!("../../../Cargo.lock");
+    let entries: Vec<_> = lock.split("[[").filter(|entry| entry.contains("name = \"webpki-roots\"")).collect();
+    assert!(matches!(entries[..], [only] if !only.contains("source = ")), "{entries:?}");
+}

@@ -9,7 +9,7 @@ use sqlx::{
 
 use crate::{
     Failed,
-    server::{self, Address},
+    server::{self, Address, authorities},
 };
 
 /// A database of a MariaDB or MySQL server, and how it is used.
@@ -31,7 +31,17 @@ impl Options {
         if connect.get_database().is_none_or(str::is_empty) {
             return Err(Failed("the URL of the store names no database".into()));
         }
-        Ok(Self::new(connect))
+        let has_file = authorities::parameter(url, &["sslca", "ssl-ca"]).is_some();
+        Ok(Self::new(match connect.get_ssl_mode() {
+            MySqlSslMode::VerifyCa | MySqlSslMode::VerifyIdentity if !has_file => {
+                connect.ssl_ca_from_pem(authorities::of_system())
+            }
+            // Whoever names an authority wants it checked.
+            MySqlSslMode::Preferred | MySqlSslMode::Required if has_file && connect.get_socket().is_none() => {
+                connect.ssl_mode(MySqlSslMode::VerifyCa)
+            }
+            _ => connect,
+        }))
     }
 
     /// A database by the parts of its address.
@@ -52,9 +62,10 @@ impl Options {
             (true, false) => MySqlSslMode::VerifyCa,
             (true, true) => MySqlSslMode::VerifyIdentity,
         });
-        if let Some(file) = &tls.authorities {
-            connect = connect.ssl_ca(file);
-        }
+        connect = match &tls.authorities {
+            Some(file) => connect.ssl_ca(file),
+            None => connect.ssl_ca_from_pem(authorities::of_system()),
+        };
         if let Some((certificate, key)) = &tls.client {
             connect = connect.ssl_client_cert(certificate).ssl_client_key(key);
         }

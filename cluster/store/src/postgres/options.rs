@@ -6,7 +6,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use crate::{
     Failed,
-    server::{self, Address},
+    server::{self, Address, authorities},
 };
 
 /// A database of a PostgreSQL server, and how it is used.
@@ -29,7 +29,18 @@ impl Options {
         if connect.get_database().is_none_or(str::is_empty) {
             return Err(Failed("the URL of the store names no database".into()));
         }
-        Ok(Self::new(connect))
+        let file = authorities::parameter(url, &["sslrootcert", "ssl-root-cert", "ssl-ca"]).map(str::to_owned);
+        let has_file = file.or_else(|| std::env::var("PGSSLROOTCERT").ok()).is_some_and(|file| file != "system");
+        Ok(Self::new(match connect.get_ssl_mode() {
+            PgSslMode::VerifyCa | PgSslMode::VerifyFull if !has_file => {
+                connect.ssl_root_cert_from_pem(authorities::of_system())
+            }
+            // Whoever names an authority wants it checked.
+            PgSslMode::Allow | PgSslMode::Prefer | PgSslMode::Require if has_file && connect.get_socket().is_none() => {
+                connect.ssl_mode(PgSslMode::VerifyCa)
+            }
+            _ => connect,
+        }))
     }
 
     /// A database by the parts of its address.
@@ -52,9 +63,10 @@ impl Options {
             (true, false) => PgSslMode::VerifyCa,
             (true, true) => PgSslMode::VerifyFull,
         });
-        if let Some(file) = &tls.authorities {
-            connect = connect.ssl_root_cert(file);
-        }
+        connect = match &tls.authorities {
+            Some(file) => connect.ssl_root_cert(file),
+            None => connect.ssl_root_cert_from_pem(authorities::of_system()),
+        };
         if let Some((certificate, key)) = &tls.client {
             connect = connect.ssl_client_cert(certificate).ssl_client_key(key);
         }

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 mod address;
+pub(crate) mod authorities;
 mod options;
 pub(crate) mod primary;
 mod read;
