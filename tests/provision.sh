@@ -83,7 +83,8 @@ once python python_sdk "$python" "$compatibility"
 once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"
 once workflows typescript_workflows "$typescript"/*.js "$typescript/package-lock.json"
 once go go_sdk sdk/go/*
-for server in cassandra opensearch s3; do
+# Without micromamba, the tests of MySQL are counted as skipped.
+for server in cassandra opensearch s3 $(has micromamba && echo mysql); do
     mkdir -p "$provision/$server"
     flock "$provision/$server" "servers/$server" provision "$provision/$server"
 done

@@ -43,6 +43,15 @@ impl Datastore {
         Self { url: server.url(&name), name, yaml }.prepared()
     }
 
+    /// In MySQL, with a password and without TLS.
+    #[must_use]
+    pub fn mysql(server: &scratch_servers::Server) -> Self {
+        let (name, address) = (scratch_servers::mysql::create(server), server.address());
+        let login = "user: meridian, password: secret";
+        let yaml = format!("sql: {{pluginName: mysql8, databaseName: {name}, connectAddr: '{address}', {login}}}");
+        Self { url: scratch_servers::mysql::url(server, &name), name, yaml }.prepared()
+    }
+
     /// In the Cassandra at `host:port`, with more keys.
     #[must_use]
     pub fn cassandra(address: &str, more: &str) -> Self {

@@ -1,4 +1,4 @@
-//! The contract, held by MariaDB.
+//! The contract, held by MariaDB and by MySQL.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime of its own")]
 
@@ -39,6 +39,22 @@ impl Fixture for Scratch {
 }
 
 store::suite!(Scratch::new());
+
+mod on_mysql {
+    use std::sync::OnceLock;
+
+    use scratch_servers::{Server, mysql};
+
+    use super::{Options, Scratch};
+
+    fn scratch() -> Scratch {
+        static SERVER: OnceLock<Server> = OnceLock::new();
+        let server = SERVER.get_or_init(|| mysql::start("8.4"));
+        Scratch(Options::from_url(&mysql::url(server, &mysql::create(server))).expect("a URL"))
+    }
+
+    store::suite!(scratch());
+}
 
 /// Earlier releases had no table for search attributes.
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Cassandra, OpenSearch and S3 for tests. The scripts beside this package fetch and run them. A server ends with the
+//! Cassandra, MySQL, OpenSearch and S3 for tests. The scripts beside this package fetch and run them. A server ends with the
 //! process that started it. A test that cannot run has failed, so everything here panics.
 
 use std::{
@@ -14,6 +14,7 @@ use std::{
 use scratch_postgres::kept::{self, Kept};
 
 pub mod cql;
+pub mod mysql;
 
 /// A server on this machine.
 #[derive(Debug)]

@@ -23,7 +23,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("tls", &["config"]),
     ("watch", &[]),
     ("matching", &["proto", "replicator-types"]),
-    ("store", &["proto", "replicator-types", "scratch-mariadb", "scratch-ports", "scratch-postgres"]),
+    (
+        "store",
+        &["proto", "replicator-types", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers"],
+    ),
     ("web", &["config", "tls"]),
     (
         "visibility",

@@ -10,6 +10,7 @@ mod archival;
 mod cassandra;
 mod copies;
 mod lists;
+mod mysql;
 
 static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("cassandra"));
 
