@@ -26,6 +26,9 @@ pub(super) const ITEM: Kind = 2;
 /// The branches that trees have: where each begins, and whether it belongs to a run.
 pub(super) const BRANCH: Kind = 3;
 
+/// Values of items that were too large for the batch of their transaction, at `staging::key`.
+pub(super) const STAGED: Kind = 4;
+
 /// The key of a kind that has one record.
 pub(super) const ONLY: [u8; 1] = [0];
 
@@ -74,6 +77,13 @@ pub(super) fn read_run(key: &[u8]) -> Result<(WorkflowKey, Option<RunId>), Unava
 /// An item of the run with this key.
 pub(super) fn item(run: &[u8], item: &ItemKey) -> Key {
     [run, &[u8::try_from(table::item::number(item.kind)).expect("there are few")], &item.key].concat()
+}
+
+/// How many bytes at the beginning of the key of an item name its run.
+pub(super) fn run_length(item: &[u8]) -> usize {
+    let namespace = size_of::<NamespaceId>();
+    let id = item[namespace..].windows(END.len()).position(|pair| pair == END).expect("it was made by `item`");
+    namespace + id + END.len() + size_of::<RunId>()
 }
 
 /// What follows the run in the key of an item.

@@ -31,6 +31,7 @@ mod gaps;
 mod plan;
 mod read;
 mod shared;
+mod staging;
 mod sweep;
 mod writer;
 

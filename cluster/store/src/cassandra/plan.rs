@@ -13,7 +13,7 @@ use replicator_types::{
 
 use super::{
     Tables,
-    keys::{self, BRANCH, ITEM, Key, Kind, ONLY, RUN, STATE},
+    keys::{self, BRANCH, ITEM, Key, Kind, ONLY, RUN, STAGED, STATE},
     records::{Changes, Record},
     session::each,
 };
@@ -216,7 +216,7 @@ impl<'t> Plan<'t> {
                 }
                 RunChange::Delete { .. } if write.expected.is_none() => {}
                 RunChange::Delete { branches } => {
-                    self.changes.cleared.push((ITEM, keys::below(&run)));
+                    self.changes.cleared.extend([ITEM, STAGED].map(|kind| (kind, keys::below(&run))));
                     self.set(known, RUN, run, None);
                     if known.pointer(workflow) == Some(write.run.run) {
                         self.set(known, RUN, keys::workflow(workflow), None);

@@ -11,8 +11,9 @@ use replicator_types::{
 
 use super::{
     Tables,
-    keys::{self, ITEM, Key, RUN},
+    keys::{self, ITEM, Key, RUN, STAGED},
     session::each,
+    staging,
 };
 use crate::{
     ScannedRun, Unavailable,
@@ -74,8 +75,15 @@ impl Tables {
         let key = keys::run(&run.workflow, run.run);
         let mut records = self.records.stretch(part, &[RUN, ITEM], keys::below(&key), usize::MAX).await?.into_iter();
         let Some((RUN, _, record)) = records.next() else { return Ok(None) };
-        let items = records.map(|(_, item, record)| Ok((keys::read_item(&item[key.len()..])?, record.value)));
-        let items = items.collect::<Result<_, Unavailable>>()?;
+        let mut items = Vec::new();
+        for (_, item, mut record) in records {
+            let item = &item[key.len()..];
+            if record.version != 0 {
+                let staged = self.records.one(part, STAGED, &staging::key(&key, item, record.version)).await?;
+                record = staged.ok_or_else(|| Unavailable("a run was changed while it was read".into()))?;
+            }
+            items.push((keys::read_item(item)?, record.value));
+        }
         Ok(Some(StoredRun { run, record: RecordVersion(record.version), state: record.value, items }))
     }
 

@@ -236,7 +236,9 @@ fn record(version: i64, value: Vec<u8>) -> Record {
 /// What is certain about a batch that failed. Even "not enough replicas" may come after they have accepted it.
 fn certainty(error: &ExecutionError) -> TroubleKind {
     match error {
-        ExecutionError::BadQuery(_) => TroubleKind::Rows,
+        // A batch that is too large is invalid.
+        ExecutionError::BadQuery(_)
+        | ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Invalid, _)) => TroubleKind::Rows,
         ExecutionError::ConnectionPoolError(_)
         | ExecutionError::EmptyPlan
         | ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Unauthorized, _)) => {

@@ -17,6 +17,7 @@ use super::{
     plan::{self, Cut, Known, Plan},
     records::{Changes, Head},
     session::each,
+    staging,
 };
 use crate::{
     Unavailable,
@@ -102,7 +103,7 @@ impl Writer {
         let all: Vec<&Transaction> = members.iter().filter_map(Member::transaction).collect();
         let lost = || Ok(all.iter().map(|_| Outcome::Commit(CommitOutcome::ShardOwnershipLost)).collect());
         // Stamps have no room for more writes under one range. The shard takes another one.
-        let Some(head) = self.head.filter(|_| self.serial < i32::MAX.into()) else { return lost() };
+        let Some(mut head) = self.head.filter(|_| self.serial < i32::MAX.into()) else { return lost() };
         self.known.look_up(&self.tables, &self.part, &all).await.map_err(unwritten)?;
         let mut trees = plan::trees(&self.tables, self.shard, &all).await.map_err(unwritten)?;
         let mut plan = Plan::default();
@@ -114,6 +115,15 @@ impl Writer {
             }));
         }
 
+        // No serial is used twice, so this names what is staged now.
+        for staged in staging::stage(&mut plan.changes, Head { serial: self.serial + 1, ..head }.stamp()) {
+            let next = self.next(head);
+            match self.write(head, next, &staged).await {
+                Ok(true) => head = next,
+                Ok(false) => return lost(),
+                Err(trouble) => return Err(Trouble { kind: TroubleKind::World, ..trouble }),
+            }
+        }
         let next = self.next(head);
         self.cut(&plan.leftovers, next.stamp() - 1).await.map_err(unwritten)?;
         let nodes = plan
@@ -229,7 +239,7 @@ fn weight(transaction: &Transaction) -> usize {
     runs.chain(tasks).sum::<usize>() + transaction.completed.len() * ROW_BYTES
 }
 
-/// By default Cassandra takes 16 MiB. A single transaction may be larger than this.
+/// By default Cassandra takes 16 MiB. A single transaction may be larger than this; see [`staging`].
 const BATCH_BYTES: usize = 2 << 20;
 const ROW_BYTES: usize = 200;
 

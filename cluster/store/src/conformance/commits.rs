@@ -292,3 +292,24 @@ pub async fn members_of_a_group_see_those_before(fixture: &dyn Fixture) {
     let current = owner.current(&workflow("w")).await.expect("one won");
     assert_eq!(runs.iter().position(|run| *run == current.run), winner);
 }
+
+/// A workflow task may cancel many activities, and each has its input in its item.
+pub async fn a_transaction_may_change_many_large_items(fixture: &dyn Fixture) {
+    let owner = Owner::of(fixture).await;
+    let run = run("w", 1);
+    let items = |count: u8, filling: u8| -> Vec<_> {
+        let key = |number| replicator_types::io::ItemKey { kind: ItemKind::Activity, key: vec![number].into() };
+        (0..count).map(|number| (key(number), Bytes::from(vec![number ^ filling; 1_000_000]))).collect()
+    };
+    for (record, count) in [(1, 20), (2, 20), (3, 1)] {
+        let upserts = items(count, u8::try_from(record).expect("small"));
+        let change =
+            RunChange::Put { record: RecordVersion(record), state: Bytes::new(), upserts, deletes: Vec::new() };
+        let write = RunWrite { run: run.clone(), expected: (1 < record).then_some(RecordVersion(record - 1)), change };
+        owner.commits(Transaction { runs: vec![write], ..nothing() }).await;
+    }
+    let (mut stored, mut expected) = (owner.run(&run).await.expect("stored").items, items(20, 2));
+    stored.sort();
+    expected[0] = items(1, 3).remove(0);
+    assert!(stored == expected, "{} items, or other values", stored.len());
+}

@@ -55,6 +55,7 @@ macro_rules! suite {
             tasks_come_in_order_and_go_when_done,
             a_row_that_is_there_is_replaced,
             items_change_one_by_one,
+            a_transaction_may_change_many_large_items,
             a_pointer_goes_with_its_run,
             a_workflow_without_runs_says_so,
             runs_of_a_namespace_come_in_order,
