@@ -86,10 +86,9 @@ struct Tables {
 impl Tables {
     async fn open(options: &Options) -> Result<Self, Failed> {
         let failed = |cause: Unavailable| Failed(format!("{options} cannot be opened: {cause}"));
-        let session = Arc::new(session::connect(options).await?);
+        let session = Arc::new(session::connect_to_one_datacenter(options).await?);
         let (found, place) = schema::look(&session, options).await?;
         server::schema::known(options, found, schema::VERSION)?;
-        session::check_datacenters(&session, options)?;
         session.use_keyspace(&options.keyspace, true).await.map_err(session::unavailable).map_err(failed)?;
         let records = Records::prepare(session.clone(), options.serial_consistency).await.map_err(failed)?;
         Ok(Self { records, nodes: Nodes::prepare(session).await.map_err(failed)?, place, turns: Mutex::default() })

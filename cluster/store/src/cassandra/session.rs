@@ -40,13 +40,19 @@ pub(super) async fn connect(options: &Options) -> Result<Session, Failed> {
 }
 
 /// Local quorums of two datacenters have no replica in common. Each could let another process have a shard.
-pub(super) fn check_datacenters(session: &Session, options: &Options) -> Result<(), Failed> {
+///
+/// So connect to one alone: the one that is named, or else the only one. Another one may be added later.
+pub(super) async fn connect_to_one_datacenter(options: &Options) -> Result<Session, Failed> {
+    let session = connect(options).await?;
+    if options.datacenter.is_some() {
+        return Ok(session);
+    }
     let cluster = session.get_cluster_state();
-    let all: BTreeSet<_> = cluster.get_nodes_info().iter().filter_map(|node| node.datacenter.as_deref()).collect();
-    if options.datacenter.is_none() && all.len() > 1 {
+    let mut all: BTreeSet<_> = cluster.get_nodes_info().iter().filter_map(|node| node.datacenter.clone()).collect();
+    if all.len() > 1 {
         return Err(Failed(format!("{options} has the datacenters {all:?}: name one in datacenter")));
     }
-    Ok(())
+    connect(&Options { datacenter: all.pop_first(), ..options.clone() }).await
 }
 
 /// Prepare a statement that may be sent to another node if one fails.
