@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from . import cargo, suites
+from . import cargo, libtest, suites
 from .results import Report
 from .steps import ROOT, Finished, Outcome, Step, by_exit_code, output_of
 
@@ -23,7 +23,7 @@ Wanted = Callable[[Step], bool]
 
 
 def run(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    for part in (packaging, upgrades, simulations, fuzzing):
+    for part in (packaging, cassandra, upgrades, simulations, fuzzing):
         part(build, report, is_wanted)
 
 
@@ -37,6 +37,14 @@ def packaging(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
     if steps := list(filter(is_wanted, steps)):
         report.require(Step("provision the tools of packaging", [folder / "provision.sh"]))
     for step in steps:
+        report.run(step)
+
+
+def cassandra(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    (program,) = (one for one in build.tests if (one.package.name, one.target) == ("tests", "deployment"))
+    command: list[str | Path] = [program.path, "--ignored", "stores::cassandra"]
+    step = Step("three nodes of cassandra", command, libtest.read, "tests", ROOT / "tests", suites.under_test(build))
+    if is_wanted(step):
         report.run(step)
 
 

@@ -74,9 +74,15 @@ impl Datastore {
     /// Make its tables.
     #[must_use]
     pub fn prepared(self) -> Self {
+        self.replicated(1)
+    }
+
+    /// The same with so many copies of a new keyspace or index.
+    #[must_use]
+    pub fn replicated(self, copies: u32) -> Self {
         // A server that has just begun to listen may not know its users yet.
         wait::until("the tables", || {
-            let done = cli::meridian(&["schema", "setup", "--replicas=1", "--store", &self.url]);
+            let done = cli::meridian(&["schema", "setup", &format!("--replicas={copies}"), "--store", &self.url]);
             if done.success { Ok(()) } else { Err(done.err) }
         });
         self

@@ -3,7 +3,7 @@
 
 use std::{
     fs::{self, File},
-    net::{TcpListener, TcpStream},
+    net::{Ipv4Addr, TcpListener, TcpStream},
     path::Path,
     process::Command,
     sync::atomic::{AtomicU32, Ordering},
@@ -20,22 +20,34 @@ pub mod mysql;
 #[derive(Debug)]
 pub struct Server {
     kept: Kept,
+    host: Ipv4Addr,
     port: u16,
     /// Keeps other tests off the port while the server is down.
-    _lock: File,
+    lock: File,
 }
 
 impl Server {
     /// Run the script of this name, with variables as `NAME=value`, and wait until it listens.
     #[must_use]
     pub fn start(script: &str, variables: &[&str]) -> Self {
+        let (port, lock) = free_ports(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.provision"));
+        Self::start_at(script, variables, Ipv4Addr::LOCALHOST, port, lock)
+    }
+
+    /// One more node of this Cassandra, at 127.0.0.`number` and the same port.
+    #[must_use]
+    pub fn cassandra_node(&self, number: u8) -> Self {
+        let (host, lock) = (Ipv4Addr::new(127, 0, 0, number), self.lock.try_clone().expect("share the lock"));
+        Self::start_at("cassandra", &[&format!("CASSANDRA_HOST={host}")], host, self.port, lock)
+    }
+
+    fn start_at(script: &str, variables: &[&str], host: Ipv4Addr, port: u16, lock: File) -> Self {
         let scripts = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let (port, _lock) = free_ports(&scripts.join("../.provision"));
         let number = port.to_string();
         let settings = [&[number.as_str()], variables].concat();
         let kept =
             Kept::start(include_str!("keeper.sh"), kept::folder(script, None), &scripts.join(script), None, &settings);
-        let server = Self { kept, port, _lock };
+        let server = Self { kept, host, port, lock };
         server.until_it_listens();
         server
     }
@@ -43,7 +55,7 @@ impl Server {
     /// As `host:port`.
     #[must_use]
     pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+        format!("{}:{}", self.host, self.port)
     }
 
     /// The id of its process.

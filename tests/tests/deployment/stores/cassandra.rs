@@ -35,6 +35,29 @@ async fn eight_processes_and_their_servers_are_killed_in_turn_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts three nodes; tests/run --all runs it"]
+async fn one_of_three_nodes_is_killed_under_load() {
+    let first = scratch_servers::Server::start("cassandra", &[]);
+    let others = [2, 3].map(|number| first.cassandra_node(number));
+    let hosts = [&first, &others[0], &others[1]].map(scratch_servers::Server::address).join(",");
+    let (url, yaml) =
+        (format!("cassandra://{hosts}/three"), format!("cassandra: {{hosts: '{hosts}', keyspace: three}}"));
+    let keyspace = Datastore { name: "three".into(), url, yaml }.replicated(3);
+    let a = pair::on_stores("three-nodes", "a", &[&keyspace, &Datastore::sqlite()], "");
+    register(a.address(0)).await;
+    let load = Load::on(a.addresses());
+    load.more(30).await;
+    first.kill();
+    load.more(60).await;
+    first.restart(&[]);
+    load.more(30).await;
+    // What the first one missed is now on one other node alone.
+    others[0].kill();
+    load.more(30).await;
+    load.end().await.check(&client(&a).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn clusters_on_cassandra_and_postgres_hand_over_to_and_fro() {
     let _shared = SERVERS.read().await;
     let tls = format!(
