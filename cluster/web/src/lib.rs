@@ -6,7 +6,7 @@ use std::{error::Error, time::Duration};
 use bytes::Bytes;
 use config::TlsClient;
 use http::{Request, Response};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
     client::legacy::{self, connect::HttpConnector},
@@ -45,10 +45,19 @@ impl Client {
     ///
     /// Why there is no response. The server may have acted on the request.
     pub async fn send(&self, request: Request<Bytes>, patience: Duration) -> Result<Response<Bytes>, String> {
+        let has_body = request.method() != http::Method::HEAD;
         let answer = async {
             let (head, body) =
                 self.0.request(request.map(Full::new)).await.map_err(|error| cause(&error))?.into_parts();
-            let body = Limited::new(body, LARGEST).collect().await.map_err(|error| cause(&*error))?;
+            let announced =
+                head.headers.get(http::header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+            // The answer to HEAD has the length of an object, and no body.
+            if announced.is_some_and(|announced: usize| LARGEST < announced) && has_body {
+                return Err(TOO_LARGE.to_owned());
+            }
+            let body = Limited::new(body, LARGEST).collect().await;
+            let body =
+                body.map_err(|error| if error.is::<LengthLimitError>() { TOO_LARGE.into() } else { cause(&*error) })?;
             Ok(Response::from_parts(head, body.to_bytes()))
         };
         let late = |_| Err(format!("no answer within {} s", patience.as_secs()));
@@ -60,6 +69,9 @@ impl Client {
 fn cause(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
+
+/// Why there is no response, if it was too long to be read.
+pub const TOO_LARGE: &str = "the answer has more than 128 MiB";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

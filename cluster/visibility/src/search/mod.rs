@@ -103,8 +103,16 @@ impl SearchIndex {
     /// Send actions. Those that the server refuses are sent again, for as long as it takes some.
     async fn bulk(&self, mut actions: Vec<String>) -> Result<(), Unavailable> {
         const PATH: &str = "/_bulk?require_alias=true&filter_path=error,items.*.status,items.*.error";
+        let (mut waiting, mut most) = (Vec::new(), usize::MAX);
         while !actions.is_empty() {
-            let answer = self.accepted(self.ask(Method::POST, PATH, actions.concat()).await?)?;
+            waiting.splice(..0, actions.split_off(most.min(actions.len())));
+            let answer = self.ask(Method::POST, PATH, actions.concat()).await?;
+            // A proxy may take less than the server.
+            if answer.0 == StatusCode::PAYLOAD_TOO_LARGE && 1 < actions.len() {
+                most = actions.len() / 2;
+                continue;
+            }
+            let answer = self.accepted(answer)?;
             let sent = actions.len();
             let items = answer["items"].as_array().filter(|items| items.len() == sent);
             let items = items.ok_or_else(|| self.trouble("it answers a part of a bulk"))?;
@@ -117,6 +125,7 @@ impl SearchIndex {
             if actions.len() == sent {
                 return Err(self.trouble(reason(outcome(0))));
             }
+            actions.append(&mut waiting);
         }
         Ok(())
     }
@@ -148,7 +157,7 @@ impl SearchIndex {
         self.check().await.map_err(VisibilityError::Unavailable)?;
         let answer = self.ask(Method::POST, "/_search?allow_partial_search_results=false", body.to_string()).await;
         match answer.map_err(VisibilityError::Unavailable)? {
-            (StatusCode::BAD_REQUEST, why) => {
+            (StatusCode::BAD_REQUEST, why) if why["error"]["type"] != "index_closed_exception" => {
                 Err(VisibilityError::InvalidArgument(format!("invalid query: {}", reason(&why))))
             }
             answer => self.accepted(answer).map_err(VisibilityError::Unavailable),
@@ -205,8 +214,16 @@ impl Index for SearchIndex {
         Box::pin(async move {
             let after =
                 query.check_for_list().and(token::decode(token, query)).map_err(VisibilityError::InvalidArgument)?;
-            let size = page_size(size);
-            let answer = self.search(query::list(namespace, query, size, after)).await?;
+            let mut size = page_size(size);
+            // A page of runs with large memos ends early.
+            let answer = loop {
+                match self.search(query::list(namespace, query, size, after.clone())).await {
+                    Err(VisibilityError::Unavailable(why)) if why.0.ends_with(web::TOO_LARGE) && 1 < size => {
+                        size = size.div_ceil(4);
+                    }
+                    answer => break answer?,
+                }
+            };
             let hits = self.understood(answer["hits"]["hits"].as_array())?;
             let records =
                 self.understood(hits.iter().map(|hit| document::read(namespace, &hit["_source"])).collect())?;

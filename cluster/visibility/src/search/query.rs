@@ -82,7 +82,11 @@ fn those(condition: &Condition, truth: bool) -> Json {
             (attribute, json!({"terms": {place(attribute): values}}), truth)
         }
         Condition::StartsWith(attribute, prefix) => {
-            (attribute, json!({"prefix": {place(attribute): value(attribute, &Value::Text(prefix.clone()))}}), truth)
+            let prefix = value(attribute, &Value::Text(prefix.clone()));
+            match is_long(&prefix) {
+                true => (attribute, scripted(attribute, json!({"prefix": prefix})), truth),
+                false => (attribute, json!({"prefix": {place(attribute): prefix}}), truth),
+            }
         }
     };
     match truth {
@@ -105,6 +109,9 @@ fn has(attribute: &Attribute) -> Json {
 
 fn range(attribute: &Attribute, ends: &[(&str, &Value)]) -> Json {
     let mut bounds: Json = ends.iter().map(|(how, end)| (*how, value(attribute, end))).collect();
+    if bounds.as_object().is_some_and(|bounds| bounds.values().any(is_long)) {
+        return scripted(attribute, bounds);
+    }
     // An open end stops where the terms of the attribute do. `>` is the sign after `=`.
     match (attribute, ends) {
         (Attribute::Field(field), [("lt" | "lte", _)]) => bounds["gte"] = (name(field) + "=").into(),
@@ -113,6 +120,41 @@ fn range(attribute: &Attribute, ends: &[(&str, &Value)]) -> Json {
     }
     json!({"range": {place(attribute): bounds}})
 }
+
+/// Lucene makes an automaton of a prefix or a range, and refuses one for more than about 1,000 bytes.
+fn is_long(bound: &Json) -> bool {
+    bound.as_str().is_some_and(|text| 900 < text.len())
+}
+
+/// A prefix or a range, checked run by run.
+fn scripted(attribute: &Attribute, bounds: Json) -> Json {
+    let script =
+        |field: &str| json!({"script": {"script": {"source": WITHIN, "params": {"field": field, "bounds": bounds}}}});
+    match attribute {
+        Attribute::Column(column) => script(column.name()),
+        Attribute::Field(field) => {
+            let own = all([json!({"term": {"Sorted.Name": name(field)}}), script("Sorted.Term")]);
+            json!({"nested": {"path": "Sorted", "query": own}})
+        }
+    }
+}
+
+/// Painless. It compares code points, whose order is that of UTF-8.
+const WITHIN: &str = "
+    if (doc[params.field].size() == 0) { return false; }
+    String text = doc[params.field].value;
+    for (entry in params.bounds.entrySet()) {
+        String how = entry.getKey(), bound = entry.getValue();
+        int order = 0, at = 0;
+        for (; order == 0 && at < text.length() && at < bound.length(); at++) {
+            order = text.codePointAt(at) - bound.codePointAt(at);
+        }
+        if (order == 0) { order = text.length() - bound.length(); }
+        boolean holds = how == 'prefix' ? text.startsWith(bound)
+            : order == 0 ? how.endsWith('e') : how.startsWith(order < 0 ? 'l' : 'g');
+        if (!holds) { return false; }
+    }
+    return true;";
 
 fn all(parts: impl IntoIterator<Item = Json>) -> Json {
     json!({"bool": {"filter": Json::from_iter(parts)}})

@@ -25,6 +25,7 @@ use store::{
 use visibility::{Entry, Index, Parts, Queued, SqlIndex, search::SearchIndex};
 
 mod cassandra;
+mod limits;
 mod queue;
 
 static OPENSEARCH: LazyLock<Server> = LazyLock::new(|| Server::start("opensearch", &[]));
