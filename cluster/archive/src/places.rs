@@ -64,8 +64,14 @@ impl Places {
                 let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_region(&s3.region);
                 let builder = match s3.endpoint.as_str() {
                     "" => builder.with_virtual_hosted_style_request(!s3.is_path_style),
-                    endpoint => builder.with_endpoint(endpoint).with_allow_http(true),
+                    endpoint => match virtual_host(endpoint, bucket).filter(|_| !s3.is_path_style) {
+                        Some(host) => builder.with_endpoint(host).with_virtual_hosted_style_request(true),
+                        None => builder.with_endpoint(endpoint),
+                    }
+                    .with_allow_http(true),
                 };
+                // A bucket with Object Lock takes no object without a checksum.
+                let builder = builder.with_checksum_algorithm(object_store::aws::Checksum::SHA256);
                 let builder = builder.with_disable_bulk_delete(true).with_retry(retry);
                 Arc::new(builder.with_http_connector(web()?).build().map_err(trouble)?)
             }
@@ -79,6 +85,13 @@ impl Places {
             _ => return Err(trouble(format!("the configuration has no provider for {scheme}://{bucket}"))),
         })
     }
+}
+
+/// An endpoint with the bucket in its name; `None`: it is an IP address.
+fn virtual_host(endpoint: &str, bucket: &str) -> Option<String> {
+    let (scheme, rest) = endpoint.split_once("://")?;
+    let is_address = rest.starts_with('[') || rest.split([':', '/']).next()?.parse::<std::net::Ipv4Addr>().is_ok();
+    (!is_address).then(|| format!("{scheme}://{bucket}.{rest}"))
 }
 
 impl Place {
@@ -134,3 +147,14 @@ impl HttpService for Web {
 
 /// Enough for the largest history.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_goes_before_a_name_and_not_before_an_address() {
+        assert_eq!(virtual_host("https://s3.example:9000", "runs").unwrap(), "https://runs.s3.example:9000");
+        assert_eq!([virtual_host("http://10.0.0.1:9000", "runs"), virtual_host("http://[::1]", "runs")], [None, None]);
+    }
+}

@@ -110,7 +110,12 @@ impl S3 {
             report.problem(section.path("endpoint"), "is no URL; one that begins with https:// or http:// is required");
         }
         section.inert("logLevel", "the server logs what fails", report);
-        Some(Self { is_path_style: section.boolean("s3ForcePathStyle", report)?, region: region?, endpoint })
+        let is_usual = !section.has("s3ForcePathStyle") && !endpoint.is_empty();
+        Some(Self {
+            is_path_style: section.boolean("s3ForcePathStyle", report)? || is_usual,
+            region: region?,
+            endpoint,
+        })
     }
 }
 

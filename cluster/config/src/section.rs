@@ -73,6 +73,11 @@ impl<'a> Section<'a> {
         self.get(key).is_some_and(|node| !node.is_zero())
     }
 
+    /// Whether `key` has any value, even its zero value.
+    pub(crate) fn has(&mut self, key: &'a str) -> bool {
+        self.get(key).is_some()
+    }
+
     /// The boolean at `key`; the default is false.
     pub(crate) fn boolean(&mut self, key: &'a str, report: &mut Report) -> Option<bool> {
         let wrong = match self.get(key) {
