@@ -2,7 +2,10 @@
 
 #![allow(deprecated, reason = "older workers use `operation_error`")]
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, request::Parts};
@@ -122,10 +125,15 @@ pub fn completion(head: &Parts, body: Bytes) -> Result<(Reference, Completion), 
         outcome: Some(outcome),
         close_time: header(headers::CLOSE_TIME).parse().ok(),
         operation_token: header(headers::TOKEN).into(),
-        start_time: None,
+        start_time: httpdate::parse_http_date(header(headers::START_TIME)).ok().and_then(timestamp),
         links: links::read_all(&links::of_headers(&head.headers)),
     };
     Ok((tasks::reference(&texts(head))?, completion))
+}
+
+fn timestamp(time: SystemTime) -> Option<prost_types::Timestamp> {
+    let seconds = time.duration_since(UNIX_EPOCH).ok()?.as_secs().try_into().ok()?;
+    Some(prost_types::Timestamp { seconds, nanos: 0 })
 }
 
 fn texts(head: &Parts) -> BTreeMap<String, String> {
@@ -162,7 +170,9 @@ pub fn response(answer: Answer, knows_causes: bool) -> Response<Bytes> {
             Some(response::Variant::StartOperation(api::StartOperationResponse { variant: Some(started) })) => {
                 match started {
                     Started::SyncSuccess(done) => {
-                        return linked(plain(200, payloads::write(done.payload.as_ref())), &done.links);
+                        let answer =
+                            with(plain(200, payloads::write(done.payload.as_ref())), headers::STATE, "succeeded");
+                        return linked(answer, &done.links);
                     }
                     Started::AsyncSuccess(begun) => {
                         return linked(

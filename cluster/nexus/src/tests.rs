@@ -100,3 +100,12 @@ fn handler_errors_keep_their_causes_and_say_whether_to_try_again() {
     assert_eq!(arrived(404), Delivery::Refused(error(404)));
     assert_eq!(arrived(429), Delivery::Failed(error(429)));
 }
+
+#[test]
+fn a_result_that_comes_at_once_has_its_state() {
+    use proto::temporal::api::nexus::v1::{Response, StartOperationResponse, response, start_operation_response};
+    let variant = Some(start_operation_response::Variant::SyncSuccess(Default::default()));
+    let variant = Some(response::Variant::StartOperation(StartOperationResponse { variant }));
+    let answer = crate::serving::response(Answer::Response(Response { variant }), true);
+    assert_eq!(answer.headers()["nexus-operation-state"], "succeeded");
+}
