@@ -68,7 +68,12 @@ impl Guard {
             }
             certificates.insert(name.clone(), Arc::new(claims));
         }
-        let rules = Rules { audience: config.audience.clone(), permissions: config.permissions_claim.clone(), form };
+        let rules = Rules {
+            audience: config.audience.clone(),
+            issuer: config.issuer.clone(),
+            permissions: config.permissions_claim.clone(),
+            form,
+        };
         let state = State { answers: vec![Default::default(); config.key_sources.len()], ..State::default() };
         Ok(Self {
             rules: Arc::new(rules),
@@ -140,6 +145,8 @@ impl Guard {
         let read = answer.and_then(|text| Keys::parse(&text));
         let mut state = self.lock();
         let (result, news) = match read {
+            // Its keys were withdrawn. That counts, and is worth a warning.
+            Ok(keys) if keys.is_empty() => (Err(NO_KEYS.to_owned()), Some((keys, now))),
             Ok(keys) => (Ok(()), Some((keys, now))),
             Err(problem) => (Err(problem), None),
         };
@@ -160,6 +167,8 @@ impl Guard {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+const NO_KEYS: &str = "has no RSA, EC or Ed25519 key with a kid for signatures, so none of its earlier keys counts";
 
 impl State {
     fn remember(&mut self, token: &str, claims: Arc<Claims>, until: i64, now: i64) {

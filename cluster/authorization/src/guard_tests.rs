@@ -39,6 +39,53 @@ fn rsa_signs_too() {
 }
 
 #[test]
+fn a_key_set_is_read_as_providers_publish_it() {
+    let counts = |keys: &[Value]| {
+        let guard = guard("");
+        let _ = guard.on_answer(0, Ok(json!({ "keys": keys }).to_string().into_bytes()), NOW);
+        ask(&guard, RSA_TOKEN, NOW).is_ok()
+    };
+    let key = |name: &str, value: Value| {
+        let mut key = json!({ "kty": "RSA", "kid": "rsa", "e": "AQAB", "n": RSA_MODULUS });
+        key[name] = value;
+        key
+    };
+    let padded = [&[0], &BASE64_URL_SAFE_NO_PAD.decode(RSA_MODULUS).unwrap()[..]].concat();
+    assert!(counts(&[key("n", BASE64_URL_SAFE_NO_PAD.encode(padded).into())]));
+    assert!(counts(&[key("use", "sig".into()), key("use", "enc".into())]), "it displaces no key for signatures");
+    for (name, value) in
+        [("use", json!("enc")), ("alg", json!("RSA-OAEP")), ("alg", json!("PS512")), ("key_ops", json!(["wrapKey"]))]
+    {
+        assert!(!counts(&[key(name, value)]), "{name}");
+    }
+}
+
+#[test]
+fn an_empty_set_withdraws_every_key() {
+    let (signer, guard) = (Signer::ed25519("one"), guard(""));
+    answer(&guard, &[&signer], NOW);
+    assert!(guard.on_answer(0, Ok(br#"{"keys": []}"#.into()), NOW).is_err());
+    assert!(ask(&guard, &signer.sign(&body(&[])), NOW).is_err());
+}
+
+#[test]
+fn a_token_of_another_issuer_does_not_count() {
+    let (signer, mut guard) = (Signer::ed25519("one"), guard(""));
+    Arc::make_mut(&mut guard.rules).issuer = "https://id.example/ours".into();
+    answer(&guard, &[&signer], NOW);
+    let from = |issuer: Value| {
+        let mut body = body(&[]);
+        body["iss"] = issuer;
+        ask(&guard, &signer.sign(&body), NOW).map(drop)
+    };
+    assert_eq!(from("https://id.example/ours".into()), Ok(()));
+    assert_eq!(
+        [from("https://id.example/theirs".into()), from(Value::Null)],
+        [Err(Refusal::Issuer), Err(Refusal::Issuer)]
+    );
+}
+
+#[test]
 fn tokens_that_do_not_count() {
     let (signer, other, guard) = (Signer::ed25519("one"), Signer::ed25519("one"), guard("meridian"));
     answer(&guard, &[&signer], NOW);
@@ -140,6 +187,7 @@ fn a_certificate_and_a_token_add_up() {
 #[test]
 fn a_permission_of_a_certificate_that_cannot_be_read() {
     let config = Authorization {
+        issuer: String::new(),
         key_sources: Vec::new(),
         refresh: Duration::from_secs(60),
         permissions_claim: "permissions".into(),
@@ -166,6 +214,7 @@ proptest! {
 
 fn guard(audience: &str) -> Guard {
     let config = Authorization {
+        issuer: String::new(),
         key_sources: vec!["keys.json".into()],
         refresh: Duration::from_secs(60),
         permissions_claim: "permissions".into(),

@@ -17,7 +17,7 @@ pub(crate) struct Keys(BTreeMap<String, Key>);
 pub(crate) struct Key {
     pub(crate) key: DecodingKey,
     /// How it may sign.
-    pub(crate) algorithms: &'static [Algorithm],
+    pub(crate) algorithms: Vec<Algorithm>,
 }
 
 impl Keys {
@@ -33,13 +33,11 @@ impl Keys {
             keys: Vec<serde_json::Value>,
         }
         let set: Set = serde_json::from_slice(text).map_err(|error| format!("is no set of keys (JWKS): {error}"))?;
-        let read = |value| {
-            let jwk: Jwk = serde_json::from_value(value).ok()?;
-            let key = Key { key: DecodingKey::from_jwk(&jwk).ok()?, algorithms: algorithms(&jwk.algorithm)? };
-            Some((jwk.common.key_id?, key))
-        };
-        let keys: BTreeMap<_, _> = set.keys.into_iter().filter_map(read).collect();
-        if keys.is_empty() { Err("has no RSA, EC or Ed25519 key with a kid".into()) } else { Ok(Self(keys)) }
+        Ok(Self(set.keys.into_iter().filter_map(signing_key).collect()))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// The key of this id.
@@ -55,6 +53,20 @@ impl Keys {
         }
         Self(all)
     }
+}
+
+/// A key with its id, unless it is for something else than signatures.
+fn signing_key(value: serde_json::Value) -> Option<(String, Key)> {
+    let verifies = |operations: &Vec<serde_json::Value>| operations.iter().any(|operation| operation == "verify");
+    if value["use"].as_str().is_some_and(|used| used != "sig") || !value["key_ops"].as_array().is_none_or(verifies) {
+        return None;
+    }
+    let only: Option<Algorithm> = value["alg"].as_str().map(str::parse).transpose().ok()?;
+    let jwk: Jwk = serde_json::from_value(value).ok()?;
+    let mut algorithms = algorithms(&jwk.algorithm)?.to_vec();
+    algorithms.retain(|algorithm| only.is_none_or(|only| only == *algorithm));
+    let key = Key { key: DecodingKey::from_jwk(&jwk).ok()?, algorithms };
+    Some((jwk.common.key_id?, key)).filter(|(_, key)| !key.algorithms.is_empty())
 }
 
 /// How a key of this kind signs. A secret that the signer shares with everybody who checks is no key for tokens.
@@ -87,6 +99,5 @@ mod tests {
     #[test]
     fn rubbish_is_named() {
         assert!(Keys::parse(b"<html>").unwrap_err().starts_with("is no set of keys (JWKS): "));
-        assert_eq!(Keys::parse(br#"{"keys": []}"#).unwrap_err(), "has no RSA, EC or Ed25519 key with a kid");
     }
 }

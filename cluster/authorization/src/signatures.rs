@@ -44,6 +44,8 @@ impl Verifier<Vec<u8>> for Check {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), Error> {
         let checked = match (self.key.kind(), rsa(self.algorithm), curve(self.algorithm)) {
             (DecodingKeyKind::RsaModulusExponent { n, e }, Some(parameters), _) => {
+                // Some providers write a zero byte in front, as for a signed number.
+                let [n, e] = [n, e].map(|number| &number[number.iter().take_while(|byte| **byte == 0).count()..]);
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
             (DecodingKeyKind::SecretOrDer(key), _, Some(curve)) => {

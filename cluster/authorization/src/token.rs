@@ -39,6 +39,9 @@ pub enum Refusal {
     /// It is for another service.
     #[error("the token is for another audience")]
     Audience,
+    /// It is from another issuer.
+    #[error("the token is from another issuer")]
+    Issuer,
     /// It does not say who its bearer is.
     #[error("the token does not say who its bearer is (sub)")]
     NoSubject,
@@ -49,6 +52,8 @@ pub enum Refusal {
 pub(crate) struct Rules {
     /// For whom they are; empty: for anybody.
     pub(crate) audience: String,
+    /// From whom they are; empty: from whoever has a key.
+    pub(crate) issuer: String,
     /// The claim with the permissions.
     pub(crate) permissions: String,
     pub(crate) form: Form,
@@ -63,6 +68,7 @@ pub(crate) struct Read {
 #[derive(Deserialize)]
 struct Body {
     sub: Option<Value>,
+    iss: Option<Value>,
     aud: Option<Value>,
     exp: Option<Number>,
     nbf: Option<Number>,
@@ -102,6 +108,9 @@ impl Rules {
             if now + LEEWAY < seconds(begin)? {
                 return Err(Refusal::Early);
             }
+        }
+        if !self.issuer.is_empty() && body.iss.as_ref().and_then(Value::as_str) != Some(&self.issuer) {
+            return Err(Refusal::Issuer);
         }
         let is_for_us = |audience: &Value| audience.as_str() == Some(&self.audience);
         let is_meant = match &body.aud {

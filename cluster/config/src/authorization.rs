@@ -17,6 +17,8 @@ pub struct Authorization {
     pub permissions_pattern: String,
     /// For whom a token has to be; empty: for anybody.
     pub audience: String,
+    /// From whom a token has to be; empty: from whoever has a key.
+    pub issuer: String,
     /// The permissions of callers by a name in their certificate.
     pub certificates: BTreeMap<String, Vec<String>>,
     /// A service of the operator's own that decides instead of the roles.
@@ -50,6 +52,7 @@ impl Authorization {
         let claim = section.text("permissionsClaimName", report);
         let pattern = section.text("permissionsRegex", report);
         let audience = section.text("audience", report);
+        let issuer = section.text("issuer", report);
         for (key, only) in HEADERS {
             if section.text(key, report).is_some_and(|name| !name.is_empty() && !name.eq_ignore_ascii_case(only)) {
                 report.problem(section.path(key), format!("can only be {only}"));
@@ -76,6 +79,7 @@ impl Authorization {
                     "permissionsClaimName",
                     "permissionsRegex",
                     "audience",
+                    "issuer",
                     "certificatePermissions",
                 ];
                 for key in keys {
@@ -107,6 +111,7 @@ impl Authorization {
             permissions_claim: or(claim?, "permissions"),
             permissions_pattern: pattern?,
             audience: audience?,
+            issuer: issuer?,
             certificates,
             decider: decider?,
         }))
@@ -181,6 +186,7 @@ mod tests {
         let text = "{authorizer: default, claimMapper: default, audience: meridian, permissionsClaimName: may, \
                     jwtKeyProvider: {keySourceURIs: ['https://id.example/keys', ''], refreshInterval: 5m}}";
         let expected = Authorization {
+            issuer: String::new(),
             key_sources: vec!["https://id.example/keys".into()],
             refresh: Duration::from_secs(300),
             permissions_claim: "may".into(),

@@ -474,6 +474,7 @@ where
 /// A frontend that asks for tokens, and knows no key yet.
 pub(crate) fn guarded() -> Frontend {
     let config = config::Authorization {
+        issuer: String::new(),
         key_sources: vec!["keys.json".into()],
         refresh: Duration::from_secs(60),
         permissions_claim: "permissions".into(),

@@ -44,7 +44,10 @@ impl Asker {
                 Err(problem) => {
                     // Log the same problem only once.
                     if self.failing.get(&source) != Some(&problem) {
-                        warn!(source = address, problem, "no keys that sign tokens; known ones count for a day");
+                        warn!(
+                            source = address,
+                            problem, "no keys that sign tokens; if the source is away, known ones count for a day"
+                        );
                         self.failing.insert(source, problem);
                     }
                 }

@@ -35,6 +35,7 @@ fn look(guard: &Guard, header: &str) {
 
 fn guard() -> Guard {
     let config = Authorization {
+        issuer: String::new(),
         key_sources: vec!["keys.json".into(), "more.json".into()],
         refresh: Duration::from_secs(60),
         permissions_claim: "permissions".into(),
