@@ -4,11 +4,16 @@
 
 use std::{fs, net::SocketAddr, sync::OnceLock, time::Duration};
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use config::TlsClient;
-use http::{Method, Request, Response, Uri, header::HOST};
+use http::{
+    Method, Request, Response, Uri,
+    header::{AUTHORIZATION, HOST, LOCATION, USER_AGENT},
+};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::{body::Bytes, client::conn::http1, rt};
 use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
 use tokio::{
     net::{TcpStream, lookup_host},
     time::timeout,
@@ -20,9 +25,28 @@ pub(crate) struct Question {
     pub(crate) body: Vec<u8>,
 }
 
+/// An address for the log. Of a URL that is its origin alone: its user, path and query may be secrets.
+pub(crate) fn shown(address: &str) -> String {
+    if !is_url(address) {
+        return address.to_owned();
+    }
+    let uri: Option<Uri> = address.parse().ok();
+    uri.and_then(|uri| Some(format!("{}://{}", uri.scheme_str()?, host(&uri).1))).unwrap_or_else(|| "a bad URL".into())
+}
+
+fn is_url(address: &str) -> bool {
+    ["http://", "https://"].iter().any(|scheme| address.starts_with(scheme))
+}
+
+/// The user and password of a URL, and its host and port.
+fn host(uri: &Uri) -> (Option<&str>, &str) {
+    let authority = uri.authority().map_or("", |authority| authority.as_str());
+    authority.rsplit_once('@').map_or((None, authority), |(login, host)| (Some(login), host))
+}
+
 /// The contents of a file or of a page.
 pub(crate) async fn fetch(address: &str, patience: Duration) -> Result<Vec<u8>, String> {
-    if ["http://", "https://"].iter().any(|scheme| address.starts_with(scheme)) {
+    if is_url(address) {
         return ask(address, None, patience).await;
     }
     let path = address.strip_prefix("file://").unwrap_or(address);
@@ -36,25 +60,42 @@ pub(crate) async fn ask(url: &str, question: Option<Question>, patience: Duratio
 }
 
 async fn answer(url: &str, question: Option<Question>) -> Result<Vec<u8>, String> {
-    let uri: Uri = url.parse().map_err(|error| format!("is no URL: {error}"))?;
-    let request = Request::builder().uri(uri).header("accept", "application/json");
+    let mut uri: Uri = url.parse().map_err(|error| format!("is no URL: {error}"))?;
+    for _ in 0..=REDIRECTS {
+        let response = send(uri.clone(), question.as_ref()).await?;
+        if response.status().is_success() {
+            return Ok(response.into_body().into());
+        }
+        // What is posted goes only where the operator said.
+        let location =
+            response.headers().get(LOCATION).filter(|_| question.is_none() && response.status().is_redirection());
+        let next = location.and_then(|location| redirected(&uri, location.to_str().ok()?));
+        uri = next.ok_or_else(|| format!("answers {}", response.status()))?;
+    }
+    Err(format!("redirects more than {REDIRECTS} times"))
+}
+
+/// Where a redirect leads, unless that is from TLS to none.
+fn redirected(from: &Uri, location: &str) -> Option<Uri> {
+    let (scheme, authority) = (from.scheme_str()?, from.authority()?);
+    let is_path = location.starts_with('/') && !location.starts_with("//");
+    let to: Uri = if is_path { format!("{scheme}://{authority}{location}").parse() } else { location.parse() }.ok()?;
+    [Some(scheme), Some("https")].contains(&to.scheme_str()).then_some(to)
+}
+
+async fn send(uri: Uri, question: Option<&Question>) -> Result<Response<Bytes>, String> {
+    let request = Request::builder().uri(uri).header("accept", "application/json").header(USER_AGENT, AGENT);
     let request = match question {
         None => request.method(Method::GET).body(Bytes::new()),
         Some(question) => {
             let request = request.method(Method::POST).header("content-type", "application/json");
             let with = |request: http::request::Builder, (name, value): &(&str, String)| request.header(*name, value);
-            question.headers.iter().fold(request, with).body(question.body.into())
+            question.headers.iter().fold(request, with).body(question.body.clone().into())
         }
     };
     let request = request.map_err(|error| error.to_string())?;
     let addresses = resolve(request.uri()).await?;
-    let response =
-        Client::default().exchange(request, &addresses, LARGEST).await.map_err(|broken| broken.to_string())?;
-    if response.status().is_success() {
-        Ok(response.into_body().into())
-    } else {
-        Err(format!("answers {}", response.status()))
-    }
+    Client::default().exchange(request, &addresses, LARGEST).await.map_err(|broken| broken.to_string())
 }
 
 /// The addresses of the host of a URL.
@@ -121,7 +162,12 @@ async fn converse(
     let (mut sender, connection) =
         http1::Builder::new().max_buf_size(LARGEST_HEAD).handshake(stream).await.map_err(broken)?;
     let uri = request.uri().clone();
-    let host = uri.authority().map_or("", |authority| authority.as_str());
+    let (login, host) = host(&uri);
+    if let Some(login) = login {
+        let login = if login.contains(':') { login.to_owned() } else { format!("{login}:") };
+        let basic = format!("Basic {}", STANDARD.encode(percent_decode_str(&login).collect::<Vec<_>>()));
+        request.headers_mut().entry(AUTHORIZATION).or_insert(basic.parse().map_err(broken)?);
+    }
     request.headers_mut().insert(HOST, host.parse().map_err(broken)?);
     *request.uri_mut() = uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
     let answer = async {
@@ -148,3 +194,55 @@ const LARGEST_HEAD: usize = 128 << 10;
 
 /// The most that a server may answer, in bytes.
 const LARGEST: usize = 1 << 20;
+
+const AGENT: &str = concat!("meridian/", env!("CARGO_PKG_VERSION"));
+
+/// A page is followed through so many redirects.
+const REDIRECTS: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    #[test]
+    fn the_log_gets_no_more_than_the_origin() {
+        assert_eq!(shown("https://me:secret@hooks.example:8443/T0/secret?key=secret"), "https://hooks.example:8443");
+        assert_eq!([shown("http://se cret"), shown("keys.json")], ["a bad URL", "keys.json"]);
+    }
+
+    #[test]
+    fn a_redirect_does_not_leave_tls() {
+        let to = |location| redirected(&"https://id.example/old".parse().unwrap(), location).map(|to| to.to_string());
+        assert_eq!(to("/new").unwrap(), "https://id.example/new");
+        assert_eq!(to("https://other.example/new").unwrap(), "https://other.example/new");
+        assert_eq!([to("http://id.example/new"), to("file:///keys")], [None, None]);
+    }
+
+    #[tokio::test]
+    async fn the_user_of_a_url_is_sent_as_a_login_and_a_page_may_have_moved() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let serve = async |answer: &str| {
+            let (mut stream, mut head) = (listener.accept().await.unwrap().0, Vec::new());
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap());
+            }
+            stream.write_all(format!("HTTP/1.1 {answer}\r\ncontent-length: 2\r\n\r\n{{}}").as_bytes()).await.unwrap();
+            String::from_utf8(head).unwrap()
+        };
+        let server = async { [serve("301 -\r\nlocation: /new").await, serve("200 -").await] };
+        let url = format!("http://me:p%40ss@{address}/old");
+        let (page, [_, second]) = tokio::join!(fetch(&url, Duration::from_secs(60)), server);
+        assert_eq!(page.unwrap(), b"{}");
+        for line in
+            ["GET /new ", &format!("host: {address}\r"), "authorization: Basic bWU6cEBzcw==", "user-agent: meridian/"]
+        {
+            assert!(second.contains(line), "{line}: {second}");
+        }
+    }
+}

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use crate::{
     ports::{Clock, Ports},
-    web::fetch,
+    web::{fetch, shown},
 };
 
 /// Ask the sources of a guard now, and from time to time.
@@ -38,14 +38,14 @@ impl Asker {
             match self.guard.on_answer(source, answer, self.now()) {
                 Ok(()) => {
                     if self.failing.remove(&source).is_some() {
-                        info!(source = address, "keys that sign tokens are read again");
+                        info!(source = shown(&address), "keys that sign tokens are read again");
                     }
                 }
                 Err(problem) => {
                     // Log the same problem only once.
                     if self.failing.get(&source) != Some(&problem) {
                         warn!(
-                            source = address,
+                            source = shown(&address),
                             problem, "no keys that sign tokens; if the source is away, known ones count for a day"
                         );
                         self.failing.insert(source, problem);

@@ -11,7 +11,12 @@ use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
 use crate::web::{self, Question};
 
-/// What a receiver is called in the log and in the outbox.
+/// What the log says of the receiver with a [`name`]: no more than an origin or a program.
+pub(super) fn shown(name: &str) -> String {
+    web::shown(name.split(' ').next().unwrap_or_default())
+}
+
+/// What a receiver is called in the outbox.
 pub(super) fn name(receiver: &Receiver) -> String {
     match receiver {
         Receiver::Url { url, .. } => url.clone(),

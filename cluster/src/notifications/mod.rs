@@ -299,13 +299,13 @@ impl Teller {
             match problem {
                 None => {
                     if self.resting.remove(name).is_some() {
-                        info!(receiver = name, "messages are taken again");
+                        info!(receiver = delivery::shown(name), "messages are taken again");
                     }
                 }
                 Some(problem) => {
                     let pause = self.resting.get(name).map_or(SHORTEST, |(_, pause)| (*pause * 2).min(LONGEST));
                     if pause == SHORTEST {
-                        warn!(receiver = name, problem, "a message is not taken; it is told again");
+                        warn!(receiver = delivery::shown(name), problem, "a message is not taken; it is told again");
                     }
                     self.resting.insert(name.clone(), (Instant::now() + pause, pause));
                 }
@@ -315,7 +315,8 @@ impl Teller {
         self.change(move |outbox| {
             rounds.iter().for_each(|(name, taken, _)| outbox::taken(outbox, name, taken));
             for lost in outbox::tidy(outbox, &names, now) {
-                warn!(id = lost.id, receivers = ?lost.receivers, "a message was not taken for a day, and is dropped");
+                let receivers: Vec<_> = lost.receivers.iter().map(|name| delivery::shown(name)).collect();
+                warn!(id = lost.id, ?receivers, "a message was not taken for a day, and is dropped");
             }
         })
         .await;
