@@ -159,7 +159,7 @@ fn read_tls(mut tls: Section<'_>, report: &mut Report) -> Option<Option<Database
     }
     tls.refused("serverName", "does not exist yet; the name is that of connectAddr", report);
     let path = tls.path("keyFile");
-    tls.finish(report);
+    tls.finish_strictly(report);
     let client = match (certificate?, key?) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,

@@ -18,6 +18,8 @@ mod encoding;
 mod report;
 mod section;
 mod spelling;
+
+mod protection;
 mod template;
 mod yaml;
 

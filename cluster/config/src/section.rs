@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use crate::{
-    duration,
+    duration, protection,
     report::Report,
     spelling::nearest,
     yaml::{Key, Node, join},
@@ -251,14 +251,21 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// All known keys were asked for: give notice of the others.
+    /// All known keys were asked for: give notice of the others. One that may be meant to protect is a problem, because
+    /// the server would be open without it.
     pub(crate) fn finish(self, report: &mut Report) {
         for name in self.unknown() {
-            let text = match nearest(name, self.known.iter().copied()) {
-                Some(known) => format!("is not a known key and is ignored; is {known} meant?"),
-                None => "is not a known key and is ignored".to_owned(),
-            };
-            report.notice(join(&self.path, name), text);
+            let path = join(&self.path, name);
+            match (nearest(name, self.known.iter().copied()), protection::meant_by(name)) {
+                (Some(known), _) if protection::depends_on(known) => {
+                    report.problem(path, format!("is not a known key; is {known} meant?"));
+                }
+                (None, Some(place)) => report.problem(path, format!("is not a known key; is {place} meant?")),
+                (Some(known), _) => {
+                    report.notice(path, format!("is not a known key and is ignored; is {known} meant?"))
+                }
+                (None, None) => report.notice(path, "is not a known key and is ignored"),
+            }
         }
     }
 

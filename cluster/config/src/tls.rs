@@ -121,14 +121,14 @@ impl Tls {
                 report.problem(group.path("hostOverrides"), "is given, and there is no server.certFile beside it");
                 server = None;
             }
-            group.finish(report);
+            group.finish_strictly(report);
             server
         });
         let internode = tls.section("internode", report).and_then(|section| read_internode(section, services, report));
         let remote = tls.section("remoteClusters", report).and_then(|section| read_remote(section, report));
         tls.inert("systemWorker", "the server's own workers share its process", report);
         let checks = read_checks(&mut tls, report);
-        tls.finish(report);
+        tls.finish_strictly(report);
         Some(Self { frontend: frontend?, internode: internode?, remote_clusters: remote?, checks: checks? })
     }
 }
@@ -142,7 +142,7 @@ fn read_internode(
         for key in ["server", "client", "hostOverrides"] {
             group.inert(key, "one process is the whole cluster, and calls nobody of its own", report);
         }
-        group.finish(report);
+        group.finish_strictly(report);
         return Some(None);
     }
     group.inert("hostOverrides", "processes call each other by their addresses", report);
@@ -153,7 +153,7 @@ fn read_internode(
         read_client(section, identity, report)
     });
     let path = group.path("server.certFile");
-    group.finish(report);
+    group.finish_strictly(report);
     match (server?, client?) {
         (Some(server), client) => {
             if !server.require_client {
@@ -180,13 +180,13 @@ fn read_remote(mut section: Section<'_>, report: &mut Report) -> Option<BTreeMap
                 for key in ["clientCaFiles", "clientCaData", "requireClientAuth"] {
                     server.inert(key, "callers are accepted by frontend.server", report);
                 }
-                server.finish(report);
+                server.finish_strictly(report);
                 identity
             });
             group.inert("hostOverrides", "callers are accepted by frontend.server", report);
             let client = group.section("client", report);
             let client = client.and_then(|client| read_client(client, server.clone().flatten(), report));
-            group.finish(report);
+            group.finish_strictly(report);
             client.filter(|_| server.is_some())
         });
         match (client, &mut all) {
@@ -236,7 +236,7 @@ fn read_server(mut section: Section<'_>, report: &mut Report) -> Option<Option<T
     let require = section.boolean("requireClientAuth", report);
     let (certificate, callers) = (section.path("certFile"), section.path("clientCaFiles"));
     let path = section.path("requireClientAuth");
-    section.finish(report);
+    section.finish_strictly(report);
     let (identity, client_authorities, require_client) = (identity?, authorities?, require?);
     if identity.is_none() && (require_client || !client_authorities.is_empty()) {
         report.problem(certificate, "is missing; without a certificate of its own a server asks nobody for one");
@@ -265,7 +265,7 @@ fn read_client(
     let server_name = section.text("serverName", report);
     let blind = section.boolean("disableHostVerification", report);
     let force = section.boolean("forceTLS", report);
-    section.finish(report);
+    section.finish_strictly(report);
     let (authorities, server_name, force) = (authorities?, server_name?, force?);
     let client = TlsClient {
         path: path.trim_end_matches('.').to_owned(),
@@ -291,7 +291,7 @@ impl TlsClient {
         let (is_enabled, verify_host) = (tls.boolean("enabled", report), tls.boolean("enableHostVerification", report));
         let (identity, authority) = (read_identity(&mut tls, report), read_one(&mut tls, "caFile", "caData", report));
         let server_name = tls.text("serverName", report).filter(|name| !name.is_empty());
-        tls.finish(report);
+        tls.finish_strictly(report);
         let (identity, authorities, verify_host) = (identity?, authority?.into_iter().collect(), verify_host?);
         Some(is_enabled?.then(|| Self { path: store.path("tls"), identity, authorities, server_name, verify_host }))
     }
@@ -365,7 +365,7 @@ fn read_checks(tls: &mut Section<'_>, report: &mut Report) -> Option<TlsChecks> 
     let windows = tls.section("expirationChecks", report).and_then(|mut checks| {
         let [warning, error, interval] =
             ["warningWindow", "errorWindow", "checkInterval"].map(|key| checks.duration(key, report));
-        checks.finish(report);
+        checks.finish_strictly(report);
         Some((warning?, error?, interval?))
     });
     let (refresh, (warning, error, interval)) = (refresh?, windows?);
@@ -486,8 +486,9 @@ mod tests {
         check("{refreshInterval: 1ms}", "! tls.refreshInterval: is less than 100ms");
         check(
             "{frontend: {sever: 1}, extra: 1}",
-            "~ tls.frontend.sever: is not a known key and is ignored; is server meant?\n\
-             ~ tls.extra: is not a known key and is ignored",
+            "! tls.frontend.sever: is not a known key; is server meant?\n\
+             ! tls.extra: is not a known key; allowed are: expirationChecks, frontend, internode, refreshInterval, \
+             remoteClusters, systemWorker",
         );
         check("on", "! tls: is text; a section of keys is required");
     }
