@@ -146,6 +146,10 @@ class Chart(unittest.TestCase):
             (f"{HOST},clusters[0].name=active,clusters[1].name=active", "clusters: active is there twice"),
             (f"{HOST},server.config.numHistoryShards=many", "/server/config/numHistoryShards"),
             (f"{HOST},servre.replicaCount=1", "servre"),
+            (f"{HOST},server.tls.frontend.secretName=s", "secretName"),
+            (f"{HOST},server.tls.fronted.secret=s", "fronted"),
+            (f"{HOST},server.TLS.frontend.secret=s", "TLS"),
+            (f"{HOST},server.frontend.tls.secret=s", "/server/frontend"),
             (f"{HOST},server.tls.internode.secret=s", "server.tls.internode.serverName is missing"),
         ]:
             with self.subTest(values=values):
