@@ -1,14 +1,17 @@
 # The configuration of the container. `entrypoint` puts in what the environment says: ${NAME}, or ${NAME:-this} without it.
-# A line that names a variable without a value is left out. Temporal's images know the same names, but for MERIDIAN_... .
+# A line that names a variable without a value is left out, with all that is indented below it. Temporal's images know the same
+# names, but for MERIDIAN_... and those that `entrypoint` derives.
 log:
   stdout: true
   level: "${LOG_LEVEL:-info}"
 persistence:
   defaultStore: default
+  visibilityStore: search # ${ES_ADDRESS}
+  secondaryVisibilityStore: second # ${ES_ADDRESS} ${ES_SEC_VIS_INDEX}
   numHistoryShards: ${NUM_HISTORY_SHARDS:-4}
   datastores:
     default:
-      sql:
+      sql: # ${HAS_SQL}
         pluginName: "${DB:-sqlite}"
         databaseName: "${DBNAME:-temporal}"
         connectAddr: "${DB_ADDRESS}"
@@ -22,6 +25,36 @@ persistence:
           caFile: "${SQL_CA}"
           certFile: "${SQL_CERT}"
           keyFile: "${SQL_CERT_KEY}"
+      cassandra: # ${HAS_CASSANDRA}
+        hosts: "${CASSANDRA_SEEDS}"
+        port: ${CASSANDRA_PORT}
+        keyspace: "${KEYSPACE:-temporal}"
+        datacenter: "${MERIDIAN_CASSANDRA_DATACENTER}"
+        user: "${CASSANDRA_USER}"
+        password: "${CASSANDRA_PASSWORD}"
+        maxConns: ${CASSANDRA_MAX_CONNS}
+        tls:
+          enabled: ${CASSANDRA_TLS_ENABLED}
+          enableHostVerification: ${CASSANDRA_HOST_VERIFICATION}
+          serverName: "${CASSANDRA_HOST_NAME}"
+          caFile: "${CASSANDRA_CA}"
+          caData: "${CASSANDRA_CA_DATA}"
+          certFile: "${CASSANDRA_CERT}"
+          certData: "${CASSANDRA_CERT_DATA}"
+          keyFile: "${CASSANDRA_CERT_KEY}"
+          keyData: "${CASSANDRA_CERT_KEY_DATA}"
+    search: # ${ES_ADDRESS}
+      elasticsearch:
+        url: {scheme: "${ES_SCHEME:-http}", host: "${ES_ADDRESS}"}
+        username: "${ES_USER}"
+        password: "${ES_PWD}"
+        indices: {visibility: "${ES_VIS_INDEX}"}
+    second: # ${ES_ADDRESS} ${ES_SEC_VIS_INDEX}
+      elasticsearch:
+        url: {scheme: "${ES_SCHEME:-http}", host: "${ES_ADDRESS}"}
+        username: "${ES_USER}"
+        password: "${ES_PWD}"
+        indices: {visibility: "${ES_SEC_VIS_INDEX}"}
 global:
   membership:
     broadcastAddress: "${TEMPORAL_BROADCAST_ADDRESS}"
@@ -30,26 +63,46 @@ global:
       listenAddress: "${PROMETHEUS_ENDPOINT:-0.0.0.0:9090}"
   tls:
     refreshInterval: "${TEMPORAL_TLS_REFRESH_INTERVAL}"
+    expirationChecks:
+      warningWindow: "${TEMPORAL_TLS_EXPIRATION_CHECKS_WARNING_WINDOW}"
+      errorWindow: "${TEMPORAL_TLS_EXPIRATION_CHECKS_ERROR_WINDOW}"
+      checkInterval: "${TEMPORAL_TLS_EXPIRATION_CHECKS_CHECK_INTERVAL}"
     internode:
       server:
         certFile: "${TEMPORAL_TLS_SERVER_CERT}"
+        certData: "${TEMPORAL_TLS_SERVER_CERT_DATA}"
         keyFile: "${TEMPORAL_TLS_SERVER_KEY}"
+        keyData: "${TEMPORAL_TLS_SERVER_KEY_DATA}"
         clientCaFiles: ["${TEMPORAL_TLS_SERVER_CA_CERT}"]
+        clientCaData: ["${TEMPORAL_TLS_SERVER_CA_CERT_DATA}"]
         requireClientAuth: ${TEMPORAL_TLS_REQUIRE_CLIENT_AUTH}
       client:
         serverName: "${TEMPORAL_TLS_INTERNODE_SERVER_NAME}"
         disableHostVerification: ${TEMPORAL_TLS_INTERNODE_DISABLE_HOST_VERIFICATION}
         rootCaFiles: ["${TEMPORAL_TLS_SERVER_CA_CERT}"]
+        rootCaData: ["${TEMPORAL_TLS_SERVER_CA_CERT_DATA}"]
     frontend:
       server:
         certFile: "${TEMPORAL_TLS_FRONTEND_CERT}"
+        certData: "${TEMPORAL_TLS_FRONTEND_CERT_DATA}"
         keyFile: "${TEMPORAL_TLS_FRONTEND_KEY}"
-        clientCaFiles: ["${TEMPORAL_TLS_CLIENT1_CA_CERT}"]
+        keyData: "${TEMPORAL_TLS_FRONTEND_KEY_DATA}"
+        clientCaFiles:
+          - "${TEMPORAL_TLS_CLIENT1_CA_CERT}"
+          - "${TEMPORAL_TLS_CLIENT2_CA_CERT}"
+        clientCaData:
+          - "${TEMPORAL_TLS_CLIENT1_CA_CERT_DATA}"
+          - "${TEMPORAL_TLS_CLIENT2_CA_CERT_DATA}"
         requireClientAuth: ${TEMPORAL_TLS_REQUIRE_CLIENT_AUTH}
   authorization:
     jwtKeyProvider:
-      keySourceURIs: ["${TEMPORAL_JWT_KEY_SOURCE1}"]
+      keySourceURIs:
+        - "${TEMPORAL_JWT_KEY_SOURCE1}"
+        - "${TEMPORAL_JWT_KEY_SOURCE2}"
       refreshInterval: "${TEMPORAL_JWT_KEY_REFRESH}"
+    audience: "${TEMPORAL_JWT_AUDIENCE}"
+    issuer: "${MERIDIAN_JWT_ISSUER}"
+    permissionsRegex: "${TEMPORAL_JWT_PERMISSIONS_REGEX}"
     permissionsClaimName: "${TEMPORAL_JWT_PERMISSIONS_CLAIM}"
     authorizer: "${TEMPORAL_AUTH_AUTHORIZER}"
     claimMapper: "${TEMPORAL_AUTH_CLAIM_MAPPER}"

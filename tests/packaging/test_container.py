@@ -67,7 +67,10 @@ class Container(unittest.TestCase):
 
     def test_bad_input_is_named(self):
         for environment, said in [
-            ({"DB": "cassandra"}, "DB is cassandra; there are sqlite, postgres12, postgres12_pgx and mysql8"),
+            ({"DB": "oracle"}, "DB is oracle; there are sqlite, postgres12, postgres12_pgx, mysql8 and cassandra"),
+            ({"DB": "cassandra", "CASSANDRA_SEEDS": "db"}, "set ENABLE_ES=true"),
+            ({"ENABLE_ES": "true"}, "ES_SEEDS is missing"),
+            ({"TEMPORAL_TLS_FRONTEND_CRT": "a.pem"}, "TEMPORAL_TLS_FRONTEND_CRT is not known"),
             ({"DB": "postgres12"}, "POSTGRES_SEEDS is missing"),
             ({"DB": "mysql8"}, "MYSQL_SEEDS is missing"),
             ({"LOG_LEVEL": "info\nx: y"}, "LOG_LEVEL has a line break"),
@@ -87,6 +90,31 @@ class Container(unittest.TestCase):
         self.assertEqual(command, "server --services history,matching")
         (self.folder / "shown.yaml").write_text(config)
         run(meridian(), "validate-config", self.folder / "shown.yaml", "--services", "history,matching")
+
+    def test_certificates_may_come_as_data(self):
+        files = ["-keyout", self.folder / "key", "-out", self.folder / "certificate"]
+        run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=active", *files)
+        key, certificate = (run("base64", self.folder / name) for name in ["key", "certificate"])
+        data = {"TEMPORAL_TLS_FRONTEND_CERT_DATA": certificate, "TEMPORAL_TLS_FRONTEND_KEY_DATA": key}
+        environment = {**self.environment, **data, "DBNAME": str(self.folder / "cluster.db")}
+        start(self, self.folder, CONTAINER / "entrypoint", env=environment)
+        ready = [CONTAINER / "entrypoint", "ready"]
+        until("the container", lambda: subprocess.call(ready, env=environment, stderr=subprocess.DEVNULL) == 0)
+        self.assertIn("is reached by TLS", self.enter("status", "--address", f"127.0.0.1:{self.grpc}", fails=True))
+
+    def test_cassandra_and_a_search_engine_are_prepared_and_configured(self):
+        (self.folder / "meridian").unlink()
+        shows = '[ "$1" = server ] && cp "$TEMPORAL_SERVER_CONFIG_FILE_PATH" "$TMPDIR/shown.yaml"'
+        (self.folder / "meridian").write_text(f'#!/bin/sh\n{shows}\necho "$* $MERIDIAN_STORE has no tables yet"\n')
+        (self.folder / "meridian").chmod(0o755)
+        environment = {"DB": "cassandra", "CASSANDRA_SEEDS": "one,two", "CASSANDRA_USER": "me", "KEYSPACE": "runs"}
+        environment |= {"ENABLE_ES": "true", "ES_SEEDS": "search", "ES_SEC_VIS_INDEX": "next", "ES_VERSION": "v7"}
+        said = self.enter("autosetup", **environment)
+        self.assertIn("schema setup --replicas 1 cassandra://me:@one:9042,two:9042/runs ", said)
+        self.assertIn("schema setup http://search:9200/next ", said)
+        self.assertIn("ES_VERSION has no effect on the server", said)
+        run(meridian(), "validate-config", self.folder / "shown.yaml")
+        self.assertIn('hosts: "one,two"', (self.folder / "shown.yaml").read_text())
 
     def test_scripts_are_sound(self):
         run(tool("shellcheck"), CONTAINER / "entrypoint", REPOSITORY / "tests/packaging/fresh.sh")
