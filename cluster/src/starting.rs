@@ -50,7 +50,7 @@ use crate::{
     nexus_calls::Courier,
     notifications::{self, Notifications},
     ports::Ports,
-    quorum_member::{self, Quorum, Ways},
+    quorum_member::{self, Author, Quorum, Ways},
     removals::{self, Removals},
     services::Services,
     storage,
@@ -403,13 +403,13 @@ fn ways(ground: &Ground, config: &Config, ports: &Ports) -> Ways {
 
 /// Has the quorum move the namespaces about which it decides.
 fn mover(quorum: Quorum) -> Mover {
-    Arc::new(move |namespace, to| {
+    Arc::new(move |namespace, to, by| {
         let quorum = quorum.clone();
         Box::pin(async move {
             if !quorum.moves(namespace.id) {
                 return Ok(None);
             }
-            quorum.shift(&namespace, &to, "an operator", "", false).await.map(Some)
+            quorum.shift(&namespace, &to, Author::named(by).as_str(), "", false).await.map(Some)
         })
     })
 }

@@ -100,7 +100,7 @@ where
 }
 
 /// Let a call in, or refuse it.
-async fn admit(frontend: &Frontend, rpc: &'static Rpc, request: Request<Body>) -> Result<Request<Body>, Status> {
+async fn admit(frontend: &Frontend, rpc: &'static Rpc, mut request: Request<Body>) -> Result<Request<Body>, Status> {
     let headers = MetadataMap::from_headers(request.headers().clone());
     let origin = frontend.origin(request.extensions(), &headers, false);
     if rpc.is_for_peers && origin.is_peer {
@@ -111,6 +111,9 @@ async fn admit(frontend: &Frontend, rpc: &'static Rpc, request: Request<Body>) -
     }
     if rpc.is_for_peers && frontend.has_shown_secret(&headers) == Some(false) {
         return Err(Status::permission_denied(WRONG_SECRET));
+    }
+    if let Some(subject) = frontend.subject(&headers, &origin) {
+        request.extensions_mut().insert(subject);
     }
     let asked = |request| Asked { rpc, headers: &headers, origin: &origin, request };
     if rpc.scope == Scope::Cluster {

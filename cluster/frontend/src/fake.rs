@@ -126,7 +126,7 @@ impl Namespaces for Arc<FakeNamespaces> {
         Ok(Default::default())
     }
 
-    fn update(&self, _: api::UpdateNamespaceRequest) -> Later<'_, api::UpdateNamespaceResponse> {
+    fn update(&self, _: api::UpdateNamespaceRequest, _: Option<String>) -> Later<'_, api::UpdateNamespaceResponse> {
         async { Ok(Default::default()) }.boxed()
     }
 

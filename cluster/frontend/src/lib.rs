@@ -64,6 +64,7 @@ pub use crate::{
     lists::Lists,
     namespaces::{Namespaces, Registry},
     nexus::Asker,
+    permission::Subject,
     rates::Limits,
     redirection::{Peers, Policy},
     routing::LAST_WORD,

@@ -37,8 +37,12 @@ pub trait Namespaces: Send + Sync + 'static {
     /// `ListNamespaces`.
     fn list(&self, request: &api::ListNamespacesRequest) -> Result<api::ListNamespacesResponse, Status>;
 
-    /// `UpdateNamespace`.
-    fn update(&self, request: api::UpdateNamespaceRequest) -> Later<'_, api::UpdateNamespaceResponse>;
+    /// `UpdateNamespace`, by a caller whose name may be known.
+    fn update(
+        &self,
+        request: api::UpdateNamespaceRequest,
+        by: Option<String>,
+    ) -> Later<'_, api::UpdateNamespaceResponse>;
 
     /// `DeprecateNamespace`.
     fn deprecate(&self, request: api::DeprecateNamespaceRequest) -> Later<'_, api::DeprecateNamespaceResponse>;
@@ -92,8 +96,12 @@ impl Namespaces for Registry {
         self.calls.list(request)
     }
 
-    fn update(&self, request: api::UpdateNamespaceRequest) -> Later<'_, api::UpdateNamespaceResponse> {
-        self.calls.update(request).boxed()
+    fn update(
+        &self,
+        request: api::UpdateNamespaceRequest,
+        by: Option<String>,
+    ) -> Later<'_, api::UpdateNamespaceResponse> {
+        self.calls.update_by(request, by).boxed()
     }
 
     fn deprecate(&self, request: api::DeprecateNamespaceRequest) -> Later<'_, api::DeprecateNamespaceResponse> {

@@ -39,6 +39,10 @@ pub(crate) fn named(command: &Command) -> Option<(&'static str, &str)> {
     Some((method, namespace.as_str())).filter(|_| !namespace.is_empty())
 }
 
+/// Who calls, by the token or certificate. Requests that pass a [`crate::Door`] have it as an extension.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Subject(pub String);
+
 /// What is to be decided of a call.
 pub(crate) struct Asked<'a> {
     pub(crate) rpc: &'static Rpc,
@@ -70,6 +74,13 @@ impl Frontend {
             self.permit(&Asked { rpc, headers, origin, request: &Bytes::new() }, Some(namespace)).await?;
         }
         Ok(())
+    }
+
+    /// Who calls, by the token or certificate; `None` where nobody has to say.
+    pub(crate) fn subject(&self, headers: &MetadataMap, origin: &Origin) -> Option<Subject> {
+        let header = headers.get(HEADER).and_then(|value| value.to_str().ok());
+        let known = self.entrance.guard.as_ref()?.caller(header, &origin.certificate, self.now().seconds());
+        Some(Subject(known.ok()?.subject().to_owned()))
     }
 
     /// Check a call, and have it written down.

@@ -35,6 +35,7 @@ use tonic::{
 };
 
 use self::running::Driver;
+use crate::quorum_member::Author;
 
 /// Answers operators. Clones share everything.
 #[derive(Clone)]
@@ -77,7 +78,7 @@ impl Failovers {
         let Some(namespace) = self.driver.metadata.namespaces().get_by_id(namespace) else { return };
         let to_cluster = to.to_string();
         let request = HandOverRequest { namespace: namespace.name.clone(), to_cluster, ..HandOverRequest::default() };
-        match self.hand_over(Request::new(request)).await {
+        match self.hand_over(Author::quorum().signs(Request::new(request))).await {
             Ok(answer) => {
                 let mut progress = answer.into_inner();
                 while progress.next().await.is_some() {}
@@ -103,15 +104,20 @@ impl FailoverService for Failovers {
         &self,
         request: Request<HandOverRequest>,
     ) -> Result<Response<BoxStream<HandoverProgress>>, Status> {
+        let author = Author::of(&request);
         let (headers, _, request) = request.into_parts();
         let (namespace, elsewhere) = self.find(&request.namespace, &headers)?;
         if let Some(mut active) = elsewhere {
             self.driver.metadata.check_name(&namespace, &namespace.active).await?;
-            let stream = active.hand_over(passed_on(request)).await.map_err(|status| unreached(&namespace, status))?;
+            let stream = active
+                .hand_over(author.signs(passed_on(request)))
+                .await
+                .map_err(|status| unreached(&namespace, status))?;
             return Ok(Response::new(Box::pin(stream.into_inner())));
         }
         if let Some(mut home) = self.home(&namespace) {
-            let stream = home.hand_over(passed_on(request)).await.map_err(|status| at_home(&namespace, status))?;
+            let stream =
+                home.hand_over(author.signs(passed_on(request))).await.map_err(|status| at_home(&namespace, status))?;
             return Ok(Response::new(Box::pin(stream.into_inner())));
         }
         let to = ClusterName::from(request.to_cluster.as_str());
@@ -134,7 +140,7 @@ impl FailoverService for Failovers {
             catch_up: bounded("catch_up", request.catch_up.as_ref(), CATCH_UP)?,
             max_pause: bounded("max_pause", request.max_pause.as_ref(), MAX_PAUSE)?,
         };
-        let stages = self.driver.begin(&namespace, terms, without).ok_or_else(|| {
+        let stages = self.driver.begin(&namespace, terms, without, author).ok_or_else(|| {
             Status::failed_precondition(format!("namespace {} is being handed over already", namespace.name))
         })?;
         let (told, messages) = mpsc::unbounded_channel();

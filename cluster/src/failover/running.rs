@@ -21,7 +21,12 @@ use store::Spawner;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::readiness;
-use crate::{metrics::Metrics, multi_host::AllShards, ports::Clock, quorum_member::Quorum};
+use crate::{
+    metrics::Metrics,
+    multi_host::AllShards,
+    ports::Clock,
+    quorum_member::{Author, Quorum},
+};
 
 /// What can happen to a handover.
 enum Event {
@@ -100,6 +105,8 @@ struct Begun {
     terms: Terms,
     /// Clusters whose last writes the new side may lack.
     without: BTreeSet<ClusterName>,
+    /// Who wants it.
+    author: Author,
 }
 
 /// Moves values between one handover and the world.
@@ -124,11 +131,12 @@ impl Driver {
         namespace: &Arc<Namespace>,
         terms: Terms,
         without: BTreeSet<ClusterName>,
+        author: Author,
     ) -> Option<watch::Receiver<Stage>> {
         let events = self.running.begin(namespace.id)?;
         let handover = Handover::new((self.clock)(), terms.clone());
         let (stage, seen) = watch::channel(handover.stage());
-        let (driver, begun) = (self.clone(), Begun { namespace: namespace.clone(), terms, without });
+        let (driver, begun) = (self.clone(), Begun { namespace: namespace.clone(), terms, without, author });
         (self.spawn)(Box::pin(async move {
             let outcome = driver.drive(handover, &begun, events, &stage).await;
             let (namespace, to) = (&begun.namespace, &begun.terms.to);
@@ -247,10 +255,11 @@ impl Driver {
     fn have_moved(&self, begun: &Begun, to: ClusterName, is_yielded: bool) {
         let Some(inbox) = self.running.inbox(begun.namespace.id) else { return };
         let (quorum, namespaces, id) = (self.quorum.clone(), self.metadata.namespaces().clone(), begun.namespace.id);
+        let author = begun.author.clone();
         (self.spawn)(Box::pin(async move {
             let Some(mut namespace) = namespaces.get_by_id(id) else { return };
             let why = if is_yielded { "it was handed over" } else { "the new side did not take it" };
-            let moved = quorum.shift(&namespace, &to, "an operator", why, is_yielded).await;
+            let moved = quorum.shift(&namespace, &to, author.as_str(), why, is_yielded).await;
             if let Ok(version) = moved {
                 while namespace.failover_version < version {
                     let Some(changed) = namespaces.changed(&namespace).await else { return };

@@ -5,6 +5,7 @@
 //! each namespace goes on. [`Quorum`] is how the rest of the cluster asks for something and learns for which namespaces it
 //! may answer.
 
+mod author;
 mod driver;
 mod follower;
 mod health;
@@ -33,6 +34,7 @@ use tonic::Status;
 
 use self::driver::Event;
 pub(crate) use self::{
+    author::Author,
     driver::{Parts, start},
     follower::start as follow,
     health::start as watch_health,

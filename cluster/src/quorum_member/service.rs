@@ -21,7 +21,7 @@ use tokio::{
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    Quorum,
+    Author, Quorum,
     driver::{Event, Look},
     restore,
     ways::Ways,
@@ -109,6 +109,7 @@ impl QuorumService for Service {
     }
 
     async fn add_member(&self, request: Request<AddMemberRequest>) -> Result<Response<AddMemberResponse>, Status> {
+        let author = Author::of(&request);
         let AddMemberRequest { cluster, address } = request.into_inner();
         if self.is_one_of_several {
             return Err(Status::unimplemented("a cluster of several processes cannot be a member of a quorum yet"));
@@ -141,7 +142,7 @@ impl QuorumService for Service {
         // It is reached where the operator says, whatever it says itself.
         let peer = Peer { address, ..peer };
         let told = (&peer).into();
-        self.quorum.wish(OPERATOR, "", What::Join(peer.clone()), false).await?;
+        self.quorum.wish(author.as_str(), "", What::Join(peer.clone()), false).await?;
         // It votes once it has followed the log. Until then the quorum is no stronger.
         let until = Instant::now() + LONGEST_GREETING;
         while Instant::now() < until
@@ -156,14 +157,16 @@ impl QuorumService for Service {
         &self,
         request: Request<RemoveMemberRequest>,
     ) -> Result<Response<RemoveMemberResponse>, Status> {
+        let author = Author::of(&request);
         let name = request.into_inner().name;
         let member = self.quorum.tenure.borrow().decisions.named(&name.as_str().into()).map(|peer| peer.id);
         let member = member.ok_or_else(|| Status::not_found(format!("{name} is no member of the quorum")))?;
-        self.quorum.wish(OPERATOR, "", What::Leave(member), false).await?;
+        self.quorum.wish(author.as_str(), "", What::Leave(member), false).await?;
         Ok(Response::new(RemoveMemberResponse {}))
     }
 
     async fn set_policy(&self, request: Request<SetPolicyRequest>) -> Result<Response<SetPolicyResponse>, Status> {
+        let author = Author::of(&request);
         let SetPolicyRequest { namespace, policy, reason } = request.into_inner();
         let namespace = self.metadata()?.namespaces().resolve(&namespace)?;
         let policy = policy.ok_or_else(|| Status::invalid_argument("policy is missing"))?;
@@ -183,17 +186,18 @@ impl QuorumService for Service {
             return Err(Status::invalid_argument(text));
         }
         let told = (&policy).into();
-        self.quorum.set_policy(&namespace, policy, OPERATOR, &reason).await?;
+        self.quorum.set_policy(&namespace, policy, author.as_str(), &reason).await?;
         Ok(Response::new(SetPolicyResponse { policy: Some(told) }))
     }
 
     async fn set_paused(&self, request: Request<SetPausedRequest>) -> Result<Response<SetPausedResponse>, Status> {
+        let author = Author::of(&request);
         let SetPausedRequest { namespace, is_paused, reason } = request.into_inner();
         let namespace = match namespace.as_str() {
             "" => None,
             name => Some(self.metadata()?.namespaces().resolve(name)?.id),
         };
-        self.quorum.wish(OPERATOR, &reason, What::Pause { namespace, is_paused }, false).await?;
+        self.quorum.wish(author.as_str(), &reason, What::Pause { namespace, is_paused }, false).await?;
         Ok(Response::new(SetPausedResponse {}))
     }
 
@@ -225,9 +229,6 @@ impl QuorumService for Service {
         Ok(Response::new(TakeOverResponse { failover_version: version.0 }))
     }
 }
-
-/// Who wants what a command asks for.
-const OPERATOR: &str = "an operator";
 
 /// How long a new member may take to follow the log while somebody waits.
 const LONGEST_GREETING: Duration = Duration::from_secs(5);

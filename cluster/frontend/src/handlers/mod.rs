@@ -89,7 +89,7 @@ async fn on_cluster(frontend: &Frontend, caller: &Caller) -> Result<Bytes, Error
         "RegisterNamespace" => call!(namespace::register),
         "DescribeNamespace" => call!(namespace::describe),
         "ListNamespaces" => call!(namespace::list),
-        "UpdateNamespace" => call!(namespace::update),
+        "UpdateNamespace" => namespace::update(frontend, caller, decode(caller)?).await.map(Answer::into_bytes),
         "DeprecateNamespace" => call!(namespace::deprecate),
         name => Err(Error::Internal(format!("{name} has no handler"))),
     }

@@ -6,7 +6,7 @@ use proto::temporal::api::{
     workflowservice::v1 as api,
 };
 
-use crate::{errors::Error, frontend::Frontend, validation::Sizes};
+use crate::{caller::Caller, errors::Error, frontend::Frontend, validation::Sizes};
 
 pub(super) async fn register(
     frontend: &Frontend,
@@ -35,9 +35,11 @@ pub(super) async fn list(
 
 pub(super) async fn update(
     frontend: &Frontend,
+    caller: &Caller,
     request: api::UpdateNamespaceRequest,
 ) -> Result<api::UpdateNamespaceResponse, Error> {
-    let mut answer = frontend.namespaces.update(request).await?;
+    let by = frontend.subject(&caller.headers, &caller.origin).map(|subject| subject.0);
+    let mut answer = frontend.namespaces.update(request, by).await?;
     announce(frontend, answer.namespace_info.as_mut());
     Ok(answer)
 }

@@ -32,9 +32,12 @@ pub struct NamespaceCalls {
 }
 
 /// Moves a namespace to a cluster, if somebody else decides where it is. Answers the failover version that it has then;
-/// `None`: nobody does.
-pub type Mover =
-    Arc<dyn Fn(Arc<Namespace>, ClusterName) -> BoxFuture<Result<Option<FailoverVersion>, Status>> + Send + Sync>;
+/// `None`: nobody does. It also gets the name of the caller, if that is known.
+pub type Mover = Arc<
+    dyn Fn(Arc<Namespace>, ClusterName, Option<String>) -> BoxFuture<Result<Option<FailoverVersion>, Status>>
+        + Send
+        + Sync,
+>;
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -140,6 +143,19 @@ impl NamespaceCalls {
     ///
     /// When there is no such namespace, or it cannot be changed as the request says.
     pub async fn update(&self, request: UpdateNamespaceRequest) -> Result<UpdateNamespaceResponse, Status> {
+        self.update_by(request, None).await
+    }
+
+    /// The same for a caller whose name may be known.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::update`].
+    pub async fn update_by(
+        &self,
+        request: UpdateNamespaceRequest,
+        by: Option<String>,
+    ) -> Result<UpdateNamespaceResponse, Status> {
         check_name(&request.namespace)?;
         let name = request.namespace.clone();
         let decide = |old: Option<&Namespace>, now, federation: &_| match old {
@@ -147,7 +163,7 @@ impl NamespaceCalls {
             None => Err(Refusal::NotFound(request.namespace.clone())),
         };
         self.namespaces.check_names(&name, decide).await?;
-        let new = match self.move_elsewhere(&request).await? {
+        let new = match self.move_elsewhere(&request, by).await? {
             Some(moved) => moved,
             None => {
                 let update = move |old: &Namespace, now, federation: &_| update::update(old, &request, now, federation);
@@ -171,11 +187,15 @@ impl NamespaceCalls {
     }
 
     /// Have the namespace moved by whoever decides where it is, if the request is a failover and somebody does.
-    async fn move_elsewhere(&self, request: &UpdateNamespaceRequest) -> Result<Option<Arc<Namespace>>, Status> {
+    async fn move_elsewhere(
+        &self,
+        request: &UpdateNamespaceRequest,
+        by: Option<String>,
+    ) -> Result<Option<Arc<Namespace>>, Status> {
         let to = request.replication_config.as_ref().map_or("", |config| &config.active_cluster_name);
         let Some(mover) = self.mover.as_ref().filter(|_| !to.is_empty()) else { return Ok(None) };
         let mut namespace = self.namespaces.resolve(&request.namespace)?;
-        let Some(version) = mover(namespace.clone(), to.into()).await? else { return Ok(None) };
+        let Some(version) = mover(namespace.clone(), to.into(), by).await? else { return Ok(None) };
         while namespace.failover_version < version {
             let changed = self.namespaces.changed(&namespace).await;
             namespace = changed.ok_or_else(|| namespace_not_found(&request.namespace))?;
