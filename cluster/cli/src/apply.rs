@@ -75,7 +75,8 @@ impl Apply {
             };
             if !is_same && !self.dry_run {
                 let (namespace, reason) = (policy.namespace.clone(), self.reason.clone());
-                let request = SetPolicyRequest { namespace, policy: Some(wanted), reason };
+                let keep = if wanted.order.is_empty() { vec!["order".to_owned()] } else { Vec::new() };
+                let request = SetPolicyRequest { namespace, policy: Some(wanted), reason, keep };
                 let doing = format!("set the policy of namespace {}", policy.namespace);
                 client.set_policy(request).await.map_err(|status| self.address.failed(&doing, &status))?;
             }

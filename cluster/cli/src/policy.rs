@@ -3,14 +3,14 @@
 use std::{fmt, time::Duration};
 
 use proto::meridian::quorum::v1::{
-    Durability as Kept, Mode, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
+    Durability as Kept, Governed, Mode, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
 };
 use replicator_types::time::{duration, proto_duration};
 use serde::Serialize;
 
-use super::{Answer, Failed, Output, connection::Address, quorum, table::Table, text::Text, time};
+use super::{Answer, Failed, Output, answer::write_note, connection::Address, quorum, table::Table, text::Text, time};
 
-/// Show when namespaces move by themselves, or say it of one.
+/// Show when namespaces move by themselves, or say it of one. Options that are not given stay as they are.
 #[derive(Debug, clap::Args)]
 pub struct SetPolicy {
     /// The namespace.
@@ -19,22 +19,25 @@ pub struct SetPolicy {
     /// Who moves it: operators, operators who are told when they should, or the quorum.
     #[arg(long, value_enum)]
     mode: Option<Who>,
-    /// Clusters that may have it, the most wanted first. Default: the active one, then the others.
+    /// Clusters that may have it, the most wanted first. For a new policy: the active one, then the others.
     #[arg(long, value_delimiter = ',', value_name = "CLUSTERS", requires = "mode")]
     order: Vec<String>,
-    /// How soon trouble counts. `fast` moves within five seconds, and sometimes without need.
-    #[arg(long, value_enum, default_value_t = Detection::Normal, requires = "mode")]
-    detection: Detection,
-    /// How long it stays in a cluster that still serves, whatever another one offers.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = time::parse, requires = "mode")]
-    minimum_stay: Duration,
+    /// How soon trouble counts. `fast` moves within five seconds, and sometimes without need. For a new policy: [default: normal]
+    #[arg(long, value_enum, requires = "mode")]
+    detection: Option<Detection>,
+    /// How long it stays in a cluster that still serves, whatever another one offers. For a new policy: [default: 5m]
+    #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "mode")]
+    minimum_stay: Option<Duration>,
     /// Let it go back to the first cluster of the order when that is well again.
     #[arg(long, requires = "mode")]
     returns: bool,
+    /// Let it stay where it is when that cluster is well again.
+    #[arg(long, requires = "mode", conflicts_with = "returns")]
+    no_returns: bool,
     /// Who has a write when its caller is told of it: the cluster that took it, or another one, too. If none confirms it,
-    /// `remote` goes on alone, and the journal says so; `remote-or-wait` waits.
-    #[arg(long, value_enum, default_value_t = Durability::Local, requires = "mode")]
-    durability: Durability,
+    /// `remote` goes on alone, and the journal says so; `remote-or-wait` waits. For a new policy: [default: local]
+    #[arg(long, value_enum, requires = "mode")]
+    durability: Option<Durability>,
     /// Why, for the journal.
     #[arg(long, default_value = "", requires = "mode")]
     reason: String,
@@ -80,18 +83,12 @@ impl SetPolicy {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        if let Some((mode, namespace)) = self.mode.zip(self.namespace.as_ref()) {
-            let request = SetPolicyRequest {
-                namespace: namespace.clone(),
-                policy: Some(self.policy(mode)),
-                reason: self.reason.clone(),
-            };
-            let answer = QuorumServiceClient::new(self.address.connect().await?).set_policy(request).await;
-            answer.map_err(|status| self.address.failed("set the policy", &status))?;
-        }
-        let answer = quorum::ask(&self.address, "show policies").await?;
+        let known = match self.mode.zip(self.namespace.as_ref()) {
+            Some((mode, namespace)) => self.set(namespace, mode).await?,
+            None => self.all().await?,
+        };
         let mut policies = Policies { policies: Vec::new() };
-        for governed in answer.decisions.unwrap_or_default().namespaces {
+        for governed in known {
             if self.namespace.as_ref().is_none_or(|only| *only == governed.name) {
                 let policy = governed.policy.unwrap_or_default();
                 policies.policies.push(Shown {
@@ -115,6 +112,37 @@ impl SetPolicy {
         policies.write(output)
     }
 
+    async fn all(&self) -> Result<Vec<Governed>, Failed> {
+        Ok(quorum::ask(&self.address, "show policies").await?.decisions.unwrap_or_default().namespaces)
+    }
+
+    /// Answers what is decided afterwards.
+    async fn set(&self, namespace: &str, mode: Who) -> Result<Vec<Governed>, Failed> {
+        let is_kept = [
+            ("order", self.order.is_empty()),
+            ("is_fast", self.detection.is_none()),
+            ("minimum_stay", self.minimum_stay.is_none()),
+            ("returns", !self.returns && !self.no_returns),
+            ("durability", self.durability.is_none()),
+        ];
+        let request = SetPolicyRequest {
+            namespace: namespace.to_owned(),
+            policy: Some(self.policy(mode)),
+            reason: self.reason.clone(),
+            keep: is_kept.into_iter().filter(|(_, is_kept)| *is_kept).map(|(field, _)| field.to_owned()).collect(),
+        };
+        let answer = QuorumServiceClient::new(self.address.connect().await?).set_policy(request).await;
+        let answer = answer.map_err(|status| self.address.failed("set the policy", &status))?.into_inner();
+        if !answer.notice.is_empty() {
+            write_note(&format!("meridian: namespace {namespace}: {}", answer.notice));
+        }
+        match answer.governed {
+            Some(governed) => Ok(vec![governed]),
+            None if mode == Who::Manual => Ok(self.all().await.unwrap_or_default()),
+            None => self.all().await,
+        }
+    }
+
     fn policy(&self, mode: Who) -> Policy {
         let mode = match mode {
             Who::Manual => Mode::Unspecified,
@@ -124,10 +152,10 @@ impl SetPolicy {
         Policy {
             mode: mode.into(),
             order: self.order.clone(),
-            is_fast: self.detection == Detection::Fast,
-            minimum_stay: Some(proto_duration(self.minimum_stay)),
+            is_fast: self.detection == Some(Detection::Fast),
+            minimum_stay: Some(proto_duration(self.minimum_stay.unwrap_or(config::Policy::MINIMUM_STAY))),
             returns: self.returns,
-            durability: match self.durability {
+            durability: match self.durability.unwrap_or(Durability::Local) {
                 Durability::Local => Kept::Unspecified,
                 Durability::Remote => Kept::Remote,
                 Durability::RemoteOrWait => Kept::RemoteOrWait,

@@ -79,6 +79,29 @@ impl Policy {
         if self.is_fast { Duration::from_millis(1_500) } else { Duration::from_secs(5) }
     }
 
+    /// Take the fields with these names from the policy `before`. Answers what cannot stay, if anything.
+    ///
+    /// # Errors
+    ///
+    /// When there is no such field.
+    pub fn keep(&mut self, fields: &[String], before: &Self) -> Result<Option<&'static str>, String> {
+        let mut notice = None;
+        for field in fields {
+            match field.as_str() {
+                "order" => self.order.clone_from(&before.order),
+                "is_fast" => self.is_fast = before.is_fast,
+                "minimum_stay" => self.minimum_stay = before.minimum_stay,
+                "returns" => self.returns = before.returns,
+                "durability" if self.mode == Mode::Automatic || before.durability == Durability::Local => {
+                    self.durability = before.durability;
+                }
+                "durability" => notice = Some("its durability is local now, because remote needs mode automatic"),
+                other => return Err(format!("keep: a policy has no field {other:?}")),
+            }
+        }
+        Ok(notice)
+    }
+
     /// Why the group cannot do what the policy says, if it cannot.
     ///
     /// # Errors

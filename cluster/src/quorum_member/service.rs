@@ -167,7 +167,7 @@ impl QuorumService for Service {
 
     async fn set_policy(&self, request: Request<SetPolicyRequest>) -> Result<Response<SetPolicyResponse>, Status> {
         let author = Author::of(&request);
-        let SetPolicyRequest { namespace, policy, reason } = request.into_inner();
+        let SetPolicyRequest { namespace, policy, reason, keep } = request.into_inner();
         let namespace = self.metadata()?.namespaces().resolve(&namespace)?;
         let policy = policy.ok_or_else(|| Status::invalid_argument("policy is missing"))?;
         let mut policy =
@@ -175,6 +175,12 @@ impl QuorumService for Service {
         if !namespace.is_global {
             let text = format!("namespace {} is local to its cluster and cannot be moved", namespace.name);
             return Err(Status::failed_precondition(text));
+        }
+        let mut notice = String::new();
+        if let Some(before) = self.quorum.decisions().namespaces.get(&namespace.id) {
+            let order = before.policy.order.iter().filter(|cluster| namespace.is_on(cluster)).cloned().collect();
+            let before = Policy { order, ..before.policy.clone() };
+            notice = policy.keep(&keep, &before).map_err(Status::invalid_argument)?.unwrap_or_default().into();
         }
         if policy.order.is_empty() {
             // As it is now, it is wanted.
@@ -187,7 +193,8 @@ impl QuorumService for Service {
         }
         let told = (&policy).into();
         self.quorum.set_policy(&namespace, policy, author.as_str(), &reason).await?;
-        Ok(Response::new(SetPolicyResponse { policy: Some(told) }))
+        let governed = self.quorum.decisions().namespaces.get(&namespace.id).map(Into::into);
+        Ok(Response::new(SetPolicyResponse { policy: Some(told), governed, notice }))
     }
 
     async fn set_paused(&self, request: Request<SetPausedRequest>) -> Result<Response<SetPausedResponse>, Status> {

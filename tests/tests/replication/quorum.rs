@@ -247,3 +247,19 @@ fn a_cluster_whose_database_was_always_slow_is_replaced() {
     let journal = quorum.at_b(&["quorum", "journal"]).ok();
     assert!(journal.contains("cluster a: its store "), "{journal}");
 }
+
+#[test]
+fn options_of_a_policy_stay_until_they_are_given_again() {
+    let quorum = Quorum::start("quorum-options");
+    let set =
+        |words: &str| quorum.at_a(&Vec::from_iter("policy shop -o json --mode".split(' ').chain(words.split(' '))));
+    let options = |outcome: cli::Outcome| {
+        let policy = &outcome.json()["policies"][0];
+        json!(["order", "minimum_stay_seconds", "returns", "durability"].map(|name| policy[name].clone()))
+    };
+    let _ = set("automatic --order b,a --minimum-stay 1h --durability remote").ok();
+    assert_eq!(options(set("automatic --returns")), json!([["b", "a"], 3600, true, "remote"]));
+    let advised = set("recommend --no-returns");
+    assert!(advised.err.contains("its durability is local now"), "{advised:?}");
+    assert_eq!(options(advised), json!([["b", "a"], 3600, false, "local"]));
+}
