@@ -85,10 +85,13 @@ impl Policy {
 
     fn read(namespace: &str, mut section: Section<'_>, report: &mut Report) -> Option<Self> {
         let modes = [("manual", Mode::Manual), ("recommend", Mode::Recommend), ("automatic", Mode::Automatic)];
-        let mode = section.choice("mode", &modes, report);
+        // An empty one must not turn automatic failover off.
+        let mode = section.required_text("mode", "manual, recommend or automatic", report);
+        let mode = mode.and_then(|_| section.choice("mode", &modes, report));
         let order = section.texts("order", report);
         let is_fast = section.choice("detection", &[("normal", false), ("fast", true)], report);
-        let minimum_stay = section.duration("minimumStay", report);
+        let is_given = section.has("minimumStay");
+        let minimum_stay = if is_given { section.duration("minimumStay", report) } else { Some(Self::MINIMUM_STAY) };
         let returns = section.boolean("returns", report);
         let durabilities = [
             ("local", Durability::Local),
@@ -102,7 +105,7 @@ impl Policy {
             mode: mode?,
             order: order?.into_iter().map(|(_, cluster)| cluster).collect(),
             is_fast: is_fast?,
-            minimum_stay: minimum_stay.map(|stay| if stay.is_zero() { Self::MINIMUM_STAY } else { stay })?,
+            minimum_stay: minimum_stay?,
             returns: returns?,
             durability: durability?,
         })
@@ -117,7 +120,7 @@ mod tests {
     #[test]
     fn a_policy_for_each_namespace() {
         let text = "policies:\n  shop: {mode: automatic, order: [a, b], detection: fast, minimumStay: 10m, returns: true, \
-                    durability: remote}\n  reports:\n";
+                    durability: remote}\n  reports: {mode: manual}\n";
         let (policies, notices) = parse_policies(text).unwrap();
         let shop = Policy {
             namespace: "shop".into(),
@@ -146,6 +149,18 @@ mod tests {
         check("{}", "! policies: is missing; a policy for each namespace is required");
         let mode = "! policies.shop.mode: is \"auto\"; allowed are: manual, recommend, automatic";
         check("policies: {shop: {mode: auto}}", mode);
-        check("policies: {shop: {ordre: [a]}}", "! policies.shop.ordre: is not a known key; is order meant?");
+        check(
+            "policies: {shop: {mode: manual, ordre: [a]}}",
+            "! policies.shop.ordre: is not a known key; is order meant?",
+        );
+        for text in ["policies: {shop: }", "policies: {shop: {mode: , order: [a, b]}}"] {
+            check(text, "! policies.shop.mode: is missing; manual, recommend or automatic is required");
+        }
+    }
+
+    #[test]
+    fn a_minimum_stay_may_be_none() {
+        let (policies, _) = parse_policies("policies: {shop: {mode: automatic, minimumStay: 0s}}").unwrap();
+        assert_eq!(policies[0].minimum_stay, Duration::ZERO);
     }
 }
