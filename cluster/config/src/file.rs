@@ -7,7 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{Config, Notice, Problem, Services, Witness, encoding::text, parse, parse_witness};
+use crate::{
+    Config, Notice, Problem, Services, Witness, encoding::text, parse, parse_witness, report::Report, section::Section,
+    yaml,
+};
 
 /// Read and check the configuration in the file at `path`. `services` are those of a process that is one of several;
 /// `None`: this process is the whole cluster.
@@ -26,6 +29,15 @@ pub fn load(path: &Path, services: Option<Services>) -> Result<(Config, Vec<Noti
 /// See [`LoadError`].
 pub fn load_witness(path: &Path) -> Result<(Witness, Vec<Notice>), LoadError> {
     load_as(path, parse_witness)
+}
+
+/// Whether the file at `path` is that of a witness, right or not.
+#[must_use]
+pub fn is_of_witness(path: &Path) -> bool {
+    let mut report = Report::default();
+    let root = read(path).ok().and_then(|bytes| yaml::parse(&text(bytes).ok()?, &mut report));
+    let root = root.as_ref().and_then(|root| Section::root(root, &mut report));
+    root.is_some_and(|mut root| root.has("witness") && !root.has("clusterMetadata"))
 }
 
 fn load_as<T>(

@@ -61,7 +61,7 @@ pub use crate::{
     destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
     encoding::{text, unmarked},
-    file::{LoadError, MAX_FILE_BYTES, load, load_witness},
+    file::{LoadError, MAX_FILE_BYTES, is_of_witness, load, load_witness},
     frontend::Frontend,
     host::Host,
     log::{Format, Level, Log},

@@ -62,25 +62,41 @@ impl ValidateConfig {
     fn check(&self) -> Result<Findings, Failed> {
         let file = self.file.display().to_string().into();
         let mut findings = Findings { file, valid: false, problems: Vec::new(), notices: Vec::new() };
-        match config::load(&self.file, self.services.get()) {
-            Ok((config, notices)) => {
-                let mut problems = Security::load(&config).err().unwrap_or_default();
-                problems.extend(entrance::guard(&config).err());
-                problems.extend(entrance::cluster_tokens::load(&config.cluster_tokens).err());
-                findings.add(&self.file, problems, notices);
-                if let Some(dynamic) = &config.dynamic {
-                    let (problems, notices) = match DynamicConfig::load(&config) {
-                        Ok(loaded) => (Vec::new(), loaded.notices),
-                        Err(problems) => (problems, Vec::new()),
-                    };
-                    findings.add(&dynamic.path, problems, notices);
-                }
-            }
+        let checked = match config::is_of_witness(&self.file) {
+            true => self.check_witness(&mut findings),
+            false => self.check_cluster(&mut findings),
+        };
+        match checked {
+            Ok(()) => {}
             Err(LoadError::Refused { problems, .. }) => findings.add(&self.file, problems, Vec::new()),
             Err(error @ LoadError::Unreadable { .. }) => return Err(Failed(error.to_string())),
         }
         findings.valid = findings.problems.is_empty();
         Ok(findings)
+    }
+
+    fn check_cluster(&self, findings: &mut Findings) -> Result<(), LoadError> {
+        let (config, notices) = config::load(&self.file, self.services.get())?;
+        let mut problems = Security::load(&config).err().unwrap_or_default();
+        problems.extend(entrance::guard(&config).err());
+        problems.extend(entrance::cluster_tokens::load(&config.cluster_tokens).err());
+        findings.add(&self.file, problems, notices);
+        if let Some(dynamic) = &config.dynamic {
+            let (problems, notices) = match DynamicConfig::load(&config) {
+                Ok(loaded) => (Vec::new(), loaded.notices),
+                Err(problems) => (problems, Vec::new()),
+            };
+            findings.add(&dynamic.path, problems, notices);
+        }
+        Ok(())
+    }
+
+    fn check_witness(&self, findings: &mut Findings) -> Result<(), LoadError> {
+        let (witness, notices) = config::load_witness(&self.file)?;
+        let mut problems = Security::of(&witness.tls, None).err().unwrap_or_default();
+        problems.extend(entrance::cluster_tokens::load(&witness.cluster_tokens).err());
+        findings.add(&self.file, problems, notices);
+        Ok(())
     }
 }
 

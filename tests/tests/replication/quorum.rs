@@ -263,3 +263,15 @@ fn options_of_a_policy_stay_until_they_are_given_again() {
     assert!(advised.err.contains("its durability is local now"), "{advised:?}");
     assert_eq!(options(advised), json!([["b", "a"], 3600, false, "local"]));
 }
+
+#[test]
+fn the_file_of_a_witness_is_validated_as_one() {
+    let file = provision::scratch("witness-file").join("witness.yaml");
+    let validate = |more: &str| {
+        fs::write(&file, format!("witness: {{name: w, rpcAddress: 'w:1', bindOnLocalHost: true, file: w.db{more}}}"))
+            .expect("write");
+        cli::meridian(&["validate-config", &file.display().to_string(), "-o", "json"])
+    };
+    assert_eq!(validate(", grpcPort: 1").json()["valid"], true);
+    assert!(validate("").err.contains("has a problem"));
+}
