@@ -194,7 +194,9 @@ impl StatusService for Lags {
         let left = self.removals.left().into_iter().map(|(namespace, runs)| Removal { namespace, runs });
         let (peers, catching_up, removals) = (peers.collect(), catching_up.collect(), left.collect());
         let collisions = self.collisions().await;
-        Ok(Response::new(GetReplicationStatusResponse { peers, collisions, catching_up, removals }))
+        let view = self.metadata.clusters().view();
+        let clusters = view.records.values().cloned().map(metadata::service::listed_cluster).collect();
+        Ok(Response::new(GetReplicationStatusResponse { peers, collisions, catching_up, removals, clusters }))
     }
 }
 

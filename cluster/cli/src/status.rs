@@ -149,7 +149,7 @@ impl Status {
         let info = workflows.get_cluster_info(GetClusterInfoRequest {}).await.map_err(failed)?.into_inner();
         let peers =
             StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
-        let (peers, answer) = match peers.map(Response::into_inner) {
+        let (peers, mut answer) = match peers.map(Response::into_inner) {
             Ok(mut answer) => (Some(std::mem::take(&mut answer.peers)), answer),
             // Another server that speaks the public API.
             Err(status) if status.code() == Code::Unimplemented => {
@@ -157,17 +157,19 @@ impl Status {
             }
             Err(status) => return Err(failed(status)),
         };
+        let clusters = std::mem::take(&mut answer.clusters);
         let mut known = Known::of(info.cluster_name.into(), answer);
+        // A server that does not name them there is asked as an administrator would.
+        let mut has_more = clusters.is_empty();
+        known.add_clusters(clusters, peers.as_deref());
         let mut operator = OperatorServiceClient::new(channel.clone());
         let mut token = Default::default();
-        loop {
+        while has_more {
             let request = ListClustersRequest { page_size: PAGE, next_page_token: token };
             let page = operator.list_clusters(request).await.map_err(failed)?.into_inner();
             known.add_clusters(page.clusters, peers.as_deref());
             token = page.next_page_token;
-            if token.is_empty() {
-                break;
-            }
+            has_more = !token.is_empty();
         }
         loop {
             let request = ListNamespacesRequest { page_size: PAGE, next_page_token: token, ..Default::default() };

@@ -14,12 +14,9 @@ use proto::{
         },
         status::v1::{GetReplicationStatusRequest, PeerStatus, status_service_client::StatusServiceClient},
     },
-    temporal::api::{
-        operatorservice::v1::{ListClustersRequest, operator_service_client::OperatorServiceClient},
-        workflowservice::v1::{
-            DescribeNamespaceRequest, DescribeNamespaceResponse, GetClusterInfoRequest, ListNamespacesRequest,
-            workflow_service_client::WorkflowServiceClient,
-        },
+    temporal::api::workflowservice::v1::{
+        DescribeNamespaceRequest, DescribeNamespaceResponse, GetClusterInfoRequest, ListNamespacesRequest,
+        workflow_service_client::WorkflowServiceClient,
     },
 };
 use replicator_types::time::{Timestamp, duration};
@@ -151,9 +148,8 @@ async fn clusters(way: &Way) -> Result<Vec<Cluster>, Status> {
     let info = WorkflowServiceClient::new(way.clone()).get_cluster_info(GetClusterInfoRequest {}).await?;
     let own = info.into_inner().cluster_name;
     let status = StatusServiceClient::new(way.clone()).get_replication_status(GetReplicationStatusRequest {}).await?;
-    let peers = status.into_inner().peers;
-    let request = ListClustersRequest { page_size: 100, ..ListClustersRequest::default() };
-    let all = OperatorServiceClient::new(way.clone()).list_clusters(request).await?.into_inner().clusters;
+    let status = status.into_inner();
+    let (peers, all) = (status.peers, status.clusters);
     let mut clusters = vec![Cluster { name: own.clone(), is_well: true, state: "answers this page".to_owned() }];
     for cluster in all.into_iter().filter(|cluster| cluster.cluster_name != own) {
         let peer = peers.iter().find(|peer| peer.cluster_name == cluster.cluster_name);

@@ -9,4 +9,4 @@ mod operator;
 pub use admin::{About, Admin};
 pub use attributes::all_search_attributes;
 pub use namespaces::{Mover, NamespaceCalls, Offer};
-pub use operator::{Governed, Operator};
+pub use operator::{Governed, Operator, listed_cluster};

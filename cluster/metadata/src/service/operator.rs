@@ -72,6 +72,21 @@ fn check_any(is_empty: bool) -> Result<(), Status> {
     if is_empty { Err(Status::invalid_argument("SearchAttributes are not set on request.")) } else { Ok(()) }
 }
 
+/// A cluster as operators see it.
+#[must_use]
+pub fn listed_cluster(record: proto::temporal::server::api::persistence::v1::ClusterMetadata) -> ClusterMetadata {
+    ClusterMetadata {
+        cluster_name: record.cluster_name,
+        cluster_id: record.cluster_id,
+        address: record.cluster_address,
+        http_address: record.http_address,
+        initial_failover_version: record.initial_failover_version,
+        history_shard_count: record.history_shard_count,
+        is_connection_enabled: record.is_connection_enabled,
+        is_replication_enabled: record.is_replication_enabled,
+    }
+}
+
 #[async_trait]
 impl OperatorService for Operator {
     async fn add_or_update_remote_cluster(
@@ -104,16 +119,7 @@ impl OperatorService for Operator {
         let request = request.into_inner();
         let view = self.metadata.clusters().view();
         let (records, next_page_token) = cluster_page(&view, request.page_size, &request.next_page_token)?;
-        let clusters = records.into_iter().map(|record| ClusterMetadata {
-            cluster_name: record.cluster_name,
-            cluster_id: record.cluster_id,
-            address: record.cluster_address,
-            http_address: record.http_address,
-            initial_failover_version: record.initial_failover_version,
-            history_shard_count: record.history_shard_count,
-            is_connection_enabled: record.is_connection_enabled,
-            is_replication_enabled: record.is_replication_enabled,
-        });
+        let clusters = records.into_iter().map(listed_cluster);
         Ok(Response::new(ListClustersResponse { clusters: clusters.collect(), next_page_token }))
     }
 
