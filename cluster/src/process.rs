@@ -181,7 +181,7 @@ impl Member {
             Api { nexus, methods: HttpApi::new(cluster.routes(), policy), tls, calls: calls.clone(), console }
         });
         let sites = [
-            (listeners.http, Site { pages: health_pages(&cluster), api }),
+            (listeners.http, Site { pages: health_pages(&cluster, config.authorization.is_some()), api }),
             (listeners.metrics, Site { pages: metrics_pages(&cluster), api: None }),
         ];
         for (listener, site) in sites {
@@ -258,11 +258,12 @@ pub(crate) async fn answer<S>(
     }
 }
 
-fn health_pages(cluster: &Arc<Cluster>) -> Pages {
+/// `is_guarded`: callers need tokens, so these pages do not show which namespaces exist.
+fn health_pages(cluster: &Arc<Cluster>, is_guarded: bool) -> Pages {
     let cluster = Arc::clone(cluster);
     Arc::new(move |path| {
         if let Some(asked) = path.strip_prefix("/namespaces/") {
-            return whereabouts(&cluster, asked);
+            return whereabouts(&cluster, asked, is_guarded);
         }
         let (is_well, trouble) = match path {
             "/healthz" => (cluster.is_serving(), "stopping\n"),
@@ -286,7 +287,11 @@ fn health_pages(cluster: &Arc<Cluster>) -> Pages {
 }
 
 /// `NAME/active` and `NAME/served`: whether a load balancer should send calls on a namespace here.
-fn whereabouts(cluster: &Arc<Cluster>, asked: &str) -> Option<BoxFuture<'static, (StatusCode, &'static str, String)>> {
+fn whereabouts(
+    cluster: &Arc<Cluster>,
+    asked: &str,
+    is_guarded: bool,
+) -> Option<BoxFuture<'static, (StatusCode, &'static str, String)>> {
     let (name, question) = asked.rsplit_once('/')?;
     let counts_elsewhere = match question {
         "active" => false,
@@ -296,13 +301,19 @@ fn whereabouts(cluster: &Arc<Cluster>, asked: &str) -> Option<BoxFuture<'static,
     let name = percent_decode_str(name).decode_utf8().ok()?.into_owned();
     let cluster = Arc::clone(cluster);
     Some(Box::pin(async move {
-        let (is_good, text) = match cluster.whereabouts(&name).await {
-            None => return (StatusCode::NOT_FOUND, TEXT, "there is no such namespace\n".to_owned()),
-            Some(Whereabouts::Here) => (true, "active here\n".to_owned()),
-            Some(Whereabouts::PassedOn(active)) => (counts_elsewhere, format!("passes on to {active}\n")),
-            Some(Whereabouts::NotNow(why)) => (false, format!("not now: {why}\n")),
+        let (status, text) = match cluster.whereabouts(&name).await {
+            Some(Whereabouts::Here) => (StatusCode::OK, "active here\n".to_owned()),
+            Some(Whereabouts::PassedOn(active)) if counts_elsewhere => {
+                (StatusCode::OK, format!("passes on to {active}\n"))
+            }
+            _ if is_guarded => (StatusCode::SERVICE_UNAVAILABLE, "not here\n".to_owned()),
+            Some(Whereabouts::PassedOn(active)) => {
+                (StatusCode::SERVICE_UNAVAILABLE, format!("passes on to {active}\n"))
+            }
+            Some(Whereabouts::NotNow(why)) => (StatusCode::SERVICE_UNAVAILABLE, format!("not now: {why}\n")),
+            None => (StatusCode::NOT_FOUND, "there is no such namespace\n".to_owned()),
         };
-        (if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, TEXT, text)
+        (status, TEXT, text)
     }))
 }
 
