@@ -38,4 +38,4 @@ clusterMetadata:
   currentClusterName: a
   clusterInformation:
     a: {enabled: true, initialFailoverVersion: 1, rpcName: frontend, rpcAddress: "127.0.0.1:7233", httpAddress: "127.0.0.1:7243"}
-dcRedirectionPolicy: {policy: selected-apis-forwarding}
+dcRedirectionPolicy: {policy: all-apis-forwarding}

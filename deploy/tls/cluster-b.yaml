@@ -38,4 +38,4 @@ clusterMetadata:
   currentClusterName: b
   clusterInformation:
     b: {enabled: true, initialFailoverVersion: 2, rpcName: frontend, rpcAddress: "127.0.0.1:8233", httpAddress: "127.0.0.1:8243"}
-dcRedirectionPolicy: {policy: selected-apis-forwarding}
+dcRedirectionPolicy: {policy: all-apis-forwarding}

@@ -21,7 +21,6 @@ class Cluster:
             assert str(port) in text, f"the example of {name} has another port than {port}"
             text = text.replace(str(port), str(own))
         # What a worker began in one cluster, it may complete there after a failover.
-        text = text.replace("selected-apis-forwarding", "all-apis-forwarding")
         if sql:
             text = re.sub(r"sql: .*", lambda _: f"sql: {json.dumps(sql)}", text)
         (self.folder / "cluster.yaml").write_text(text)

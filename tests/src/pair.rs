@@ -31,6 +31,16 @@ pub fn start(name: &str, keep: Keep) -> [Server; 2] {
     start_as(name, |cluster| example(cluster, keep))
 }
 
+/// The same, with nothing of the examples changed but their ports.
+///
+/// # Panics
+///
+/// As [`start`].
+#[must_use]
+pub fn start_as_deployed(name: &str) -> [Server; 2] {
+    start_as(name, |cluster| deployed(&format!("cluster-{cluster}.yaml")))
+}
+
 /// The same with more in the configuration of both.
 ///
 /// # Panics
@@ -161,7 +171,8 @@ pub fn register(a: &Server, name: &str) {
 }
 
 fn example(cluster: &str, keep: Keep) -> String {
-    let text = deployed(&format!("cluster-{cluster}.yaml"));
+    // Most tests want to see what each cluster has itself.
+    let text = deployed(&format!("cluster-{cluster}.yaml")).replace("all-apis-forwarding", "selected-apis-forwarding");
     if keep == Keep::InMemory { text.replace("mode: rwc", "mode: memory") } else { text }
 }
 

@@ -57,7 +57,7 @@ fn cluster_a() {
                 http_address: Some("127.0.0.1:7243".into()),
                 peers: Default::default(),
             },
-            redirection: Redirection::SelectedApis,
+            redirection: Redirection::AllApis,
         },
     );
 }
@@ -100,7 +100,7 @@ fn cluster_b() {
                 http_address: Some("127.0.0.1:8243".into()),
                 peers: Default::default(),
             },
-            redirection: Redirection::SelectedApis,
+            redirection: Redirection::AllApis,
         },
     );
 }

@@ -15,3 +15,4 @@ mod restore;
 mod restored_member;
 mod returns;
 mod server_runs;
+mod workers;
