@@ -109,6 +109,7 @@ impl Services {
             clock: ports.now.clone(),
             spawn: ports.spawn.clone(),
             quorum: engine.quorum.clone(),
+            forwards_polls: config.redirection == config::Redirection::AllApis,
         };
         let (health, health_service) = tonic_health::server::health_reporter();
         let health_service = health_service.accept_compressed(Gzip).send_compressed(Gzip);

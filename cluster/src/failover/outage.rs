@@ -67,6 +67,7 @@ fn plan(namespace: &Namespace, to: &ClusterName, readiness: &Readiness, outage: 
         shards: Vec::new(),
         blockers,
         outage: Some(outage),
+        keeps_polls: false,
     }
 }
 

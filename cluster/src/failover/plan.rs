@@ -52,6 +52,7 @@ impl Failovers {
         });
         let shards = told.collect();
         wire::FailoverPlan {
+            keeps_polls: !self.driver.forwards_polls,
             namespace: namespace.name.clone(),
             from_cluster: namespace.active.to_string(),
             to_cluster: to.to_string(),

@@ -120,6 +120,8 @@ pub(crate) struct Driver {
     pub(crate) spawn: Spawner,
     /// Decides where some namespaces are.
     pub(crate) quorum: Quorum,
+    /// Whether workers of this cluster get the tasks of a namespace that is active elsewhere.
+    pub(crate) forwards_polls: bool,
 }
 
 impl Driver {

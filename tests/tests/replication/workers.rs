@@ -2,7 +2,8 @@
 
 use serde_json::json;
 use tests::{
-    cli, pair,
+    cli,
+    pair::{self, Keep},
     sdk::{Language, Sdk},
     server::Server,
     wait,
@@ -15,6 +16,17 @@ fn in_the_examples_a_worker_follows_a_failover() {
     let moved = || cli::meridian(&["failover", "default", "--to", "b", "--address", a.address(0)]);
     wait::until("the failover", || moved().success.then_some(()).ok_or("refused"));
     assert_eq!(sdk.run(a.address(0), "orders", "after", "Greeting", json!(["Ada"])).result(), json!("Hello, Ada!"));
+}
+
+#[test]
+fn a_drill_moves_nothing_to_where_no_worker_would_be() {
+    let [a, b] = pair::start("workers-stranded", Keep::InMemory);
+    let _sdk = work_at(&a, &b);
+    let ask = |words: &str| cli::meridian(&Vec::from_iter(words.split(' ').chain(["--address", a.address(0)])));
+    wait::until("b to be ready", || ask("failover default --to b --plan").success.then_some(()).ok_or("not yet"));
+    let drill = ask("drill run default --to b --workers orders --stay 1s -o json");
+    assert!(!drill.success && drill.out.contains("0 at b, and a does not forward polls"), "{drill:?}");
+    assert_eq!(ask("status -o json").json()["namespaces"][0]["failover_version"], 1);
 }
 
 /// A worker of the task queue `orders` at `a`, which has finished a workflow.

@@ -145,6 +145,7 @@ impl Course<'_> {
             Ok(plan) if !plan.blockers.is_empty() => Err(plan.blockers.join("; ")),
             Ok(_) => Ok("nothing stands in the way".to_owned()),
         };
+        let keeps_polls = plan.as_ref().is_ok_and(|plan| plan.keeps_polls);
         let behind = plan.map(|plan| plan.exposure.unwrap_or_default()).unwrap_or_default();
         let age = duration(behind.age.as_ref());
         let lag = format!("{to} is {} behind", seconds(age));
@@ -161,9 +162,15 @@ impl Course<'_> {
                     None => format!("not known of {cluster}"),
                 })
                 .collect();
-            let is_polled = pollers.iter().any(|(_, count)| count.is_none_or(|count| count > 0));
+            let [at_home, there] = [0, 1].map(|at| pollers[at].1.is_none_or(|count| count > 0));
             let said = said.join(", ");
-            checks.push(check(&format!("workers of {queue}"), if is_polled { Ok(said) } else { Err(said) }));
+            let found = match (at_home, there) {
+                (true, false) if keeps_polls => Err(format!("{said}, and {home} does not forward polls")),
+                // A worker whose cluster forwards polls would be seen at home, too.
+                (false, _) => Err(said),
+                (true, _) => Ok(said),
+            };
+            checks.push(check(&format!("workers of {queue}"), found));
         }
         checks
     }

@@ -214,6 +214,7 @@ mod tests {
             exposure: exposure(events),
         };
         Plan::of(wire::FailoverPlan {
+            keeps_polls: false,
             namespace: "orders".into(),
             from_cluster: "a".into(),
             to_cluster: "b".into(),
