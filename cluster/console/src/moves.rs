@@ -45,7 +45,7 @@ struct Plan<'a> {
 
 /// What moving a namespace would cost.
 pub(super) async fn plan(way: Way, name: &str, to: &str) -> Result<View, Status> {
-    let request = PlanFailoverRequest { namespace: name.to_owned(), to_cluster: to.to_owned() };
+    let request = PlanFailoverRequest { namespace: name.to_owned(), to_cluster: to.to_owned(), is_urgent: false };
     let plan = FailoverServiceClient::new(way).plan_failover(request).await?.into_inner();
     let lacks = plan.exposure.unwrap_or_default();
     let loss = match &plan.outage {

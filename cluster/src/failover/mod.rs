@@ -180,7 +180,7 @@ impl FailoverService for Failovers {
             // The active cluster is not connected.
             Err(status) if status.code() == Code::FailedPrecondition => {
                 let namespace = self.driver.metadata.namespaces().resolve(&request.namespace)?;
-                return Ok(Response::new(self.plan_without_active(&namespace, &to).await));
+                return Ok(Response::new(self.plan_without_active(&namespace, &to, request.is_urgent).await));
             }
             found => found?,
         };
@@ -189,11 +189,20 @@ impl FailoverService for Failovers {
             self.driver.metadata.check_name(&namespace, &to).await?;
             return Ok(Response::new(self.plan(&namespace, &to).await));
         };
-        self.driver.metadata.check_name(&namespace, &namespace.active).await?;
-        match timeout(outage::PATIENCE, active.plan_failover(passed_on(request))).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(status)) if !outage::is_unreached(&status) => Err(status),
-            Ok(Err(_)) | Err(_) => Ok(Response::new(self.plan_without_active(&namespace, &to).await)),
+        let is_urgent = request.is_urgent;
+        let ask = async {
+            self.driver.metadata.check_name(&namespace, &namespace.active).await?;
+            active.plan_failover(passed_on(request)).await
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = timeout(outage::PATIENCE, ask) => answer.ok(),
+            () = self.until_silent(&namespace.active), if is_urgent => None,
+        };
+        match answer {
+            Some(Ok(answer)) => Ok(answer),
+            Some(Err(status)) if !outage::is_unreached(&status) => Err(status),
+            Some(Err(_)) | None => Ok(Response::new(self.plan_without_active(&namespace, &to, is_urgent).await)),
         }
     }
 

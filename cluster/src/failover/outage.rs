@@ -3,9 +3,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use metadata::Peer;
 use proto::meridian::failover::v1::{
     Exposure, FailoverPlan, Outage, PlanFailoverRequest, Readiness, failover_service_client::FailoverServiceClient,
 };
+use proto::temporal::server::api::adminservice::v1::DescribeClusterRequest;
 use replicator::{
     namespace::Namespace,
     shard::Standing,
@@ -18,8 +20,21 @@ use tonic::{Code, Status};
 use super::{Failovers, readiness};
 
 impl Failovers {
+    /// Returns if a cluster gives no sign of life at once, and otherwise never.
+    pub(super) async fn until_silent(&self, cluster: &ClusterName) {
+        let Some(mut peer) = self.driver.metadata.clusters().view().peers.get(cluster).map(Peer::admin) else { return };
+        if tokio::time::timeout(SIGN_OF_LIFE, peer.describe_cluster(DescribeClusterRequest::default())).await.is_ok() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// The plan as the new side knows it. If that is another cluster, it is asked.
-    pub(super) async fn plan_without_active(&self, namespace: &Namespace, to: &ClusterName) -> FailoverPlan {
+    pub(super) async fn plan_without_active(
+        &self,
+        namespace: &Namespace,
+        to: &ClusterName,
+        is_urgent: bool,
+    ) -> FailoverPlan {
         let view = self.driver.metadata.clusters().view();
         if to == view.current() {
             let standings = self.driver.shards.standings(0).await;
@@ -29,7 +44,8 @@ impl Failovers {
             return plan(namespace, to, &readiness, outage(of_active, (self.driver.clock)()));
         }
         if let Some(peer) = view.peers.get(to) {
-            let request = PlanFailoverRequest { namespace: namespace.name.clone(), to_cluster: to.to_string() };
+            let request =
+                PlanFailoverRequest { namespace: namespace.name.clone(), to_cluster: to.to_string(), is_urgent };
             let mut client = FailoverServiceClient::new(peer.channel.clone());
             if let Ok(Ok(answer)) = tokio::time::timeout(2 * PATIENCE, client.plan_failover(request)).await {
                 return answer.into_inner();
@@ -79,6 +95,9 @@ pub(super) fn is_unreached(status: &Status) -> bool {
 
 /// How long the active cluster may take to make a plan. It waits up to three seconds for the new side.
 pub(super) const PATIENCE: Duration = Duration::from_secs(8);
+
+/// How long it may take to answer at all before a forced failover.
+const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

@@ -136,7 +136,7 @@ impl Course<'_> {
     /// What has to be so before anything moves.
     async fn look(&self, namespace: &str, home: &str) -> Vec<Check> {
         let to = &self.plan.to;
-        let request = PlanFailoverRequest { namespace: namespace.to_owned(), to_cluster: to.clone() };
+        let request = PlanFailoverRequest { namespace: namespace.to_owned(), to_cluster: to.clone(), is_urgent: false };
         let plan = FailoverServiceClient::new(self.sites.first()).plan_failover(request).await;
         let plan = plan.map(tonic::Response::into_inner);
         let ready = match &plan {

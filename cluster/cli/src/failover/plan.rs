@@ -67,7 +67,8 @@ struct Shard {
 impl Failover {
     /// Ask what would be lost.
     pub(super) async fn ask_plan(&self, channel: Connection, to: &str) -> Result<Plan, Status> {
-        let request = PlanFailoverRequest { namespace: self.namespace.clone(), to_cluster: to.to_owned() };
+        let request =
+            PlanFailoverRequest { namespace: self.namespace.clone(), to_cluster: to.to_owned(), is_urgent: self.force };
         let plan = FailoverServiceClient::new(channel).plan_failover(request).await?;
         Ok(Plan::of(plan.into_inner()))
     }
