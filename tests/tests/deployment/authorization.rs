@@ -55,6 +55,30 @@ fn callers_may_do_what_their_tokens_allow() {
 }
 
 #[test]
+fn commands_need_no_more_than_their_role_and_pages_show_nothing_without_one() {
+    let issuer = Issuer::new("roles-keys");
+    let [a, b] = secured::pair_with("roles", None, &issuer.configuration());
+    let bearer = |permission: &str| a.environment().and("TEMPORAL_API_KEY", &issuer.token(&[permission]));
+    let (admin, reader, team) =
+        (bearer("temporal-system:admin"), bearer("temporal-system:read"), bearer("default:admin"));
+    secured::join(&a, &b, &admin);
+    secured::register(&a, &b, &admin);
+    let run = |who: &Environment, server: &Secured, words: &str| {
+        cli::meridian_with(who, &Vec::from_iter(words.split(' ').chain(["-o", "json", "--address", server.address()])))
+    };
+    let _ = run(&admin, &a, "quorum add b").ok();
+
+    assert_eq!(run(&reader, &a, "status").json()["clusters"].as_array().map(Vec::len), Some(2));
+    assert_eq!(run(&team, &a, "policy default --mode recommend").json()["policies"][0]["mode"], "recommend");
+    let journal = run(&reader, &a, "quorum journal").json();
+    let authors = journal["deeds"].as_array().expect("deeds").iter().map(|deed| &deed["who"]);
+    assert_eq!(Vec::from_iter(authors), ["somebody"; 2], "{journal}");
+
+    let page = |name| tests::pages::page(&tests::pages::http(b.address()), &format!("/namespaces/{name}/active"));
+    assert_eq!([page("default"), page("none")], [(503, "not here\n".to_owned()), (503, "not here\n".to_owned())]);
+}
+
+#[test]
 fn certificates_have_permissions_in_every_cluster_and_the_audit_log_says_who_did_what() {
     let (ca, folder) = (Authority::new("certificate-permissions"), provision::scratch("certificate-permissions-audit"));
     ["ops", "billing"].iter().for_each(|name| ca.vouch(name, &format!("{name}.example")));
