@@ -7,7 +7,7 @@ use config::Witness;
 use proto::meridian::quorum::v1::member_service_server::MemberServiceServer;
 use quorum::{MemberId, Peer};
 use replicator::entropy::Entropy;
-use store::sqlite;
+use store::{Store, Unavailable, sqlite};
 use system::{Failed, Signals};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -48,36 +48,9 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
         cluster_tokens::keep(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
     let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
     let store = store.map_err(|failed| Failed(failed.to_string()))?;
-    let mut entropy = Entropy::new(ports.seed);
-    let me = Peer {
-        id: MemberId(entropy.next_u64() | 1),
-        name: witness.name.as_str().into(),
-        address: witness.rpc_address.clone(),
-        versions: None,
-        joined: 0,
-    };
-    let sign = starting::sign(&witness.name, tokens.clone());
-    let ways = Ways::new(None, ports.connect.clone(), sign, ports.spawn.clone());
-    let parts = Parts {
-        store: Arc::new(store),
-        me,
-        clock: ports.now.clone(),
-        steady: ports.steady.clone(),
-        spawn: ports.spawn.clone(),
-        seed: entropy.next_u64(),
-        ways: ways.clone(),
-        namespaces: None,
-        hand_over: Arc::new(|_, _| {}),
-    };
-    let quorum = quorum_member::start(parts).instrument(span.clone()).await;
-    let quorum = quorum.map_err(|cause| Failed(format!("cannot start witness {}: {cause}", witness.name)))?;
-    let service = Service { quorum, ways, metadata: None, is_one_of_several: false };
-    (ports.spawn)(Box::pin(service.clone().keep_company()));
-    let (health, health_service) = tonic_health::server::health_reporter();
-    health.set_service_status("", ServingStatus::Serving).await;
-    let members =
-        InterceptedService::new(MemberServiceServer::new(service), Known { tokens, name: witness.name.clone() });
-    let routes = Routes::new(members).add_service(health_service);
+    let routes = start_on(Arc::new(store), &witness.name, &witness.rpc_address, tokens, &ports);
+    let routes = routes.instrument(span.clone()).await;
+    let routes = routes.map_err(|cause| Failed(format!("cannot start witness {}: {cause}", witness.name)))?;
     let (closing, metrics) = (CancellationToken::new(), Metrics::new(&witness.name));
     span.in_scope(|| security.watch(&ports, &metrics));
     let stop = closing.clone();
@@ -100,6 +73,41 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
         () = signals.stop_requested() => span.in_scope(|| info!("stopping")),
     }
     Ok(())
+}
+
+/// Start a witness without its socket, so that a simulator can run it. Answers its services.
+///
+/// # Errors
+///
+/// When the store does not answer, or what it has cannot be read.
+pub async fn start_on(
+    store: Arc<dyn Store>,
+    name: &str,
+    address: &str,
+    tokens: ClusterTokens,
+    ports: &Ports,
+) -> Result<Routes, Unavailable> {
+    let mut entropy = Entropy::new(ports.seed);
+    let id = MemberId(entropy.next_u64() | 1);
+    let ways = Ways::new(None, ports.connect.clone(), starting::sign(name, tokens.clone()), ports.spawn.clone());
+    let parts = Parts {
+        store,
+        me: Peer { id, name: name.into(), address: address.to_owned(), versions: None, joined: 0 },
+        clock: ports.now.clone(),
+        steady: ports.steady.clone(),
+        spawn: ports.spawn.clone(),
+        seed: entropy.next_u64(),
+        ways: ways.clone(),
+        namespaces: None,
+        hand_over: Arc::new(|_, _| {}),
+    };
+    let service =
+        Service { quorum: quorum_member::start(parts).await?, ways, metadata: None, is_one_of_several: false };
+    (ports.spawn)(Box::pin(service.clone().keep_company()));
+    let (health, health_service) = tonic_health::server::health_reporter();
+    health.set_service_status("", ServingStatus::Serving).await;
+    let members = InterceptedService::new(MemberServiceServer::new(service), Known { tokens, name: name.to_owned() });
+    Ok(Routes::new(members).add_service(health_service))
 }
 
 /// Refuses callers that do not show the secret of a cluster, if there are any.

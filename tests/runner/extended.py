@@ -78,6 +78,7 @@ def simulations(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
     steps = [
         Step("long simulation of worlds", [simulate, "run", "--for=5m", "--keep-going"], suites.read_simulation),
         Step("long simulation of servers", [simulate, "servers", "--seeds=100"], suites.read_simulation),
+        Step("long simulation of quorums", [simulate, "servers", "--quorum", "--for=5m"], suites.read_simulation),
         Step("mutants", [simulate, "mutants", "--sample=10", "--seeds=200"], with_output),
     ]
     for step in filter(is_wanted, steps):

@@ -176,8 +176,14 @@ pub(crate) struct Servers {
     /// So many seeds.
     #[arg(long, value_name = "N", default_value_t = FRESH_SERVERS)]
     pub(crate) seeds: u64,
+    /// Fresh seeds for so long: 90s, 10m, 8h.
+    #[arg(long = "for", value_name = "TIME", value_parser = time, conflicts_with = "seeds")]
+    pub(crate) time: Option<Duration>,
+    /// Worlds with a quorum, restored backups, and members that come and go.
+    #[arg(long)]
+    pub(crate) quorum: bool,
     /// This seed alone, in this process.
-    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "from", "jobs", "keep_going"])]
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "time", "from", "jobs", "keep_going"])]
     pub(crate) seed: Option<u64>,
     /// The first of the seeds, instead of one drawn from the clock.
     #[arg(long, value_name = "SEED")]

@@ -21,6 +21,14 @@ fn a_few_seeds_keep_every_promise() {
 }
 
 #[test]
+fn a_few_worlds_with_a_quorum_keep_every_promise() {
+    let text = kept(&simulate(&["--quorum", "--from", "1", "--seeds", "12"]));
+    for what in ["operator: restored", "quorum: moved", "client: another cluster answers"] {
+        assert!(text.contains(what), "{what}: {text}");
+    }
+}
+
+#[test]
 fn the_same_seed_twice_gives_the_same_bytes_on_the_wire() {
     let [first, second] = [(), ()].map(|()| kept(&simulate(&["--seed", "4", "--log"])));
     assert_eq!(first, second);

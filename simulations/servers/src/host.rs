@@ -16,6 +16,7 @@ use std::{
 use cluster::{
     Cluster, Ports,
     ports::{Connector, LARGEST_HEADERS},
+    witness,
 };
 use config::Config;
 use futures_util::FutureExt;
@@ -95,6 +96,8 @@ pub(crate) struct Host {
     /// What the hosts of a cluster share.
     hardware: Arc<Hardware>,
     config: Config,
+    /// It runs a witness, with the name and the address of the configuration's cluster.
+    is_witness: bool,
     network: Network,
     ledger: Ledger,
     clock: Arc<Clock>,
@@ -177,6 +180,7 @@ impl Host {
             name: format!("{}-{}", config.cluster.name, site.1),
             hardware,
             config,
+            is_witness: false,
             network: network.clone(),
             ledger: ledger.clone(),
             clock: Arc::new(clock),
@@ -184,6 +188,11 @@ impl Host {
             life: Mutex::default(),
             lives: AtomicU64::new(0),
         }
+    }
+
+    /// The same machine with a witness on it.
+    pub(crate) fn into_witness(self) -> Self {
+        Self { is_witness: true, ..self }
     }
 
     pub(crate) fn clock(&self) -> &Clock {
@@ -241,8 +250,10 @@ impl Host {
     fn run(&self, life: Life, mut random: Random) -> impl Future<Output = ()> + Send + use<> {
         let (network, site, name) = (self.network.clone(), self.site, self.name.clone());
         let (config, hardware, clock) = (self.config.clone(), self.hardware.clone(), self.clock.clone());
+        let is_witness = self.is_witness;
         async move {
-            let cluster = loop {
+            let (cluster, address) = (&config.cluster, config.cluster.rpc_address.clone());
+            let sockets = loop {
                 let gossip = config.host.map(|host| host.gossip_address());
                 let ports = Ports {
                     host: name.clone(),
@@ -252,14 +263,21 @@ impl Host {
                     ..ports(&network, site, &clock, &life.background, random.number())
                 };
                 let disk = Arc::new(Disk::open(hardware.clone()));
-                match Cluster::start_on(disk, &config, ports).await {
-                    Ok(cluster) => break Arc::new(cluster),
-                    // Whoever looks after it starts it again.
-                    Err(_) => sleep(AGAIN).await,
+                if is_witness {
+                    if let Ok(routes) =
+                        witness::start_on(disk, &cluster.name, &address, Default::default(), &ports).await
+                    {
+                        break [Some((address, routes)), None];
+                    }
+                } else if let Ok(cluster) = Cluster::start_on(disk, &config, ports).await {
+                    let inside = config.host.map(|host| (host.address(), cluster.internal_routes()));
+                    let sockets = [Some((address, cluster.routes())), inside];
+                    let _ = life.cluster.set(Arc::new(cluster));
+                    break sockets;
                 }
+                // Whoever looks after it starts it again.
+                sleep(AGAIN).await;
             };
-            let inside = config.host.map(|host| (host.address(), cluster.internal_routes()));
-            let sockets = [Some((config.cluster.rpc_address.clone(), cluster.routes())), inside];
             for (address, routes) in sockets.into_iter().flatten() {
                 let of_connections = life.clone();
                 let accept = move |stream| {
@@ -268,7 +286,6 @@ impl Host {
                 };
                 network.listen(site, &address, Arc::new(accept));
             }
-            let _ = life.cluster.set(cluster);
             pending::<()>().await;
         }
     }

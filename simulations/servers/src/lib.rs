@@ -15,6 +15,7 @@ pub mod store;
 pub mod network;
 mod wire;
 
+mod configuration;
 mod datagrams;
 mod host;
 
@@ -26,5 +27,7 @@ mod worker;
 mod machines;
 mod rest;
 mod world;
+
+mod quorum;
 
 pub mod run;

@@ -1,7 +1,6 @@
 //! A world, from its beginning to its end.
 
 use std::{
-    collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc,
@@ -10,13 +9,13 @@ use std::{
     time::Duration,
 };
 
-use config::{Config, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog, Services};
+use config::{Config, Services};
 use replicator::ids::NamespaceId;
 use simulations::random::Random;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::{
-    client,
+    client, configuration,
     host::{Background, Clock, Host},
     ledger::Ledger,
     machines::Machines,
@@ -205,52 +204,22 @@ fn host(plan: &Plan, cluster: usize, number: usize, disk: &Arc<Hardware>, networ
 
 /// Where people and peers reach each cluster, whichever of its hosts answers.
 fn addresses() -> Vec<String> {
-    (0..CLUSTERS).map(|cluster| format!("{}.simulated:7233", name(cluster))).collect()
+    (0..CLUSTERS).map(|cluster| configuration::address(name(cluster))).collect()
 }
 
 fn config(plan: &Plan, cluster: usize, number: usize) -> Config {
     let ip = Ipv4Addr::new(10, 0, cluster as u8, number as u8 + 1);
     let socket = |port| SocketAddr::from((ip, port));
-    let is_one_of_several = plan.hosts[cluster] > 1;
-    Config {
-        log: Log { level: Level::Error, format: Format::Text, stdout: false },
-        archival: config::Archival::default(),
-        persistence: Persistence {
-            lists: Vec::new(),
-            location: Location::Memory,
-            num_history_shards: plan.shards[cluster],
-            backlog: ReplicationBacklog::default(),
-        },
-        frontend: Frontend { grpc: socket(7233), http: None, http_headers: Vec::new(), http_origins: Vec::new() },
-        host: is_one_of_several.then(|| config::Host {
-            services: Services::ALL,
-            internal: socket(7234),
-            gossip: socket(6933),
-            http: None,
-            broadcast: ip.into(),
-            max_join: None,
-            failure_detection: None,
-        }),
-        metrics: None,
-        gossip_keys: None,
-        dynamic: None,
-        tls: config::Tls::default(),
-        authorization: None,
-        audit: None,
-        cluster_tokens: BTreeMap::new(),
-        notifications: Vec::new(),
-        cluster: config::Cluster {
-            name: name(cluster).into(),
-            master: name(0).into(),
-            failover_version_increment: 10,
-            initial_failover_version: cluster as i64 + 1,
-            enable_global_namespace: true,
-            rpc_address: addresses()[cluster].clone(),
-            http_address: None,
-            peers: BTreeMap::new(),
-        },
-        redirection: Redirection::AllApis,
-    }
+    let host = (plan.hosts[cluster] > 1).then(|| config::Host {
+        services: Services::ALL,
+        internal: socket(7234),
+        gossip: socket(6933),
+        http: None,
+        broadcast: ip.into(),
+        max_join: None,
+        failure_detection: None,
+    });
+    Config { host, ..configuration::of(name(cluster), cluster, plan.shards[cluster], socket(7233)) }
 }
 
 const REST: &str = "everything comes to rest when faults end";

@@ -100,6 +100,13 @@ impl Hardware {
         state.ends = state.ends.max(end);
     }
 
+    /// Replace what is durable by a backup, as `meridian schema restored` is told. No process may have the disk open.
+    pub fn restore(&self, backup: &Tables) {
+        let mut tables = self.tables();
+        let rows = backup.rows.restored(&tables.rows);
+        *tables = Tables { rows, ..backup.clone() };
+    }
+
     /// What is durable.
     pub fn tables(&self) -> MutexGuard<'_, Tables> {
         lock(&self.tables)
@@ -347,7 +354,7 @@ impl Store for Disk {
     }
 
     fn life(&self) -> Answer<'_, Result<Life, Unavailable>> {
-        Box::pin(std::future::ready(Ok(Life::FIRST)))
+        Box::pin(std::future::ready(Ok(self.hardware.tables().rows.life())))
     }
 
     fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>> {

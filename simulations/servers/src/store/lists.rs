@@ -15,7 +15,7 @@ use store::visibility::{
 };
 
 /// The records of a cluster.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Lists(BTreeMap<(NamespaceId, RunId), VisibilityRecord>);
 
 impl Lists {

@@ -10,7 +10,7 @@ use store::{
 use uuid::Uuid;
 
 /// It.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Shared {
     notification: i64,
     namespaces: BTreeMap<NamespaceId, NamespaceRecord>,

@@ -14,7 +14,7 @@ use super::{
 };
 
 /// It.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Tables {
     /// Shards, pointers, runs and queues; of histories what checkers read.
     pub rows: Rows,

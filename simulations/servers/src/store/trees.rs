@@ -11,10 +11,10 @@ use replicator::{
 use store::{HistoryError, HistoryPage, Node, StoredBatch};
 
 /// All trees of a cluster.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Trees(BTreeMap<(WorkflowKey, RunId), Tree>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Tree {
     /// Batches of each branch, by their first event and the transaction that wrote them.
     branches: BTreeMap<BranchId, BTreeMap<(EventId, TaskId), Batch>>,

@@ -29,7 +29,7 @@ pub(crate) fn servers(args: &Servers, out: &mut impl Write) -> anyhow::Result<Ve
         return one(args, seed, out);
     }
     let first = args.from.unwrap_or_else(seed_of_now);
-    report::announce(first, args.seeds, out)?;
+    report::announce(first, args.time.is_none().then_some(args.seeds), out)?;
     let begin = Instant::now();
     let mut played = many(args, first)?;
     played.sort_by_key(|played| played.seed);
@@ -40,7 +40,7 @@ pub(crate) fn servers(args: &Servers, out: &mut impl Write) -> anyhow::Result<Ve
 }
 
 fn one(args: &Servers, seed: u64, out: &mut impl Write) -> anyhow::Result<Verdict> {
-    let played = Played::here(seed)?;
+    let played = Played::here(seed, args.quorum)?;
     if args.told_as_json {
         serde_json::to_writer(&mut *out, &played)?;
     } else {
@@ -61,8 +61,9 @@ fn verdict(broken: usize) -> Verdict {
 
 /// Seeds from one on, side by side.
 fn many(args: &Servers, first: u64) -> anyhow::Result<Vec<Played>> {
-    let mut progress = Progress::new(Goal::Worlds(args.seeds));
-    let seeds = Mutex::new((0..args.seeds).map(|number| first.wrapping_add(number)));
+    let (mut progress, begin) = (Progress::new(args.time.map_or(Goal::Worlds(args.seeds), Goal::Time)), Instant::now());
+    let is_wanted = |number: &u64| args.time.map_or(*number < args.seeds, |time| begin.elapsed() < time);
+    let seeds = Mutex::new((0..).take_while(is_wanted).map(|number| first.wrapping_add(number)));
     let is_enough = AtomicBool::new(false);
     let (sender, receiver) = mpsc::channel();
     thread::scope(|scope| {
@@ -72,7 +73,7 @@ fn many(args: &Servers, first: u64) -> anyhow::Result<Vec<Played>> {
                 while !is_enough.load(Ordering::Relaxed) {
                     let Some(seed) = seeds.lock().expect("nobody panics with it").next() else { return };
                     // Nobody listens any more when the other end has failed.
-                    if sender.send(Played::apart(seed)).is_err() {
+                    if sender.send(Played::apart(seed, args.quorum)).is_err() {
                         return;
                     }
                 }

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
+use servers::run::Kind;
 
 use crate::report::planted;
 
@@ -18,6 +19,7 @@ use crate::report::planted;
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Played {
     pub(crate) seed: u64,
+    pub(crate) has_quorum: bool,
     pub(crate) broken: Option<Broken>,
     /// Stands for every byte that went over the network, and when.
     pub(crate) trace: u64,
@@ -39,18 +41,19 @@ pub(crate) struct Broken {
 
 impl Played {
     /// Play it here. A process plays one world, and plays it once.
-    pub(crate) fn here(seed: u64) -> anyhow::Result<Self> {
+    pub(crate) fn here(seed: u64, has_quorum: bool) -> anyhow::Result<Self> {
+        let kind = if has_quorum { Kind::Quorum } else { Kind::Workflows };
         let (done, outcome) = mpsc::channel();
         let world = thread::Builder::new().stack_size(STACK);
         // Nobody waits for a world that takes too long.
-        drop(world.spawn(move || drop(done.send(servers::run::run(seed)))).context("cannot start a thread")?);
+        drop(world.spawn(move || drop(done.send(servers::run::run(seed, kind)))).context("cannot start a thread")?);
         let outcome = match outcome.recv_timeout(LONGEST) {
             Ok(outcome) => outcome,
             Err(RecvTimeoutError::Timeout) => {
-                return Ok(Self::lost(seed, "a world ends", format!("not in {LONGEST:?}")));
+                return Ok(Self::lost(seed, has_quorum, "a world ends", format!("not in {LONGEST:?}")));
             }
             Err(RecvTimeoutError::Disconnected) => {
-                return Ok(Self::lost(seed, "nothing panics", "the simulator itself did".to_owned()));
+                return Ok(Self::lost(seed, has_quorum, "nothing panics", "the simulator itself did".to_owned()));
             }
         };
         let broken = outcome.violation.map(|violation| Broken {
@@ -61,6 +64,7 @@ impl Played {
         });
         Ok(Self {
             seed,
+            has_quorum,
             broken,
             trace: outcome.trace.hash,
             bytes: outcome.trace.bytes,
@@ -71,26 +75,36 @@ impl Played {
     }
 
     /// Play it in a process of its own.
-    pub(crate) fn apart(seed: u64) -> anyhow::Result<Self> {
+    pub(crate) fn apart(seed: u64, has_quorum: bool) -> anyhow::Result<Self> {
         let this = env::current_exe().context("cannot find this program")?;
         let mut command = Command::new(this);
         command.args(["servers", "--told-as-json", "--seed", &seed.to_string()]);
+        command.args(has_quorum.then_some("--quorum"));
         command.args(planted().split_whitespace());
         let output = command.stdin(Stdio::null()).output().context("cannot start a process for a seed")?;
         match serde_json::from_slice(&output.stdout) {
             Ok(played) => Ok(played),
             Err(_) if !output.status.success() => {
                 let text = format!("its process ended with {}", output.status);
-                Ok(Self::lost(seed, "nothing panics", text))
+                Ok(Self::lost(seed, has_quorum, "nothing panics", text))
             }
             Err(error) => bail!("seed {seed} told nothing that can be read: {error}"),
         }
     }
 
-    fn lost(seed: u64, promise: &str, text: String) -> Self {
+    fn lost(seed: u64, has_quorum: bool, promise: &str, text: String) -> Self {
         let broken = Broken { at: Duration::ZERO, promise: promise.to_owned(), text, subject: None };
         let (trace, bytes, elapsed) = Default::default();
-        Self { seed, broken: Some(broken), trace, bytes, elapsed, counts: BTreeMap::new(), story: Vec::new() }
+        Self {
+            seed,
+            has_quorum,
+            broken: Some(broken),
+            trace,
+            bytes,
+            elapsed,
+            counts: BTreeMap::new(),
+            story: Vec::new(),
+        }
     }
 }
 

@@ -10,8 +10,13 @@ use super::played::Played;
 use crate::report::{planted, text::number};
 
 /// What will be played.
-pub(super) fn announce(first: u64, count: u64, out: &mut impl Write) -> io::Result<()> {
-    writeln!(out, "whole servers, seeds {first} to {}\n", first.wrapping_add(count.saturating_sub(1)))?;
+pub(super) fn announce(first: u64, count: Option<u64>, out: &mut impl Write) -> io::Result<()> {
+    match count {
+        Some(count) => {
+            writeln!(out, "whole servers, seeds {first} to {}\n", first.wrapping_add(count.saturating_sub(1)))?
+        }
+        None => writeln!(out, "whole servers, seeds from {first}\n")?,
+    }
     out.flush()
 }
 
@@ -64,7 +69,8 @@ pub(super) fn broken(played: &Played, out: &mut impl Write) -> io::Result<()> {
     if let Some(subject) = &broken.subject {
         writeln!(out, "  about:   {subject}")?;
     }
-    writeln!(out, "\nReplay it: simulate servers{} --log --seed {}\n", planted(), played.seed)
+    let kind = if played.has_quorum { " --quorum" } else { "" };
+    writeln!(out, "\nReplay it: simulate servers{kind}{} --log --seed {}\n", planted(), played.seed)
 }
 
 /// What happened.
@@ -97,7 +103,8 @@ mod tests {
         };
         let (elapsed, story) = (Duration::from_secs(20), Vec::new());
         let counts = [("fault: crash".to_owned(), 2)].into();
-        let played = Played { seed: 7, broken: Some(broken), trace: 1, bytes: 2_000, elapsed, counts, story };
+        let played =
+            Played { seed: 7, has_quorum: false, broken: Some(broken), trace: 1, bytes: 2_000, elapsed, counts, story };
         let mut told = Vec::new();
         super::broken(&played, &mut told).unwrap();
         summary(&[played], Duration::from_secs(1), &mut told).unwrap();

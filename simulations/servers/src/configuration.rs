@@ -1,0 +1,45 @@
+//! The configuration of a simulated cluster.
+
+use std::{collections::BTreeMap, net::SocketAddr};
+
+use config::{Config, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog};
+
+/// Where people and peers reach a cluster, whichever of its hosts answers.
+pub(crate) fn address(name: &str) -> String {
+    format!("{name}.simulated:7233")
+}
+
+/// That of a cluster of one process, which is the one with this number, counted from 0.
+pub(crate) fn of(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> Config {
+    Config {
+        log: Log { level: Level::Error, format: Format::Text, stdout: false },
+        archival: config::Archival::default(),
+        persistence: Persistence {
+            lists: Vec::new(),
+            location: Location::Memory,
+            num_history_shards: shards,
+            backlog: ReplicationBacklog::default(),
+        },
+        frontend: Frontend { grpc, http: None, http_headers: Vec::new(), http_origins: Vec::new() },
+        host: None,
+        metrics: None,
+        gossip_keys: None,
+        dynamic: None,
+        tls: config::Tls::default(),
+        authorization: None,
+        audit: None,
+        cluster_tokens: BTreeMap::new(),
+        notifications: Vec::new(),
+        cluster: config::Cluster {
+            name: name.into(),
+            master: "a".into(),
+            failover_version_increment: 10,
+            initial_failover_version: number as i64 + 1,
+            enable_global_namespace: true,
+            rpc_address: address(name),
+            http_address: None,
+            peers: BTreeMap::new(),
+        },
+        redirection: Redirection::AllApis,
+    }
+}

@@ -1,0 +1,161 @@
+//! The calls by which an operator sets a quorum up, changes it and looks at it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use proto::{
+    meridian::{
+        failover::v1::{HandOverRequest, failover_service_client::FailoverServiceClient},
+        quorum::v1::{
+            AddMemberRequest, GetQuorumRequest, GetQuorumResponse, Mode, Policy, RemoveMemberRequest, SetPolicyRequest,
+            quorum_service_client::QuorumServiceClient,
+        },
+    },
+    temporal::api::{
+        operatorservice::v1::{AddOrUpdateRemoteClusterRequest, operator_service_client::OperatorServiceClient},
+        replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
+        workflowservice::v1::{
+            DescribeNamespaceRequest, RegisterNamespaceRequest, UpdateNamespaceRequest,
+            workflow_service_client::WorkflowServiceClient,
+        },
+    },
+};
+use replicator::time::proto_duration;
+use tokio::time::timeout;
+use tonic::{Response, Status, transport::Channel};
+
+use super::plan::{CLUSTERS, NAMES, Plan};
+use crate::{client::NAMESPACE, configuration::address};
+
+/// The ways to the clusters, each from its own region.
+pub(super) struct Calls(pub(super) Vec<Channel>);
+
+/// An answer, or why there is none.
+pub(super) type Answer<T = ()> = Result<T, String>;
+
+impl Calls {
+    /// Make the namespace in the first cluster alone.
+    pub(super) async fn register(&self) -> Answer {
+        let request = RegisterNamespaceRequest {
+            namespace: NAMESPACE.into(),
+            workflow_execution_retention_period: Some(proto_duration(Duration::from_secs(86_400))),
+            clusters: clusters(1),
+            active_cluster_name: NAMES[0].into(),
+            is_global_namespace: true,
+            ..Default::default()
+        };
+        ask(self.workflows(0).register_namespace(request)).await.map(drop)
+    }
+
+    pub(super) async fn connect(&self, here: usize, there: usize) -> Answer {
+        let request = AddOrUpdateRemoteClusterRequest {
+            frontend_address: address(NAMES[there]),
+            enable_remote_cluster_connection: true,
+            enable_replication: true,
+            ..Default::default()
+        };
+        ask(OperatorServiceClient::new(self.0[here].clone()).add_or_update_remote_cluster(request)).await.map(drop)
+    }
+
+    /// Give the namespace to all clusters.
+    pub(super) async fn share(&self) -> Answer {
+        self.update(0, NamespaceReplicationConfig { clusters: clusters(self.0.len()), ..Default::default() }).await
+    }
+
+    pub(super) async fn force(&self, to: usize) -> Answer {
+        self.update(to, NamespaceReplicationConfig { active_cluster_name: NAMES[to].into(), ..Default::default() })
+            .await
+    }
+
+    pub(super) async fn hand_over(&self, to: usize) -> Answer {
+        let request =
+            HandOverRequest { namespace: NAMESPACE.into(), to_cluster: NAMES[to].into(), ..Default::default() };
+        let mut stages = ask(FailoverServiceClient::new(self.0[to].clone()).hand_over(request)).await?;
+        while let Ok(Ok(Some(_))) = timeout(PATIENCE, stages.message()).await {}
+        Ok(())
+    }
+
+    /// The active cluster and the failover version, as a cluster knows them.
+    pub(super) async fn place(&self, at: usize) -> Answer<(String, i64)> {
+        let request = DescribeNamespaceRequest { namespace: NAMESPACE.into(), ..Default::default() };
+        let known = ask(self.workflows(at).describe_namespace(request)).await?;
+        Ok((known.replication_config.unwrap_or_default().active_cluster_name, known.failover_version))
+    }
+
+    pub(super) async fn add(&self, at: usize, member: usize) -> Answer {
+        let request = match member < CLUSTERS {
+            true => AddMemberRequest { cluster: NAMES[member].into(), ..Default::default() },
+            false => AddMemberRequest { address: address(NAMES[member]), ..Default::default() },
+        };
+        ask(self.quorum(at).add_member(request)).await.map(drop)
+    }
+
+    pub(super) async fn remove(&self, member: usize) -> Answer {
+        ask(self.quorum(0).remove_member(RemoveMemberRequest { name: NAMES[member].into() })).await.map(drop)
+    }
+
+    pub(super) async fn set_policy(&self, plan: &Plan, minimum_stay: Duration) -> Answer {
+        let policy = Policy {
+            mode: Mode::Automatic.into(),
+            order: NAMES[..plan.ordered].iter().map(ToString::to_string).collect(),
+            is_fast: plan.is_fast,
+            minimum_stay: Some(proto_duration(minimum_stay)),
+            returns: false,
+            durability: plan.durability.into(),
+        };
+        let request = SetPolicyRequest { namespace: NAMESPACE.into(), policy: Some(policy), ..Default::default() };
+        ask(self.quorum(0).set_policy(request)).await.map(drop)
+    }
+
+    /// What the first cluster knows of the quorum, if every member votes, and no restored one is still to be taken back.
+    pub(super) async fn whole_quorum(&self) -> Answer<GetQuorumResponse> {
+        let first = self.whole_at(0).await?;
+        for (cluster, name) in NAMES.iter().enumerate().take(self.0.len()).skip(1) {
+            if first.members.iter().any(|member| member.name == *name) {
+                self.whole_at(cluster).await?;
+            }
+        }
+        Ok(first)
+    }
+
+    pub(super) async fn quorum_at(&self, cluster: usize) -> Answer<GetQuorumResponse> {
+        ask(self.quorum(cluster).get_quorum(GetQuorumRequest {})).await
+    }
+
+    async fn whole_at(&self, cluster: usize) -> Answer<GetQuorumResponse> {
+        let known = self.quorum_at(cluster).await?;
+        let voters: BTreeSet<_> = known.members.iter().filter(|it| it.is_voter).map(|member| &member.name).collect();
+        if known.leader.is_empty() || voters.len() != known.members.len() {
+            return Err(format!("{} sees the leader {:?} of {:?}", NAMES[cluster], known.leader, known.members));
+        }
+        Ok(known)
+    }
+
+    async fn update(&self, at: usize, config: NamespaceReplicationConfig) -> Answer {
+        let request = UpdateNamespaceRequest {
+            namespace: NAMESPACE.into(),
+            replication_config: Some(config),
+            ..Default::default()
+        };
+        ask(self.workflows(at).update_namespace(request)).await.map(drop)
+    }
+
+    fn workflows(&self, at: usize) -> WorkflowServiceClient<Channel> {
+        WorkflowServiceClient::new(self.0[at].clone())
+    }
+
+    fn quorum(&self, at: usize) -> QuorumServiceClient<Channel> {
+        QuorumServiceClient::new(self.0[at].clone())
+    }
+}
+
+fn clusters(count: usize) -> Vec<ClusterReplicationConfig> {
+    let cluster = |name: &&str| ClusterReplicationConfig { cluster_name: (*name).into(), ..Default::default() };
+    NAMES[..count].iter().map(cluster).collect()
+}
+
+async fn ask<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Answer<T> {
+    let answer = timeout(PATIENCE, call).await.map_err(|_| "no answer".to_owned())?;
+    answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
+}
+
+const PATIENCE: Duration = Duration::from_secs(15);

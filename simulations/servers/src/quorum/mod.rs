@@ -1,0 +1,296 @@
+//! Worlds in which whole clusters and witnesses are a quorum, with one namespace in mode automatic.
+//!
+//! Members crash, stall and are cut off. An operator restores clusters from backups of any age, removes and adds members, and
+//! moves the namespace. Nobody pauses automation or goes without the quorum.
+
+mod calls;
+mod plan;
+mod writers;
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use config::{Config, Redirection};
+use futures_util::future::{join, join_all};
+use proto::meridian::quorum::v1::Kind;
+use simulations::random::{Random, Range};
+use tokio::time::{Instant, sleep};
+
+use self::{
+    calls::{Answer, Calls},
+    plan::{CLUSTERS, Fault, NAMES, Plan, Stage, Step},
+    writers::Writers,
+};
+use crate::{
+    configuration,
+    host::{Background, Clock, Host},
+    ledger::Ledger,
+    network::{Network, Site},
+    store::{Hardware, Tables, Weather},
+};
+
+/// Everything that there is.
+pub(crate) struct World {
+    plan: Plan,
+    pub(crate) ledger: Ledger,
+    pub(crate) network: Network,
+    /// By member.
+    machines: BTreeMap<usize, (Host, Arc<Hardware>)>,
+    /// The last one of each cluster.
+    backups: Mutex<BTreeMap<usize, Tables>>,
+    calls: Calls,
+    writers: Writers,
+    background: Background,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64) -> Self {
+        let (plan, ledger) = (Plan::of(seed), Ledger::new(true));
+        let network = Network::new(Random::of(seed, "network", 0), Range::millis(0, 2), plan.far);
+        let (writers, background) = (Writers::new(&ledger), Background::new(&ledger));
+        let machine = |member: usize| {
+            let seen = writers.clone();
+            let seen = Box::new(move |transaction: &_, tables: &_| seen.committed(transaction, tables));
+            let disk = Arc::new(Hardware::new(Random::of(seed, "disk", member as u64), seen));
+            let host =
+                Host::new((member, 0), config(&plan, member), disk.clone(), &network, &ledger, Clock::new(0), seed);
+            (member, (if member < CLUSTERS { host } else { host.into_witness() }, disk))
+        };
+        let machines = plan.members.iter().copied().map(machine).collect();
+        let channel =
+            |at: usize| network.channel(Site::People(at), &configuration::address(NAMES[at]), background.clone());
+        let calls = Calls((0..plan.clusters).map(channel).collect());
+        Self { plan, ledger, network, machines, backups: Mutex::default(), calls, writers, background }
+    }
+
+    /// Play it.
+    pub(crate) async fn play(&self) {
+        self.ledger.note(format!("{:?}", self.plan));
+        tokio::select! {
+            biased;
+            () = self.ledger.until_broken() => {}
+            () = self.live() => {}
+        }
+    }
+
+    async fn live(&self) {
+        self.machines.values().for_each(|(host, _)| host.start());
+        if let Err(why) = self.prepare().await {
+            return self.ledger.broken("a quorum can be set up", why);
+        }
+        self.machines.values().for_each(|(_, disk)| disk.set_weather(self.plan.weather));
+        self.begin_writing();
+        let faults = join_all(self.plan.faults.iter().map(|(at, fault, time)| self.happen(*at, *fault, *time)));
+        join(faults, self.operate()).await;
+
+        self.ledger.note("everything is mended".into());
+        self.machines
+            .values()
+            .for_each(|(_, disk)| disk.set_weather(Weather { refused: 0, doubtful: 0, ..self.plan.weather }));
+        if let Err(why) = retry(REST_WITHIN, async || self.check_rest().await).await {
+            self.ledger.broken("one cluster serves and the quorum decides when faults end", why);
+        }
+    }
+
+    async fn prepare(&self) -> Answer {
+        let (calls, plan, clusters) = (&self.calls, &self.plan, 0..self.plan.clusters);
+        // A backup from before a cluster's first start would be that of another cluster.
+        for cluster in clusters.clone() {
+            retry(STEP_WITHIN, async || calls.quorum_at(cluster).await).await?;
+        }
+        retry(STEP_WITHIN, async || calls.register().await).await?;
+        self.reached(Stage::Alone);
+        for (here, there) in clusters.clone().flat_map(|here| clusters.clone().map(move |there| (here, there))) {
+            if here != there {
+                retry(STEP_WITHIN, async || calls.connect(here, there).await).await?;
+            }
+        }
+        self.reached(Stage::Joined);
+        retry(STEP_WITHIN, async || calls.share().await).await?;
+        for cluster in clusters {
+            retry(STEP_WITHIN, async || calls.place(cluster).await).await?;
+        }
+        self.reached(Stage::Shared);
+        for member in plan.members.iter().filter(|member| **member != plan.founder) {
+            retry(STEP_WITHIN, async || calls.add(plan.founder, *member).await).await?;
+        }
+        retry(STEP_WITHIN, async || calls.whole_quorum().await).await?;
+        self.reached(Stage::Founded);
+        retry(STEP_WITHIN, async || calls.set_policy(plan, MINIMUM_STAY).await).await?;
+        self.reached(Stage::Governed);
+        Ok(())
+    }
+
+    fn reached(&self, stage: Stage) {
+        (0..self.plan.clusters)
+            .filter(|cluster| self.plan.backups[*cluster] == stage)
+            .for_each(|cluster| self.back_up(cluster));
+    }
+
+    fn back_up(&self, cluster: usize) {
+        let tables = self.machines[&cluster].1.tables().clone();
+        self.backups.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster, tables);
+    }
+
+    fn begin_writing(&self) {
+        for (cluster, channel) in self.calls.0.iter().cloned().enumerate() {
+            let (writers, background) = (self.writers.clone(), self.background.clone());
+            let mut random = Random::of(self.plan.seed, "writer", cluster as u64);
+            self.background.spawn(async move {
+                loop {
+                    let (writers, channel) = (writers.clone(), channel.clone());
+                    background.spawn(async move { _ = writers.write(cluster, channel).await });
+                    sleep(random.duration(BETWEEN_WRITES)).await;
+                }
+            });
+        }
+    }
+
+    /// The operator's steps. Each waits for a whole quorum: two members that forget their votes at once may leave no majority.
+    async fn operate(&self) {
+        for (pause, step) in &self.plan.steps {
+            sleep(*pause).await;
+            let Ok(quorum) = retry(STEP_WITHIN, async || self.calls.whole_quorum().await).await else { continue };
+            self.ledger.note(format!("{step:?}"));
+            let (what, answer) = match *step {
+                Step::BackUp(cluster) => {
+                    self.back_up(cluster);
+                    continue;
+                }
+                Step::Restore(cluster, time) => {
+                    let (host, disk) = &self.machines[&cluster];
+                    host.crash();
+                    disk.restore(&self.backups.lock().unwrap_or_else(PoisonError::into_inner)[&cluster]);
+                    sleep(time).await;
+                    host.start();
+                    ("operator: restored", Ok(()))
+                }
+                Step::Toggle(member) if quorum.members.iter().all(|known| known.name != NAMES[member]) => {
+                    ("operator: member added", self.calls.add(0, member).await)
+                }
+                Step::Toggle(member) if quorum.leader == NAMES[member] => {
+                    ("operator: leader removed", self.calls.remove(member).await)
+                }
+                Step::Toggle(member) => ("operator: member removed", self.calls.remove(member).await),
+                Step::Move(to, true) => ("operator: forced", self.calls.force(to).await),
+                Step::Move(to, false) => ("operator: handed over", self.calls.hand_over(to).await),
+            };
+            self.ledger.count(if answer.is_ok() { what } else { "operator: refused" });
+            self.ledger.note(format!("{what}: {answer:?}"));
+        }
+    }
+
+    async fn happen(&self, at: Duration, fault: Fault, time: Duration) {
+        sleep(at).await;
+        self.ledger.note(format!("{fault:?} for {time:?}"));
+        let cut = |from, to| self.network.cut(Site::Host(from, 0), Site::Host(to, 0), time);
+        match fault {
+            Fault::Crash(member) => self.machines[&member].0.crash(),
+            Fault::Stall(member) => self.machines[&member].1.stall(time),
+            Fault::Cut(from, to) => cut(from, to),
+            Fault::Isolate(member) => {
+                for other in self.plan.members.iter().filter(|other| **other != member) {
+                    cut(member, *other);
+                    cut(*other, member);
+                }
+            }
+        }
+        self.ledger.count(match fault {
+            Fault::Crash(_) => "fault: crash",
+            Fault::Stall(_) => "fault: disk stalls",
+            Fault::Cut(..) => "fault: cut one way",
+            Fault::Isolate(_) => "fault: member cut off",
+        });
+        sleep(time).await;
+        if let Fault::Crash(member) = fault {
+            self.machines[&member].0.start();
+        }
+    }
+
+    /// The quorum is whole and decides, the clusters agree with it, and the active one takes a write.
+    async fn check_rest(&self) -> Answer {
+        self.calls.whole_quorum().await?;
+        self.calls.set_policy(&self.plan, 2 * MINIMUM_STAY).await?;
+        let decisions = self.calls.whole_quorum().await?.decisions.unwrap_or_default();
+        let governed = decisions.namespaces.first().ok_or("the quorum has no namespace")?;
+        let decided = (governed.holder.clone(), governed.failover_version);
+        for (cluster, name) in NAMES.iter().enumerate().take(self.plan.clusters) {
+            let place = self.calls.place(cluster).await.map_err(|why| format!("{name}: {why}"))?;
+            if place != decided {
+                return Err(format!("{name} says {place:?}, and the quorum {decided:?}"));
+            }
+        }
+        let active = NAMES.iter().position(|name| *name == decided.0).ok_or("a stranger has the namespace")?;
+        if !self.writers.write(active, self.calls.0[active].clone()).await {
+            return Err(format!("{} takes no write", decided.0));
+        }
+        for moved in decisions.journal.iter().filter(|deed| deed.kind() == Kind::Moved) {
+            self.ledger.count("quorum: moved");
+            if moved.who != "the quorum" && !self.plan.has_moves() {
+                let text = format!("{} moved it to {}: {}", moved.who, moved.to, moved.why);
+                self.ledger.broken("only the quorum and operators move a namespace", text);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Every cluster names the others, so that one whose backup has no peers asks them.
+fn config(plan: &Plan, member: usize) -> Config {
+    let mut config =
+        configuration::of(NAMES[member], member, plan.shards, SocketAddr::from(([10, 0, member as u8, 1], 7233)));
+    let others = NAMES[..plan.clusters].iter().filter(|name| **name != NAMES[member]);
+    config.cluster.peers = others.map(|name| ((*name).to_owned(), configuration::address(name))).collect();
+    Config { redirection: Redirection::Noop, ..config }
+}
+
+/// Try until it succeeds, or the time is over.
+async fn retry<T>(within: Duration, attempt: impl AsyncFn() -> Answer<T>) -> Answer<T> {
+    let end = Instant::now() + within;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < end => sleep(RETRY).await,
+            answer => return answer,
+        }
+    }
+}
+
+const RETRY: Duration = Duration::from_millis(250);
+const BETWEEN_WRITES: Range = Range::millis(50, 450);
+const MINIMUM_STAY: Duration = Duration::from_secs(10);
+
+/// The operator waits so long for a step.
+const STEP_WITHIN: Duration = Duration::from_secs(30);
+
+/// After the last fault everything is at rest within this.
+const REST_WITHIN: Duration = Duration::from_secs(120);
+
+#[cfg(test)]
+mod tests {
+    use proto::meridian::failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient};
+
+    use super::*;
+
+    /// The time is simulated.
+    #[tokio::test(start_paused = true)]
+    async fn the_plan_of_a_forced_failover_does_not_wait_for_a_silent_cluster() {
+        let world = World::new(1);
+        world.machines.values().for_each(|(host, _)| host.start());
+        world.prepare().await.expect("a quorum");
+        let (active, _) = world.calls.place(0).await.expect("a namespace");
+        let (from, to) = if active == NAMES[0] { (0, 1) } else { (1, 0) };
+        world.network.cut(Site::Host(from, 0), Site::Host(to, 0), Duration::from_secs(60));
+        let request = PlanFailoverRequest {
+            namespace: crate::client::NAMESPACE.into(),
+            to_cluster: NAMES[to].into(),
+            is_urgent: true,
+        };
+        let began = Instant::now();
+        let plan = FailoverServiceClient::new(world.calls.0[to].clone()).plan_failover(request).await.expect("a plan");
+        assert_eq!((plan.into_inner().outage.is_some(), began.elapsed().as_secs()), (true, 1));
+    }
+}

@@ -1,0 +1,138 @@
+//! What a seed draws for a world with a quorum.
+
+use std::time::Duration;
+
+use proto::meridian::quorum::v1::Durability;
+use simulations::random::{Random, Range};
+
+use crate::store::Weather;
+
+/// A world. Members are numbered as in [`NAMES`].
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub(super) seed: u64,
+    /// The first so many members are clusters, and have the namespace.
+    pub(super) clusters: usize,
+    /// Clusters and witnesses. All are members at first.
+    pub(super) members: Vec<usize>,
+    /// The cluster that founds the quorum, and so leads it at first.
+    pub(super) founder: usize,
+    /// The first so many clusters are in the policy's order. The others may leave the quorum.
+    pub(super) ordered: usize,
+    pub(super) is_fast: bool,
+    pub(super) durability: Durability,
+    pub(super) shards: u32,
+    /// How long a byte takes between members.
+    pub(super) far: Range,
+    pub(super) weather: Weather,
+    /// When the first backup of each cluster is made.
+    pub(super) backups: [Stage; CLUSTERS],
+    /// What the operator does, one after the other, each after a pause.
+    pub(super) steps: Vec<(Duration, Step)>,
+    /// What goes wrong meanwhile, when, and for how long.
+    pub(super) faults: Vec<(Duration, Fault, Duration)>,
+}
+
+/// How far the operator has come with setting everything up.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Stage {
+    /// The namespace is in the first cluster, which has no peers.
+    Alone,
+    /// The clusters are connected.
+    Joined,
+    /// All have the namespace.
+    Shared,
+    /// There is a quorum.
+    Founded,
+    /// The namespace is in mode automatic.
+    Governed,
+}
+
+/// Something that the operator does.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    BackUp(usize),
+    /// Kill a cluster, put its last backup in place, and start it after so long.
+    Restore(usize, Duration),
+    /// Remove a member, which keeps running, or add it again.
+    Toggle(usize),
+    /// Fail over to a cluster, by force or gracefully.
+    Move(usize, bool),
+}
+
+/// Something that goes wrong.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault {
+    Crash(usize),
+    /// A member reaches no other one, and none reaches it.
+    Isolate(usize),
+    /// Nothing goes from one member to another.
+    Cut(usize, usize),
+    /// A disk writes nothing.
+    Stall(usize),
+}
+
+impl Plan {
+    pub(super) fn of(seed: u64) -> Self {
+        let mut random = Random::of(seed, "plan of a quorum", 0);
+        let choices: [&[usize]; 5] = [&[0, 1, 3], &[0, 1, 3], &[0, 1, 3, 4], &[0, 1, 2], &[0, 1, 2, 3]];
+        let members = *random.pick(&choices);
+        let clusters = members.iter().filter(|member| **member < CLUSTERS).count();
+        let stages = [Stage::Alone, Stage::Joined, Stage::Shared, Stage::Founded, Stage::Governed];
+        let ordered = 2 + random.index(clusters - 1);
+        Self {
+            seed,
+            clusters,
+            members: members.to_vec(),
+            founder: random.index(clusters),
+            ordered,
+            is_fast: random.chance(500_000),
+            durability: *random.pick(&[Durability::Unspecified, Durability::Unspecified, Durability::Remote]),
+            shards: *random.pick(&[1, 1, 2]),
+            far: *random.pick(&[Range::millis(1, 4), Range::millis(10, 30), Range::millis(40, 120)]),
+            weather: Weather {
+                write: Range::millis(1, 8),
+                refused: *random.pick(&[0, 0, 5_000]),
+                doubtful: *random.pick(&[0, 0, 5_000]),
+                ..Weather::CALM
+            },
+            backups: [(); CLUSTERS].map(|()| *random.pick(&stages)),
+            steps: (0..=random.below(3)).map(|_| step(&mut random, clusters, &members[ordered..])).collect(),
+            faults: (0..random.below(4)).map(|_| fault(&mut random, members)).collect(),
+        }
+    }
+
+    /// Whether the operator moves the namespace.
+    pub(super) fn has_moves(&self) -> bool {
+        self.steps.iter().any(|(_, step)| matches!(step, Step::Move(..)))
+    }
+}
+
+fn step(random: &mut Random, clusters: usize, may_leave: &[usize]) -> (Duration, Step) {
+    let step = match random.below(10) {
+        // The quorum decides after 1.5 or 5 seconds, and a lease runs for three.
+        0..=4 => {
+            let cluster = if random.chance(500_000) { 0 } else { random.index(clusters) };
+            Step::Restore(cluster, random.duration(Range::millis(0, 8_000)))
+        }
+        5 => Step::BackUp(random.index(clusters)),
+        6 | 7 if !may_leave.is_empty() => Step::Toggle(*random.pick(may_leave)),
+        _ => Step::Move(random.index(2), random.chance(500_000)),
+    };
+    (random.duration(Range::millis(0, 3_000)), step)
+}
+
+fn fault(random: &mut Random, members: &[usize]) -> (Duration, Fault, Duration) {
+    let (one, other) = (*random.pick(members), *random.pick(members));
+    let fault = match random.below(4) {
+        0 => Fault::Crash(one),
+        1 => Fault::Stall(one),
+        2 if one != other => Fault::Cut(one, other),
+        _ => Fault::Isolate(one),
+    };
+    (random.duration(Range::millis(0, 15_000)), fault, random.duration(Range::millis(500, 9_000)))
+}
+
+/// Three clusters and two witnesses.
+pub(super) const NAMES: [&str; 5] = ["a", "b", "c", "w", "x"];
+pub(super) const CLUSTERS: usize = 3;
