@@ -17,7 +17,7 @@ use proto::{
     },
 };
 
-use super::spec::Times;
+use super::spec::{Time, Times};
 use crate::{
     defects::{Defect, planted},
     time::{Timestamp, duration},
@@ -173,7 +173,7 @@ impl Decision<'_> {
     /// Note the actions that have fallen due. Answers whether there may be more.
     fn take_times(&mut self) -> bool {
         if self.is_paused() {
-            self.state.looked = Some(self.now.max(self.looked()).into());
+            self.pass_times(self.times().waiting(self.looked(), self.now));
             return false;
         }
         let left = self.actions_left().map_or(MOST_TIMES, |left| left.min(MOST_TIMES));
@@ -202,6 +202,12 @@ impl Decision<'_> {
         due.len() == MOST_TIMES
     }
 
+    /// Leave out the times up to now, except one that waits for its jitter.
+    fn pass_times(&mut self, waiting: Option<Time>) {
+        let looked = waiting.map_or(self.now, |time| time.nominal - Duration::from_nanos(1));
+        self.state.looked = Some(looked.max(self.looked()).into());
+    }
+
     /// An action is wanted. What it has to wait for is decided later.
     fn wait(&mut self, action: Action) {
         if self.state.waiting.len() < MOST_BUFFERED {
@@ -215,10 +221,11 @@ impl Decision<'_> {
         match news {
             News::Patched(patch) => self.patch(patch),
             News::Changed(schedule) => {
+                let waiting = self.times().waiting(self.looked(), self.now);
                 self.state.state = Some(schedule.state.clone().unwrap_or_default());
                 *self.schedule = Schedule { state: None, ..*schedule };
                 self.state.conflict_token += 1;
-                self.state.looked = Some(self.now.into());
+                self.pass_times(waiting.and_then(|time| self.times().at(time.nominal)));
                 self.info().update_time = Some(self.now.into());
             }
             News::Started(workflow) => self.started(workflow),

@@ -181,6 +181,28 @@ impl Times {
         core::iter::successors(self.next(after), next).take_while(move |time| time.due <= end)
     }
 
+    /// The last time whose nominal time is after a moment and not after `now`, if it still waits for its jitter.
+    #[must_use]
+    pub fn waiting(&self, after: Timestamp, now: Timestamp) -> Option<Time> {
+        // Jitter ends before the next time, so only the last one can wait. Bisect for it.
+        let mut last = self.unfiltered(after.max(now - self.jitter)).filter(|time| *time <= now)?;
+        let mut end = now;
+        while let Some(next) = self.unfiltered(last).filter(|next| *next <= end) {
+            let middle = Timestamp(next.0.midpoint(end.0));
+            match self.unfiltered(middle).filter(|later| *later <= end) {
+                Some(later) => last = later,
+                None => (last, end) = (next, middle),
+            }
+        }
+        self.at(last).filter(|time| now < time.due)
+    }
+
+    /// The time with this nominal time, if the specification has it.
+    #[must_use]
+    pub fn at(&self, nominal: Timestamp) -> Option<Time> {
+        self.next(nominal - Duration::from_nanos(1)).filter(|time| time.nominal == nominal)
+    }
+
     fn nominal(&self, after: Timestamp) -> Option<Timestamp> {
         let before_start = self.start.map(|start| Timestamp(start.0.saturating_sub(SECOND)));
         let mut time = before_start.map_or(after, |start| start.max(after));

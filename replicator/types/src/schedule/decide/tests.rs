@@ -209,3 +209,35 @@ fn an_action_that_cannot_begin_says_so_and_holds_up_nothing() {
     assert!(problem.starts_with("the action of 1970-01-01T00:00:10Z was not started"), "{problem}");
     assert_eq!(example.act(20, Vec::new()), [20]);
 }
+
+#[test]
+fn an_action_that_waits_for_its_jitter_outlasts_an_update_and_a_pause() {
+    let patch = |pause: &str, unpause: &str| {
+        News::Patched(SchedulePatch { pause: pause.into(), unpause: unpause.into(), ..SchedulePatch::default() })
+    };
+    let waits = || {
+        let mut example = Example::new(Overlap::AllowAll);
+        let spec = example.schedule.spec.as_mut().unwrap();
+        spec.jitter = Some(prost_types::Duration { seconds: 9, nanos: 0 });
+        let is_late = |time: &Time| Duration::from_secs(4) < time.due.since(time.nominal);
+        let late = Times::new(spec, 0).between(Timestamp::ZERO, Timestamp::MAX).find(is_late).unwrap();
+        example.act(late.nominal.seconds(), Vec::new());
+        (example, late.nominal.seconds())
+    };
+    let after = |change: fn(&mut ScheduleSpec)| {
+        let (mut example, second) = waits();
+        let mut changed = example.schedule.clone();
+        change(changed.spec.as_mut().unwrap());
+        example.act(second + 1, [News::Changed(changed.into())].into());
+        example.act(second + 9, Vec::new()).contains(&second)
+    };
+    assert!(after(|_| {}), "nothing has changed");
+    assert!(after(|spec| spec.jitter = None), "it is due at once");
+    assert!(!after(|spec| spec.interval.clear()), "it is no time of the schedule any more");
+    for (pause, is_taken) in [(1, true), (8, false)] {
+        let (mut example, second) = waits();
+        example.act(second + 1, [patch("stop", "")].into());
+        example.act(second + 1 + pause, [patch("", "go on")].into());
+        assert_eq!(example.act(second + 9, Vec::new()).contains(&second), is_taken, "after {pause} s");
+    }
+}
