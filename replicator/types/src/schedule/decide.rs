@@ -17,7 +17,7 @@ use proto::{
     },
 };
 
-use super::spec::{Time, Times};
+use super::spec::{Next, Time, Times};
 use crate::{
     defects::{Defect, planted},
     time::{Timestamp, duration},
@@ -109,7 +109,7 @@ impl Decision<'_> {
         for news in news {
             self.take(news);
         }
-        self.take_backfills();
+        let is_behind = self.take_backfills() || is_behind;
         self.begin_actions(&mut plan);
         self.forget_ended();
         self.info().buffer_size = i64::try_from(self.state.waiting.len()).unwrap_or(i64::MAX);
@@ -155,7 +155,11 @@ impl Decision<'_> {
     }
 
     fn next_time(&self) -> Option<Timestamp> {
-        self.acts().then(|| self.times().next(self.looked())).flatten().map(|time| time.due)
+        match self.acts().then(|| self.times().search(self.looked()))? {
+            Next::At(time) => Some(time.due),
+            Next::After(excluded) => Some(excluded),
+            Next::Never => None,
+        }
     }
 
     fn is_idle(&self) -> bool {
@@ -198,6 +202,12 @@ impl Decision<'_> {
         }
         if let Some(last) = due.last().filter(|_| !planted(Defect::ScheduleActsTwice)) {
             self.state.looked = Some(last.nominal.into());
+        }
+        if let Next::After(excluded) = self.times().search(self.looked())
+            && excluded <= self.now
+        {
+            self.state.looked = Some(excluded.into());
+            return true;
         }
         due.len() == MOST_TIMES
     }
@@ -366,17 +376,18 @@ impl Decision<'_> {
         }
     }
 
-    /// Note actions of the past that callers want, as long as there is room for them.
-    fn take_backfills(&mut self) {
+    /// Note actions of the past that callers want, as long as there is room for them. Answers whether a search has to
+    /// go on.
+    fn take_backfills(&mut self) -> bool {
         if self.state.backfills.is_empty() {
-            return;
+            return false;
         }
         let times = self.times();
         let default = overlap_policy(self.schedule);
         while let Some(backfill) = self.state.backfills.first().cloned() {
             let room = MOST_WAITING.saturating_sub(self.state.waiting.len());
             if room == 0 {
-                return;
+                break;
             }
             let looked = backfill.looked.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
             let end = backfill.end.as_ref().map_or(Timestamp::ZERO, Timestamp::from).min(self.now);
@@ -389,11 +400,17 @@ impl Decision<'_> {
                 let (nominal, overlap_policy) = (Some(time.nominal.into()), policy.into());
                 self.wait(Action { nominal, overlap_policy, is_manual: true, ..Action::default() });
             }
-            match wanted.last().filter(|_| wanted.len() == room) {
-                Some(last) => self.state.backfills[0].looked = Some(last.nominal.into()),
-                None => drop(self.state.backfills.remove(0)),
+            let looked = wanted.last().map_or(looked, |last| last.nominal);
+            match times.search(looked) {
+                _ if wanted.len() == room => self.state.backfills[0].looked = Some(looked.into()),
+                Next::After(excluded) if excluded < end => {
+                    self.state.backfills[0].looked = Some(excluded.into());
+                    return true;
+                }
+                _ => drop(self.state.backfills.remove(0)),
             }
         }
+        false
     }
 
     /// Begin what may begin now. What else is wanted waits, is dropped, or ends what is in its way.

@@ -113,6 +113,17 @@ pub struct Time {
     pub due: Timestamp,
 }
 
+/// What a search for the next time found.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Next {
+    /// This one.
+    At(Time),
+    /// All times up to this moment are excluded. The search has to go on from there.
+    After(Timestamp),
+    /// The specification has no more times.
+    Never,
+}
+
 /// The times of a canonical specification.
 #[derive(Clone, Debug)]
 pub struct Times {
@@ -160,10 +171,29 @@ impl Times {
         }
     }
 
-    /// The first time after a moment.
+    /// The first time after a moment, if one search finds it.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Time> {
-        let nominal = self.nominal(after)?;
+        if let Next::At(time) = self.search(after) { Some(time) } else { None }
+    }
+
+    /// Search for the first time after a moment, with bounded effort.
+    #[must_use]
+    pub fn search(&self, after: Timestamp) -> Next {
+        let before_start = self.start.map(|start| Timestamp(start.0.saturating_sub(SECOND)));
+        let mut after = before_start.map_or(after, |start| start.max(after));
+        for _ in 0..MOST_EXCLUDED {
+            let time = self.unfiltered(after).filter(|time| self.end.is_none_or(|end| *time <= end));
+            let Some(time) = time else { return Next::Never };
+            match self.excluded_until(time) {
+                Some(end) => after = end,
+                None => return Next::At(self.with_jitter(time)),
+            }
+        }
+        Next::After(after)
+    }
+
+    fn with_jitter(&self, nominal: Timestamp) -> Time {
         let most = match self.jitter {
             Duration::ZERO => 0,
             jitter => {
@@ -172,7 +202,7 @@ impl Times {
             }
         };
         let late = if most == 0 { 0 } else { spread(self.seed, nominal) % most };
-        Some(Time { nominal, due: nominal + Duration::from_millis(late) })
+        Time { nominal, due: nominal + Duration::from_millis(late) }
     }
 
     /// Those whose nominal time is after a moment and which are due by another one.
@@ -203,21 +233,25 @@ impl Times {
         self.next(nominal - Duration::from_nanos(1)).filter(|time| time.nominal == nominal)
     }
 
-    fn nominal(&self, after: Timestamp) -> Option<Timestamp> {
-        let before_start = self.start.map(|start| Timestamp(start.0.saturating_sub(SECOND)));
-        let mut time = before_start.map_or(after, |start| start.max(after));
-        // Nobody has to wait for a specification that excludes almost everything.
-        for _ in 0..MOST_EXCLUDED {
-            time = self.unfiltered(time)?;
-            if self.end.is_some_and(|end| time > end) {
-                return None;
+    /// If a time is excluded: the last second of its minute, hour or day, as far as all times in there are excluded.
+    fn excluded_until(&self, time: Timestamp) -> Option<Timestamp> {
+        let local = self.zone.to_datetime(jiff::Timestamp::from_second(time.seconds()).ok()?);
+        let (second, minute) = (i64::from(local.second()), i64::from(local.minute()));
+        // An interval of whole minutes stays on its second of the minute.
+        let of_interval = |(every, phase): &(i64, i64)| if every % 60 == 0 { 1 << (phase % 60) } else { SIXTY };
+        let seconds = self.calendars.iter().map(|calendar| calendar.seconds);
+        let seconds = seconds.chain(self.intervals.iter().map(of_interval)).fold(0, |all, bits| all | bits);
+        let left = |calendar: &Calendar| match calendar {
+            _ if seconds & !calendar.seconds != 0 => 0,
+            _ if SIXTY & !calendar.minutes != 0 => 59 - second,
+            _ if TWENTY_FOUR & !calendar.hours != 0 => 3599 - 60 * minute - second,
+            _ => {
+                let midnight = local.date().tomorrow().and_then(|day| self.zone.to_timestamp(day.at(0, 0, 0, 0)));
+                midnight.map_or(0, |midnight| (midnight.as_second() - 1 - time.seconds()).max(0))
             }
-            let local = self.zone.to_datetime(jiff::Timestamp::from_second(time.seconds()).ok()?);
-            if !self.excluded.iter().any(|calendar| calendar.has(local)) {
-                return Some(time);
-            }
-        }
-        None
+        };
+        let left = self.excluded.iter().filter(|calendar| calendar.has(local)).map(left).max()?;
+        Some(Timestamp(time.0.saturating_add(left * SECOND)))
     }
 
     /// The first time after a moment, excluded or not.
@@ -325,7 +359,11 @@ const SECOND: i64 = 1_000_000_000;
 /// Before it, no schedule acts by a calendar.
 const FIRST_YEAR: i16 = 2000;
 
-/// So many excluded times in a row are looked at.
+/// The bits of all seconds or minutes, and of all hours.
+const SIXTY: u64 = (1 << 60) - 1;
+const TWENTY_FOUR: u64 = (1 << 24) - 1;
+
+/// One search passes over so many excluded stretches, so that it does not hold up its shard.
 const MOST_EXCLUDED: usize = 100_000;
 
 #[cfg(test)]

@@ -241,3 +241,29 @@ fn an_action_that_waits_for_its_jitter_outlasts_an_update_and_a_pause() {
         assert_eq!(example.act(second + 9, Vec::new()).contains(&second), is_taken, "after {pause} s");
     }
 }
+
+#[test]
+fn a_search_that_gives_up_goes_on_later() {
+    // The times of January 2026 are excluded one by one.
+    let excluded = ScheduleSpec { cron_string: ["*/10 * * * 1 * 2026".into()].into(), ..ScheduleSpec::default() };
+    let (january, february) = (1_767_225_600, 1_769_904_000);
+    let begun = |at: i64| {
+        let mut example = Example::new(Overlap::AllowAll);
+        example.schedule.spec.as_mut().unwrap().exclude_structured_calendar =
+            crate::schedule::spec::canonical(&excluded).unwrap().structured_calendar;
+        example.state = begin(&example.schedule, Timestamp::from_millis(1000 * at));
+        example
+    };
+    let first = |mut example: Example, mut second: i64, mut news: Vec<News>| loop {
+        let plan = example.decide(second, core::mem::take(&mut news));
+        match plan.starts.first() {
+            Some(action) => break action.nominal.unwrap().seconds,
+            None => second = plan.wake.expect("it looks again").seconds(),
+        }
+    };
+    assert_eq!(first(begun(january), january, Vec::new()), february);
+    let [start_time, end_time] = [january, february].map(|second| Some(Timestamp::from_millis(1000 * second).into()));
+    let backfill_request = [BackfillRequest { start_time, end_time, ..BackfillRequest::default() }].into();
+    let backfill = News::Patched(SchedulePatch { backfill_request, ..SchedulePatch::default() });
+    assert_eq!(first(begun(february + 1), february + 1, [backfill].into()), february);
+}

@@ -167,3 +167,17 @@ fn shown(spec: &ScheduleSpec) -> String {
     let all = intervals.chain(calendars).collect::<Vec<_>>().join(" | ");
     if spec.timezone_name.is_empty() { all } else { format!("{all} in {}", spec.timezone_name) }
 }
+
+#[test]
+fn a_long_exclusion_is_passed_over() {
+    let spec =
+        |text: &str| canonical(&ScheduleSpec { cron_string: [text.into()].into(), ..Default::default() }).unwrap();
+    for (times, excluded) in [
+        ("@every 1s", "* * * * * * 2026-2029"),
+        ("@every 1m", "0 * * * * * 2026-2029"),
+        ("* * * * *", "0 * * * * * 2026-2029"),
+    ] {
+        let spec = ScheduleSpec { exclude_structured_calendar: spec(excluded).structured_calendar, ..spec(times) };
+        assert_eq!(times_of(&spec, "2026-01-01T00:00:00Z", 1), "2030-01-01T00:00:00Z", "{times}");
+    }
+}
