@@ -45,7 +45,7 @@ use crate::{
     ids::{EventId, RunId},
     schedule::{
         self,
-        decide::{Decision, News, Plan, text_of},
+        decide::{Decision, MOST_STARTING, News, Plan, text_of},
     },
     search::{
         Type,
@@ -135,14 +135,16 @@ impl Draft<'_> {
 fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     let (mut schedule, mut state) = read(&transition.run.state.execution.memo)?;
     let (known, remembered, was_paused) = (schedule.clone(), state.clone(), is_paused(&state));
-    let is_long = transition.run.state.next_event_id() > LONGEST;
+    let is_long = is_long(&transition.run.state);
+    // Each start has a copy of the input.
+    let fitting = (STARTING_BYTES / schedule.encoded_len().max(1)).clamp(1, MOST_STARTING);
     let news = transition.run.changes.events.iter().filter_map(news).collect();
     let decision = Decision {
         schedule: &mut schedule,
         state: &mut state,
         now: transition.now,
         seed: seed(transition.run.state.execution.start.first_run),
-        may_start: !is_long,
+        most_starting: if is_long { 0 } else { fitting },
     };
     let plan = decision.decide(news);
     let is_moved = state.version != transition.version.0;
@@ -175,6 +177,13 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     }
     let may_end = is_long && transition.run.state.ties.table.is_empty();
     may_end.then(|| continue_as_new(transition))
+}
+
+/// Whether it is time to continue as new. A run begins with a copy of its memo, and writes it again when it decides.
+fn is_long(state: &MutableState) -> bool {
+    let memo: usize = state.execution.memo.values().map(|payload| payload.data.len()).sum();
+    let size = usize::try_from(state.local.history_size).unwrap_or(0);
+    state.next_event_id() > LONGEST || size > LARGEST + 4 * memo
 }
 
 fn is_paused(state: &State) -> bool {
@@ -377,6 +386,12 @@ pub(super) fn begins_for_schedule(workflow_task_completed_event_id: i64) -> bool
 
 /// A run that has more events does not begin actions, and continues as new as soon as those have begun that it has asked for.
 const LONGEST: EventId = EventId(1000);
+
+/// The same for bytes of history, beside the copies of its memo.
+const LARGEST: usize = 4 << 20;
+
+/// Bytes of the actions that are starting at the same time, unless it is only one.
+const STARTING_BYTES: usize = 2 << 20;
 
 /// The search attribute that names the schedule which started a workflow.
 const SCHEDULED_BY: &str = "TemporalScheduledById";

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 use proto::{
     meridian::schedule::v1::State,
     temporal::api::{
-        common::v1::WorkflowType,
+        common::v1::{Payload, Payloads, WorkflowType},
         enums::v1::ScheduleOverlapPolicy as Overlap,
         schedule::v1::{
             IntervalSpec, Schedule, ScheduleAction, SchedulePolicies, ScheduleSpec, schedule_action::Action,
@@ -51,9 +51,13 @@ fn ask(world: &mut World, cluster: usize, workflow: WorkflowKey, call: Call) -> 
 }
 
 fn create(world: &mut World, cluster: usize, policy: Overlap) {
+    create_as(world, cluster, ten_seconds(policy));
+}
+
+fn create_as(world: &mut World, cluster: usize, schedule: Schedule) {
     let request = api::CreateScheduleRequest {
         schedule_id: "s".into(),
-        schedule: Some(ten_seconds(policy)),
+        schedule: Some(schedule),
         request_id: "create".into(),
         ..api::CreateScheduleRequest::default()
     };
@@ -206,4 +210,20 @@ fn nobody_else_starts_a_workflow_with_the_id_of_a_schedule() {
     let refused = ask(&mut world, A, key(), Call::Start(request.into()));
     let text = format!("{refused:?}");
     assert!(text.contains("are those of schedules"), "{text}");
+}
+
+#[test]
+fn it_outlives_actions_with_large_inputs() {
+    let mut world = World::new(1);
+    let mut schedule = ten_seconds(Overlap::AllowAll);
+    let Some(ScheduleAction { action: Some(Action::StartWorkflow(started)) }) = &mut schedule.action else { panic!() };
+    let input = Payload { data: vec![b'x'; 1_500_000].into(), ..Payload::default() };
+    started.input = Some(Payloads { payloads: vec![input] });
+    create_as(&mut world, A, schedule);
+    for _ in 0..40 {
+        world.tick(10_000);
+        let run = current(&world, A, &key()).expect("the schedule is there");
+        assert!(run.is_open() && run.local.history_size < 16 << 20, "{} bytes", run.local.history_size);
+    }
+    assert_eq!(actions(&world, A).len(), 40);
 }

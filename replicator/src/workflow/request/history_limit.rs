@@ -23,7 +23,8 @@ pub(crate) struct Guarded {
 
 /// Before a change: remember what to restore if the change is too much. `None` when the run is far from its limits.
 pub(crate) fn guard(draft: &Draft<'_>, id: RunId, commands: usize) -> Option<Guarded> {
-    let run = draft.runs.get(&id).filter(|run| is_running(&run.state))?;
+    // A schedule bounds its own history: it continues as new.
+    let run = draft.runs.get(&id).filter(|run| is_running(&run.state) && !run.state.is_schedule())?;
     let (state, limits) = (&run.state, draft.limits);
     // The change may write everything that is buffered or pending, and two events for each command.
     let waiting = state.local.buffered.len() + state.kinds().map(AnyKind::events_to_come).sum::<usize>();

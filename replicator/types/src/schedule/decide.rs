@@ -66,8 +66,8 @@ pub struct Decision<'a> {
     pub now: Timestamp,
     /// Decides how its actions are spread.
     pub seed: u64,
-    /// Whether actions may begin now. Otherwise they wait.
-    pub may_start: bool,
+    /// So many actions may be starting at the same time. Others wait.
+    pub most_starting: usize,
 }
 
 /// What a new schedule remembers.
@@ -419,7 +419,7 @@ impl Decision<'_> {
         for action in core::mem::take(&mut self.state.waiting) {
             let policy = action.overlap_policy();
             let is_free = policy == Overlap::AllowAll || !self.is_busy();
-            if is_free && (!self.may_start || self.state.starting.len() >= MOST_STARTING) {
+            if is_free && self.state.starting.len() >= self.most_starting {
                 left.push(action);
             } else if is_free {
                 self.start(action, plan);
@@ -512,8 +512,8 @@ const MOST_BUFFERED: usize = 1000;
 /// While so many wait, no more are taken from backfills.
 const MOST_WAITING: usize = 100;
 
-/// So many are started at the same time.
-const MOST_STARTING: usize = 20;
+/// So many are started at the same time, at most.
+pub const MOST_STARTING: usize = 20;
 
 /// So many actions are listed.
 const MOST_RECENT: usize = 10;

@@ -32,7 +32,7 @@ impl Example {
     fn decide(&mut self, second: i64, news: Vec<News>) -> Plan {
         let Self { schedule, state } = self;
         let now = Timestamp::from_millis(1000 * second);
-        Decision { schedule, state, now, seed: 0, may_start: true }.decide(news)
+        Decision { schedule, state, now, seed: 0, most_starting: MOST_STARTING }.decide(news)
     }
 
     /// Let everything begin that it wants to begin. Answers at which seconds that was wanted.
@@ -228,12 +228,13 @@ fn an_action_that_waits_for_its_jitter_outlasts_an_update_and_a_pause() {
         let (mut example, second) = waits();
         let mut changed = example.schedule.clone();
         change(changed.spec.as_mut().unwrap());
-        example.act(second + 1, [News::Changed(changed.into())].into());
-        example.act(second + 9, Vec::new()).contains(&second)
+        let wake = example.decide(second + 1, [News::Changed(changed.into())].into()).wake;
+        let is_due = wake.is_some_and(|wake| wake.seconds() <= second + 1);
+        (is_due, example.act(second + 9, Vec::new()).contains(&second))
     };
-    assert!(after(|_| {}), "nothing has changed");
-    assert!(after(|spec| spec.jitter = None), "it is due at once");
-    assert!(!after(|spec| spec.interval.clear()), "it is no time of the schedule any more");
+    assert_eq!(after(|_| {}), (false, true), "nothing has changed");
+    assert_eq!(after(|spec| spec.jitter = None), (true, true), "it is due at once");
+    assert_eq!(after(|spec| spec.interval.clear()), (false, false), "it is no time of the schedule any more");
     for (pause, is_taken) in [(1, true), (8, false)] {
         let (mut example, second) = waits();
         example.act(second + 1, [patch("stop", "")].into());
