@@ -93,11 +93,19 @@ fn meant(draft: &Draft<'_>, request: &Request, from: &Sender, child_only: bool) 
     if is_near && sender.is_some_and(|sender| sender.workflow_id == draft.key.workflow.as_str()) {
         return Err(find::missing(request));
     }
+    if is_schedule(from) {
+        return scheduled(draft, from).ok_or_else(|| find::missing(request));
+    }
     let run = find::run(draft, request)?;
     if child_only && !is_parent(&draft.runs[&run].state, from) {
         return Err(Failure::NotFound("the workflow is no child of the sender".into()));
     }
     Ok(run)
+}
+
+/// A schedule knows the first run of an action, and means its chain: the current run, if the schedule began that chain.
+fn scheduled(draft: &Draft<'_>, from: &Sender) -> Option<RunId> {
+    draft.resolve(None).filter(|run| is_schedule(from) && is_parent(&draft.runs[run].state, from))
 }
 
 /// Whether a run is a child of the sender, or the sender is the schedule that began it.
@@ -146,7 +154,7 @@ fn close_child(draft: &mut Draft<'_>, from: &Sender, wanted: CloseChild) -> Resu
 /// The parent does not know whether this child is over. One that is open will tell. One that is over tells again.
 fn tell_again(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result<Handled, Failure> {
     let done = Ok(Handled::Answered(Response::Done));
-    let mut last = find::run(draft, request)?;
+    let mut last = scheduled(draft, from).map_or_else(|| find::run(draft, request), Ok)?;
     let mut passed = BTreeSet::new();
     let close = loop {
         let state = &draft.runs[&last].state;
