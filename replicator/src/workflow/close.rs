@@ -133,9 +133,7 @@ impl Draft<'_> {
         if let Phase::Closed(close) = &mut run.state.execution.phase
             && close.delete_after == Timestamp::MAX
         {
-            // If another branch became current later, retention begins then, so that operators have time to find what
-            // lost.
-            close.delete_after = run.state.local.resolved.map_or(close.time, |time| time.max(close.time)) + retention;
+            close.delete_after = close.kept_until(run.state.local.resolved, retention);
             run.changes.archive_at = archive_at;
             run.changes.changed = true;
         }

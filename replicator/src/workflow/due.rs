@@ -46,7 +46,7 @@ pub enum Fired {
 pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     let run = task.run.run;
     let TaskKind::Timer(timer) = task.kind else { return Fired::Stale };
-    let now = draft.now;
+    let (now, retention) = (draft.now, draft.namespace.retention);
     let is_active = draft.require_active_for(run).is_ok();
     let Some(entry) = draft.runs.get_mut(&run) else { return Fired::Stale };
     // It no longer rests in a queue.
@@ -60,7 +60,13 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
         let has_news = entry.state.ties.wanting().next().is_some() || entry.state.callbacks.are_fresh();
         let owes = (is_active || is_recent) && has_news
             || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
+        let resolved = entry.state.local.resolved;
         return match &mut entry.state.execution.phase {
+            // The retention was raised since it closed.
+            Phase::Closed(close) if close.delete_after <= now && now < close.kept_until(resolved, retention) => {
+                close.delete_after = close.kept_until(resolved, retention);
+                Fired::Stale
+            }
             // Its parent has not heard of its end yet, or a child that is to end with it, or the receiver of a callback.
             // Or it is not archived yet.
             Phase::Closed(close) if close.delete_after <= now && owes => {

@@ -112,6 +112,14 @@ pub struct Close {
     pub lost: bool,
 }
 
+impl Close {
+    /// When a retention of this length is over. If another branch became current after the close (`resolved`), it begins
+    /// then, so that operators have time to find what lost.
+    pub(super) fn kept_until(&self, resolved: Option<Timestamp>, retention: core::time::Duration) -> Timestamp {
+        resolved.map_or(self.time, |time| time.max(self.time)) + retention
+    }
+}
+
 impl Execution {
     /// A run that was just started.
     pub(super) fn begin(start: Start) -> Self {

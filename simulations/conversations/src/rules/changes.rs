@@ -163,8 +163,13 @@ fn check_retention(
     let may_tell = scene.is_active(record.id) || now < close.time + Duration::from_secs(120);
     let has_news = old.ties.wanting().next().is_some() || old.callbacks.are_fresh();
     let waits = may_tell && has_news || old.local.outstanding.archive.is_some();
+    let kept = old.local.resolved.map_or(close.time, |time| time.max(close.time)) + record.retention;
+    // The retention may have changed while the write was held up.
+    let is_sure = !scene.past.had(&[super::Trouble::Valve]);
     match run.and_then(|run| run.execution.close()).map(|close| close.delete_after) {
+        None if now < kept && is_sure => require(old.local.is_deleted, "it is kept for the present retention"),
         None => require(!waits || old.local.is_deleted, "it is kept while it has something to do"),
+        Some(later) if now < later && later == kept => Ok(()),
         Some(later) if now < later && run.is_some_and(|run| run.histories == old.histories) => {
             same("until when it is kept", Some(later), waits.then_some(now + Duration::from_secs(60)))
         }
