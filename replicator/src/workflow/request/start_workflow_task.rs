@@ -102,6 +102,8 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
         } else {
             transition.run.changes.changed = true;
         }
+        // The worker gets whole batches up to here, and the task's own events beside them.
+        transition.run.changes.finish_batch();
     } else {
         let attributes = WorkflowTaskStartedEventAttributes {
             scheduled_event_id: task.scheduled.0,

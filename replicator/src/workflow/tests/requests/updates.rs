@@ -11,15 +11,20 @@ use proto::temporal::api::{
         Acceptance, Input, Meta, Outcome, Rejection, Request as Asked, Response as Answered, UpdateRef, WaitPolicy,
         outcome,
     },
-    workflowservice::v1::{PollWorkflowExecutionUpdateRequest, UpdateWorkflowExecutionRequest},
+    workflowservice::v1::{
+        PollWorkflowExecutionUpdateRequest, RespondWorkflowTaskCompletedRequest, UpdateWorkflowExecutionRequest,
+    },
 };
 
 use super::world::*;
 use crate::{
     history::event::Attributes,
     ids::EventId,
-    io::{Call, Failure, Reply, Response, StartedWorkflowTask, UpdateOutcome, UpdateStage, Updated},
+    io::{
+        Call, Failure, Reply, Request, RequestId, Response, StartedWorkflowTask, UpdateOutcome, UpdateStage, Updated,
+    },
     version::Announced,
+    workflow::request,
 };
 
 pub(super) fn asked(id: &str) -> Asked {
@@ -436,4 +441,24 @@ fn an_update_that_a_cluster_of_the_namespace_does_not_know_is_refused() {
     let text = "cluster b of the namespace does not know updates yet: upgrade it";
     assert_eq!(reply, Some(Err(Failure::FailedPrecondition(text.to_string()))));
     world.check("Started WftScheduled WftStarted WftCompleted");
+}
+
+#[test]
+fn a_task_that_starts_with_a_completion_ends_the_batch() {
+    let mut world = World::started();
+    let task = world.take();
+    update(&mut world, "u", Stage::Accepted);
+    let (run, mut firsts) = (task.view.run.clone(), Vec::new());
+    let completion = RespondWorkflowTaskCompletedRequest { return_new_workflow_task: true, ..Default::default() };
+    let calls = [Call::CompleteWorkflowTask(task.claim, completion.into()), Call::Signal(Default::default())];
+    world.step(|draft| {
+        for call in calls {
+            let request = Request { workflow: run.workflow.clone(), run: None, call };
+            request::handle(draft, RequestId(99), &request).expect("it is taken");
+        }
+        let changes = &mut draft.runs.get_mut(&run.run).expect("it is loaded").changes;
+        changes.finish_batch();
+        firsts = changes.batches.iter().map(|batch| batch.first().0).collect();
+    });
+    assert_eq!(firsts, [4, 5], "the worker reads up to event 4, and gets 5 and 6 beside the history");
 }
