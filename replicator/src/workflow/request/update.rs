@@ -109,6 +109,10 @@ fn check_limits(run: &Run, asked: &Asked) -> Result<(), Failure> {
 pub(super) fn admit(draft: &mut Draft<'_>, run: RunId, asked: &Asked) {
     let mut transition = draft.transition(run).expect("the run is loaded");
     transition.run.updates.admitted.push(asked.clone());
+    if transition.run.state.execution.backoff_pending {
+        // It ends the delay of the first task.
+        transition.schedule_workflow_task_now();
+    }
     speculative::schedule(&mut transition);
 }
 
