@@ -10,14 +10,14 @@ use proto::temporal::api::{
 };
 
 use super::{
-    Handled,
+    Handled, find,
     start::{self, Plan},
     update, updates,
 };
 use crate::{
     ids::RunId,
     io::{Failure, RequestId},
-    workflow::{draft::Draft, speculative, updates_in_memory::id_of},
+    workflow::{draft::Draft, speculative, update::Update, updates_in_memory::id_of},
 };
 
 /// A refusal names the half of the request that it is about. In both cases nothing was started.
@@ -30,7 +30,14 @@ pub(super) fn handle(
     let of_start = |failure| Failure::OfStart(Box::new(failure));
     let of_update = |failure| Failure::OfUpdate(Box::new(failure));
     let asked = update::asked(wanted).map_err(of_update)?;
-    let is_known = |run: &RunId| updates::standing(&draft.runs[run], id_of(asked)).is_some();
+    let is_known = |run: &RunId| {
+        let run = &draft.runs[run];
+        // The id of an update that a closed run left unfinished is free for another request.
+        let counts = find::is_running(&run.state)
+            || run.state.updates.get(id_of(asked)).is_some_and(Update::is_completed)
+            || run.state.execution.start.request_id == start.request_id;
+        counts && updates::standing(run, id_of(asked)).is_some()
+    };
     if let Some(run) = draft.resolve(None).filter(is_known) {
         let is_open = draft.runs[&run].state.updates.get(id_of(asked)).is_none_or(|update| !update.is_completed());
         // Whoever started the workflow asks again, because the update takes long.

@@ -84,3 +84,22 @@ fn refused() {
         }
     });
 }
+
+#[test]
+fn with_the_id_of_an_update_that_a_closed_run_left() {
+    compare("update with start after an unfinished one", async |side| {
+        let accepted = json!({"waitPolicy": {"lifecycleStage": "UPDATE_WORKFLOW_EXECUTION_LIFECYCLE_STAGE_ACCEPTED"}});
+        let asked = ask(side, "ExecuteMultiOperation", both(side, "run", json!({}), accepted));
+        let task = side.workflow_task().await;
+        say(side, &task, &[accept(&task, "u")]).await;
+        answered(side, "first", asked).await;
+        let run = json!({"namespace": "default", "workflowExecution": {"workflowId": side.id("run")}});
+        side.call("TerminateWorkflowExecution", run).await;
+        let once = json!({"requestId": "second", "workflowIdReusePolicy": "WORKFLOW_ID_REUSE_POLICY_REJECT_DUPLICATE"});
+        side.step("refused", "ExecuteMultiOperation", both(side, "run", once, json!({}))).await;
+        let asked = ask(side, "ExecuteMultiOperation", both(side, "run", json!({"requestId": "third"}), json!({})));
+        let task = side.workflow_task().await;
+        say(side, &task, &[accept(&task, "u"), respond("u")]).await;
+        answered(side, "in a new run", asked).await;
+    });
+}
