@@ -169,7 +169,7 @@ fn begin_again(draft: &mut Draft<'_>, debtor: RunId, inputs: &[HistoryEvent], ha
     if !draft.read.contains_key(&stretch) {
         return Again::Needs(stretch);
     }
-    let id = draft.entropy.run_id();
+    let id = draft.entropy.run_id_at(draft.now);
     let order = reset::Order { base: current, finish, reason: BEGUN_AGAIN, request_id: "" };
     // A run that cannot be reset stays closed, and its lost inputs are reported.
     if reset::reset(draft, order, id).is_ok() {

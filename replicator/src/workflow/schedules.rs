@@ -329,7 +329,7 @@ fn ask(transition: &mut Transition<'_>, workflow: &WorkflowExecution) {
 
 /// The schedule goes on in another run, with what it remembers.
 fn continue_as_new(transition: &mut Transition<'_>) -> Successor {
-    let run = transition.entropy.run_id();
+    let run = transition.entropy.run_id_at(transition.now);
     let state = &transition.run.state;
     let before = &state.execution.start.attributes;
     let started = WorkflowExecutionStartedEventAttributes {

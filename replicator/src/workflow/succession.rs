@@ -88,7 +88,7 @@ fn follow(
     delay: Duration,
     change: impl FnOnce(WorkflowExecutionStartedEventAttributes) -> WorkflowExecutionStartedEventAttributes,
 ) -> Successor {
-    let run = transition.entropy.run_id();
+    let run = transition.entropy.run_id_at(transition.now);
     let removed = transition.now + transition.namespace.retention;
     let carried = carried_over(&transition.run.state, run, removed);
     let started = change(WorkflowExecutionStartedEventAttributes {

@@ -1,6 +1,9 @@
 //! Chance, drawn from a seed that the caller brings.
 
-use crate::ids::{BranchId, RunId};
+use crate::{
+    ids::{BranchId, RunId},
+    time::Timestamp,
+};
 use uuid::Uuid;
 
 /// A generator of ids and jitter (splitmix64). The same seed draws the same values.
@@ -31,7 +34,16 @@ impl Entropy {
         uuid::Builder::from_random_bytes((u128::from(high) << 64 | u128::from(low)).to_be_bytes()).into_uuid()
     }
 
-    /// A fresh run id.
+    /// The id of a run that begins now: a UUID of version 7.
+    pub fn run_id_at(&mut self, now: Timestamp) -> RunId {
+        let mut random = [0; 10];
+        random[..8].copy_from_slice(&self.next_u64().to_be_bytes());
+        random[8..].copy_from_slice(&self.next_u64().to_be_bytes()[..2]);
+        let millis = u64::try_from(now.0 / 1_000_000).unwrap_or(0);
+        RunId(uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid())
+    }
+
+    /// A run id without a time, as earlier releases drew them.
     pub fn run_id(&mut self) -> RunId {
         RunId(self.uuid())
     }
@@ -39,5 +51,18 @@ impl Entropy {
     /// A fresh branch id.
     pub fn branch_id(&mut self) -> BranchId {
         BranchId(self.uuid())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_id_begins_with_its_time() {
+        let mut entropy = Entropy::new(1);
+        let [one, other] = [(); 2].map(|()| entropy.run_id_at(Timestamp::from_millis(0x01a2_c05f_ab82)));
+        assert_eq!((one.0.get_version_num(), &one.as_bytes()[..6]), (7, &[0x01, 0xa2, 0xc0, 0x5f, 0xab, 0x82][..]));
+        assert_ne!(one, other);
     }
 }

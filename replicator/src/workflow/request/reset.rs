@@ -55,7 +55,7 @@ pub(super) fn handle(
         Err(Obstacle::Unwritten) => return Ok(Handled::AfterWrite),
         Err(Obstacle::Refused(failure)) => return Err(failure),
     };
-    let id = draft.entropy.run_id();
+    let id = draft.entropy.run_id_at(draft.now);
     let order = Order { base, finish, reason: &wanted.reason, request_id: &wanted.request_id };
     reset::reset(draft, order, id)?;
 

@@ -246,7 +246,7 @@ pub(super) fn create(
     request: &StartWorkflowExecutionRequest,
     parent: Option<Parent<'_>>,
 ) -> RunId {
-    let run = draft.entropy.run_id();
+    let run = draft.entropy.run_id_at(draft.now);
     create_as(draft, run, request, parent);
     run
 }
@@ -258,7 +258,7 @@ pub(super) fn replace(
     request: &StartWorkflowExecutionRequest,
     parent: Option<Parent<'_>>,
 ) -> RunId {
-    let run = draft.entropy.run_id();
+    let run = draft.entropy.run_id_at(draft.now);
     let order = terminate::Order {
         reason: "TerminateIfRunning WorkflowIdReusePolicy".into(),
         details: Some(json_string(&format!("terminated by new runID: {run}"))),
