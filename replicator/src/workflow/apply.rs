@@ -5,7 +5,7 @@ use core::fmt;
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
 
 use super::{
-    MutableState,
+    MutableState, describe,
     execution::{Close, Phase},
     kinds::AnyKind,
     lineage::Reset,
@@ -283,6 +283,7 @@ impl MutableState {
     fn end(&mut self, at: At, status: Status, next_run: &str) -> Result<(), Reason> {
         self.execution.apply_closed(at, status, next_run)?;
         self.workflow_task.forget_streak();
+        self.local.abandoned = describe::abandoned(self, at.time);
         self.kinds_mut().for_each(AnyKind::abandon);
         self.local.buffered.clear();
         self.local.sticky = None;

@@ -1,7 +1,8 @@
 //! Everything an operator sees of a run.
 
-use alloc::string::ToString;
+use alloc::{string::ToString, vec::Vec};
 
+use prost::Message;
 use proto::temporal::api::{
     activity::v1::ActivityOptions,
     common::v1::{Memo, WorkflowExecution, WorkflowType},
@@ -46,6 +47,7 @@ pub fn describe(state: &MutableState, namespace: &Namespace, now: Timestamp) -> 
             .iter()
             .filter(|(_, activity)| !activity.is_closing)
             .map(|(_, activity)| pending_activity(activity, now))
+            .chain(state.local.abandoned.iter().cloned())
             .collect(),
         pending_children: state.ties.table.iter().filter_map(|(event, tie)| pending_child(*event, tie)).collect(),
         pending_workflow_task: state.workflow_task.pending.as_ref().map(pending_workflow_task),
@@ -54,6 +56,23 @@ pub fn describe(state: &MutableState, namespace: &Namespace, now: Timestamp) -> 
         callbacks: state.callbacks.of_workflow(now),
     }
 }
+
+/// The pending activities of a run that closes now. Their payloads are kept as far as they fit into [`KEPT_BYTES`].
+pub(super) fn abandoned(state: &MutableState, now: Timestamp) -> Vec<PendingActivityInfo> {
+    let (mut kept, mut bytes) = (Vec::new(), 0);
+    // A standalone activity has a description of its own.
+    for (_, activity) in state.activities.table.iter().filter(|_| !state.is_activity()) {
+        let mut info = pending_activity(activity, now);
+        if bytes + info.encoded_len() > KEPT_BYTES {
+            (info.heartbeat_details, info.last_failure) = (None, None);
+        }
+        bytes += info.encoded_len();
+        kept.push(info);
+    }
+    kept
+}
+
+const KEPT_BYTES: usize = 256 << 10;
 
 fn config(state: &MutableState) -> WorkflowExecutionConfig {
     let attributes = &state.execution.start.attributes;

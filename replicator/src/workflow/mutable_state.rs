@@ -106,6 +106,8 @@ pub struct Local {
     pub told: TaskId,
     /// Queue of the worker that has the run in its cache, and for how long it is tried first.
     pub sticky: Option<Sticky>,
+    /// The activities that were pending when the run closed, as operators saw them then.
+    pub abandoned: Vec<proto::temporal::api::workflow::v1::PendingActivityInfo>,
 }
 
 /// A worker that has the run in its cache.

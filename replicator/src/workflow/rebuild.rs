@@ -55,6 +55,7 @@ impl Run {
             reset_run: old.local.reset_run,
             survived: old.local.survived,
             born: old.local.born,
+            abandoned: core::mem::take(&mut state.local.abandoned),
             // The cluster that wrote the winning branch did not know of the deletion.
             is_deleted: false,
             ..Local::default()

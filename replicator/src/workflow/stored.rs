@@ -110,6 +110,7 @@ impl MutableState {
             survived_version: local.survived.map_or(0, |last| last.version.0),
             born: local.born.0,
             told: local.told.0,
+            abandoned: local.abandoned.clone(),
             priority: execution.options.priority.clone(),
             attached: execution.options.attached.iter().map(|(id, event)| (id.clone(), event.0)).collect(),
             pause: execution.options.pause.as_deref().map(Pause::to_wire),
@@ -212,6 +213,7 @@ impl MutableState {
                 survived: item(record.survived_event, record.survived_version),
                 born: TaskId(record.born),
                 told: TaskId(record.told),
+                abandoned: record.abandoned,
                 sticky: record.sticky.map(|sticky| Sticky {
                     task_queue: sticky.task_queue,
                     schedule_to_start: from_nanos(sticky.schedule_to_start),

@@ -52,6 +52,7 @@ impl Run {
         let state = &self.state;
         let items: usize = state.kinds().map(AnyKind::weight).sum();
         let buffered = state.local.buffered.len() * (size_of::<HistoryEvent>() + PAYLOAD);
+        let buffered = buffered + size_of_val(state.local.abandoned.as_slice());
         let questions = self.callers().count() * QUESTION;
         let updates = self.updates.admitted.iter().map(|update| 2 * update.encoded_len()).sum::<usize>();
         let fixed = size_of::<Self>() + size_of::<Start>();

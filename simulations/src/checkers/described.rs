@@ -126,7 +126,12 @@ pub(super) fn check(
         replay.joined.iter().all(|id| more.request_id_infos.contains_key(*id)),
         "it names the requests that joined it",
     )?;
-    if replay.close.is_some() { Ok(()) } else { check_pending(told, state, replay, now) }
+    if replay.close.is_none() {
+        return check_pending(told, state, replay, now);
+    }
+    let shown = told.pending_activities.iter().map(|activity| &activity.activity_id);
+    let left = replay.activities.values().map(|activity| &activity.scheduled.activity_id);
+    require(state.is_activity() || shown.eq(left), "it shows the activities that were pending")
 }
 
 fn check_pending(
