@@ -193,7 +193,7 @@ impl MutableState {
             A::TimerCanceledEventAttributes(a) => self.timers.apply_ended(a.started_event_id),
 
             A::WorkflowExecutionSignaledEventAttributes(a) => {
-                self.signals.apply_signaled(a);
+                self.signals.apply_signaled(at.event, a);
                 Ok(())
             }
             A::WorkflowExecutionCancelRequestedEventAttributes(_) => {

@@ -29,6 +29,7 @@ use super::{
     workflow_task::WorkflowTask,
 };
 use crate::{
+    history::event::{Attributes, HistoryEvent},
     ids::EventId,
     namespace::Namespace,
     search::{self, Names},
@@ -142,9 +143,20 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
     };
     let requests = options.attached.iter().map(|(id, event)| (id.clone(), attached(event.0, false)));
     let buffered = request::buffered_requests(state).map(|id| (id.to_string(), attached(0, true)));
-    let asked = |event: &crate::history::event::HistoryEvent| {
-        event.event_type == i32::from(EventType::WorkflowExecutionCancelRequested)
+    let signal = |event_id, buffered| RequestIdInfo {
+        event_type: EventType::WorkflowExecutionSignaled.into(),
+        event_id,
+        buffered,
     };
+    let signals = state.signals.requests.iter().filter(|(_, event)| **event != EventId::NONE);
+    let signals = signals.map(|(id, event)| (id.clone(), signal(event.0, false)));
+    let signals = signals.chain(state.local.buffered.iter().filter_map(|event| match &event.attributes {
+        Some(Attributes::WorkflowExecutionSignaledEventAttributes(a)) if !a.request_id.is_empty() => {
+            Some((a.request_id.clone(), signal(0, true)))
+        }
+        _ => None,
+    }));
+    let asked = |event: &HistoryEvent| event.event_type == i32::from(EventType::WorkflowExecutionCancelRequested);
     WorkflowExecutionExtendedInfo {
         execution_expiration_time: state.execution_expiration().map(Into::into),
         run_expiration_time: Some(state.run_expiration().map_or(NEVER, Into::into)),
@@ -157,7 +169,7 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
             paused_time: Some(pause.time.into()),
             reason: pause.reason,
         }),
-        request_id_infos: requests.chain(buffered).chain([(start.own_request_id(), started)]).collect(),
+        request_id_infos: signals.chain(requests).chain(buffered).chain([(start.own_request_id(), started)]).collect(),
         ..WorkflowExecutionExtendedInfo::default()
     }
 }

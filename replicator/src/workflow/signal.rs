@@ -12,7 +12,7 @@ use super::{
     stored::MalformedRun,
     table::{Item, Table},
 };
-use crate::{io::ItemKind, time::Timestamp};
+use crate::{ids::EventId, io::ItemKind, time::Timestamp};
 
 /// The run's signals.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,22 +20,22 @@ pub struct Signals {
     /// How many the run has received.
     pub count: i64,
     /// Request ids of signals that had one; the same id is the same signal. Peers know it, too, because the event has
-    /// it.
-    pub requests: Table<String, ()>,
+    /// it. Each with its event, which is [`EventId::NONE`] in rows of earlier releases.
+    pub requests: Table<String, EventId>,
 }
 
 impl Signals {
-    pub(super) fn apply_signaled(&mut self, attributes: &WorkflowExecutionSignaledEventAttributes) {
+    pub(super) fn apply_signaled(&mut self, event: EventId, attributes: &WorkflowExecutionSignaledEventAttributes) {
         self.count += 1;
         if !attributes.request_id.is_empty() {
-            self.requests.insert(attributes.request_id.clone(), ());
+            self.requests.insert(attributes.request_id.clone(), event);
         }
     }
 }
 
 impl Kind for Signals {
     type Key = String;
-    type Item = ();
+    type Item = EventId;
 
     const ROWS: ItemKind = ItemKind::SignalRequest;
     const COMPARED: Compared = Compared::Always;
@@ -44,11 +44,11 @@ impl Kind for Signals {
         &state.signals
     }
 
-    fn table(&self) -> &Table<String, ()> {
+    fn table(&self) -> &Table<String, EventId> {
         &self.requests
     }
 
-    fn table_mut(&mut self) -> &mut Table<String, ()> {
+    fn table_mut(&mut self) -> &mut Table<String, EventId> {
         &mut self.requests
     }
 
@@ -56,17 +56,21 @@ impl Kind for Signals {
         request.clone().into_bytes().into()
     }
 
-    fn encode((): &()) -> Bytes {
-        Bytes::new()
+    fn encode(event: &EventId) -> Bytes {
+        Bytes::copy_from_slice(&event.0.to_be_bytes())
     }
 
-    fn decode(key: &[u8], _: Bytes) -> Result<(String, ()), MalformedRun> {
+    fn decode(key: &[u8], value: Bytes) -> Result<(String, EventId), MalformedRun> {
         let request = String::from_utf8(key.to_vec()).map_err(|_| MalformedRun("signal request"))?;
-        Ok((request, ()))
+        let event = match value[..] {
+            [] => 0,
+            _ => i64::from_be_bytes(value[..].try_into().map_err(|_| MalformedRun("event of a signal request"))?),
+        };
+        Ok((request, EventId(event)))
     }
 }
 
-impl Item<String> for () {
+impl Item<String> for EventId {
     fn digest(&self, key: &String) -> u64 {
         Digest::new("signal request").text(key).finish()
     }

@@ -65,6 +65,12 @@ fn check_description(scene: Scene<'_>, run: &MutableState, told: &Description) -
             Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) if !it.attached_request_id.is_empty() => {
                 requests.insert(&it.attached_request_id, (if is_written { event.event_id } else { 0 }, !is_written));
             }
+            Some(E::WorkflowExecutionSignaledEventAttributes(it))
+                if !it.request_id.is_empty() && it.request_id != run.execution.start.own_request_id() =>
+            {
+                let place = (if is_written { event.event_id } else { 0 }, !is_written);
+                requests.entry(&it.request_id).or_insert(place);
+            }
             Some(E::WorkflowExecutionPausedEventAttributes(it)) => pause = Some((&it.identity, &it.reason)),
             _ => {}
         }
