@@ -61,7 +61,6 @@ impl Transition<'_> {
     pub(super) fn retry_attempt(&mut self, scheduled: EventId, failure: &Failure, delay: Duration) {
         let now = self.now;
         self.touch_activity(scheduled, |activity| {
-            activity.end_reset();
             activity.attempt = activity.attempt.saturating_add(1);
             if activity.control.pause.is_none() {
                 activity.scheduled_time = now + delay;
@@ -69,6 +68,7 @@ impl Transition<'_> {
             activity.started = None;
             activity.last_failure = Some(Arc::new(failure::truncated(failure, KEPT_FAILURE)));
             activity.last_attempt_complete_time = Some(now);
+            activity.end_reset();
         });
         self.follow_rules(scheduled);
     }

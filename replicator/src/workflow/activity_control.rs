@@ -73,13 +73,16 @@ impl Pause {
     }
 }
 
-/// What becomes of the attempt that a worker has, when the attempts begin anew. It counts as the first.
+/// What becomes of the attempt that a worker has, when the attempts begin anew.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Reset {
     /// Whether its heartbeats are answered so.
     pub is_told: bool,
     /// Whether the next attempt does not get its progress.
     pub forgets_progress: bool,
+    /// Whether it keeps its number, and the next attempt is the first: so it is in a standalone activity. Otherwise it
+    /// counts as the first.
+    pub is_deferred: bool,
 }
 
 /// How an activity begins anew.
@@ -133,9 +136,11 @@ impl Activity {
             changes: control.changes,
             pause: control.pause.as_deref().map(Pause::to_wire),
             passed: control.passed,
-            reset: control
-                .reset
-                .map(|reset| wire::ActivityReset { is_told: reset.is_told, forgets_progress: reset.forgets_progress }),
+            reset: control.reset.map(|Reset { is_told, forgets_progress, is_deferred }| wire::ActivityReset {
+                is_told,
+                forgets_progress,
+                is_deferred,
+            }),
             options: control.given.as_ref().map(|_| options_of(&self.attributes)),
         })
     }
@@ -149,14 +154,15 @@ impl Activity {
         self.control.changes = control.changes;
         self.control.pause = control.pause.map(|pause| Box::new(Pause::from_wire(pause)));
         self.control.passed = control.passed;
-        self.control.reset =
-            control.reset.map(|reset| Reset { is_told: reset.is_told, forgets_progress: reset.forgets_progress });
+        self.control.reset = control.reset.map(|wire::ActivityReset { is_told, forgets_progress, is_deferred }| {
+            Reset { is_told, forgets_progress, is_deferred }
+        });
     }
 
     /// The attempt that counts as the first is the one that a worker has, or else the next.
     fn begin_anew(&mut self, now: Timestamp, is_told: bool, anew: Anew) {
         if self.started.is_some() {
-            self.control.reset = Some(Reset { is_told, forgets_progress: anew.forgets_progress });
+            self.control.reset = Some(Reset { is_told, forgets_progress: anew.forgets_progress, is_deferred: false });
         } else {
             self.attempt = self.attempt.saturating_add(1);
             self.make_ready(now, anew);
@@ -173,10 +179,13 @@ impl Activity {
         }
     }
 
-    /// The attempt that a worker had is over, and there is another.
+    /// The attempt that a worker had is over, and the next one waits.
     pub(super) fn end_reset(&mut self) {
         let Some(reset) = self.control.reset.take() else { return };
         self.control.changes += 1;
+        if reset.is_deferred {
+            (self.control.passed, self.last_failure) = (self.attempt - 1, None);
+        }
         self.heartbeat = self.heartbeat.take().filter(|_| !reset.forgets_progress);
     }
 }
@@ -202,7 +211,7 @@ impl Transition<'_> {
 
     /// The attempts of the activity begin anew.
     pub(super) fn reset_activity(&mut self, scheduled: EventId, keeps_paused: bool, restores: bool, anew: Anew) {
-        let now = self.now;
+        let (now, is_standalone) = (self.now, self.run.state.is_activity());
         self.control_activity(scheduled, |activity| {
             if restores {
                 activity.change_options(None);
@@ -210,7 +219,12 @@ impl Transition<'_> {
             if !keeps_paused {
                 activity.control.pause = None;
             }
-            activity.begin_anew(now, true, anew);
+            if is_standalone && activity.started.is_some() {
+                let forgets_progress = anew.forgets_progress;
+                activity.control.reset = Some(Reset { is_told: true, forgets_progress, is_deferred: true });
+            } else {
+                activity.begin_anew(now, true, anew);
+            }
         });
     }
 

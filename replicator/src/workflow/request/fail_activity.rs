@@ -63,6 +63,11 @@ pub(in crate::workflow) fn decide(activity: &Activity, failure: &FailureMessage,
     if activity.cancel_requested.is_some() {
         return Decision::Over(RetryState::CancelRequested);
     }
+    // An operator wants its attempts to begin anew, however this one ends.
+    let has_time = activity.expiration().is_none_or(|end| now < end);
+    if has_time && activity.control.reset.is_some_and(|reset| reset.is_deferred) {
+        return Decision::Again(core::time::Duration::ZERO);
+    }
     let attempt = Attempt {
         policy: activity.attributes.retry_policy.as_ref(),
         number: activity.attempt_number(),

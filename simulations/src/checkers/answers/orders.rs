@@ -135,10 +135,16 @@ fn check_order(exchange: &Exchange<'_>, run: &MutableState, old: &Activity, new:
             let options = if wanted.restore_original_options { original() } else { Some(shown(&old.attributes)) };
             same("its options", Some(shown(&new.attributes)), options)?;
             let notice = new.control.reset.map(|reset| (reset.is_told, reset.forgets_progress));
+            // The attempt of a standalone activity that a worker has keeps its number.
+            let number = if run.is_activity() && old.started.is_some() { was } else { 1 };
             same(
                 "its pause, attempt and notice",
                 (is_paused, attempt, notice),
-                (was_paused && wanted.keep_paused, 1, old.started.as_ref().map(|_| (true, wanted.reset_heartbeat))),
+                (
+                    was_paused && wanted.keep_paused,
+                    number,
+                    old.started.as_ref().map(|_| (true, wanted.reset_heartbeat)),
+                ),
             )
         }
         Call::UpdateActivityOptions(wanted) if wanted.restore_original => {
