@@ -8,7 +8,7 @@ use proto::{
     meridian::activity::v1::State,
     temporal::api::{
         activity::v1::{ActivityExecutionInfo, ActivityExecutionOutcome, activity_execution_outcome::Value},
-        common::v1::{Memo, SearchAttributes},
+        common::v1::{Link, Memo, SearchAttributes},
         enums::v1::{ActivityExecutionStatus, PendingActivityState, RetryState, WorkflowExecutionStatus},
         failure::v1::{CanceledFailureInfo, Failure, TerminatedFailureInfo, failure::FailureInfo},
         history::v1::{
@@ -74,6 +74,7 @@ impl MutableState {
         info.state_transition_count = self.local.state_transitions;
         info.state_size_bytes = self.local.history_size;
         info.search_attributes = Some(SearchAttributes { indexed_fields: self.execution.search_attributes.clone() });
+        info.links = remembered.links;
         info.header.clone_from(&start.attributes.header);
         info.user_metadata.clone_from(&start.user_metadata);
         info.canceled_reason = remembered.cancel.map(|cancel| cancel.reason).unwrap_or_default();
@@ -254,6 +255,20 @@ impl Transition<'_> {
         self.record(Attributes::WorkflowExecutionTerminatedEventAttributes(terminated));
     }
 
+    /// Add the links that the activity does not have yet, as far as there is room.
+    pub(super) fn link_standalone(&mut self, links: &[Link]) {
+        let mut state = self.run.state.remembered();
+        let known = state.links.len();
+        for link in links {
+            if state.links.len() < MOST_LINKS && !state.links.contains(link) {
+                state.links.push(link.clone());
+            }
+        }
+        if state.links.len() > known {
+            self.remember(&state);
+        }
+    }
+
     fn remember(&mut self, state: &State) {
         let upserted_memo = Some(Memo { fields: [(activity::STATE.to_string(), payload(state))].into() });
         let modified = WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };
@@ -268,3 +283,6 @@ fn retry_state(closing: &Attributes) -> i32 {
         _ => RetryState::Unspecified.into(),
     }
 }
+
+/// Links that the description of a standalone activity shows.
+const MOST_LINKS: usize = 100;

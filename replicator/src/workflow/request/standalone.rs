@@ -70,7 +70,13 @@ pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartActivityExecutionReques
         request_id: wanted.request_id.clone(),
         workflow_id_reuse_policy: reuse.into(),
         workflow_id_conflict_policy: conflict.into(),
-        memo: Some(Memo { fields: [(activity::STATE.to_string(), payload(&State::default()))].into() }),
+        memo: Some(Memo {
+            fields: [(
+                activity::STATE.to_string(),
+                payload(&State { links: wanted.links.clone(), ..State::default() }),
+            )]
+            .into(),
+        }),
         search_attributes: wanted.search_attributes.clone(),
         header: wanted.header.clone(),
         workflow_start_delay: wanted.start_delay,
@@ -85,7 +91,14 @@ pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartActivityExecutionReques
         priority: wanted.priority.clone(),
         ..StartWorkflowExecutionRequest::default()
     };
-    start_run(draft, &request, |transition| transition.begin_standalone(attributes))
+    let response = start_run(draft, &request, |transition| transition.begin_standalone(attributes))?;
+    if wanted.on_conflict_options.is_some_and(|options| options.attach_links)
+        && let Some(mut transition) = draft.resolve(None).and_then(|run| draft.transition(run))
+        && find::is_running(&transition.run.state)
+    {
+        transition.link_standalone(&wanted.links);
+    }
+    Ok(response)
 }
 
 /// Start a run without a workflow, or use the one that is there. `begin` gives a new one its work.
