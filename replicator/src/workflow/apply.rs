@@ -6,11 +6,11 @@ use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
 
 use super::{
     MutableState, describe,
-    execution::{Close, Phase},
+    execution::Phase,
     kinds::AnyKind,
     lineage::Reset,
     reapplied,
-    request::{SERVER, terminate::RESETTER},
+    request::{SERVER, closed_before, terminate::RESETTER},
     ties::{Child, What},
 };
 use crate::{
@@ -98,9 +98,13 @@ impl MutableState {
         if event::closes_run(attributes) && self.is_reported(attributes) {
             self.ties.report(at, event);
         }
-        if !self.callbacks.table.is_empty() && self.is_last(attributes) {
-            let outcome = self.outcome(attributes);
-            self.callbacks.schedule(outcome);
+        self.apply_to_update_callbacks(at, attributes);
+        if !self.callbacks.table.is_empty() && self.has_ended(attributes) {
+            self.callbacks.fail_updates(at.time, &closed_before());
+            if self.is_last(attributes) {
+                let outcome = self.outcome(attributes);
+                self.callbacks.schedule(None, at.time, outcome);
+            }
         }
         self.histories.append(VersionHistoryItem { event_id: at.event, version: at.version });
         self.clock = TaskId(event.task_id);
@@ -238,7 +242,7 @@ impl MutableState {
             A::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
                 self.execution.options.apply(at.event, a);
                 self.execution.note_override(at.event, a);
-                self.callbacks.register(at, &a.attached_request_id, &a.attached_completion_callbacks);
+                self.callbacks.register(at, &a.attached_request_id, &a.attached_completion_callbacks, None);
                 Ok(())
             }
             A::WorkflowExecutionPausedEventAttributes(_) | A::WorkflowExecutionUnpausedEventAttributes(_) => {
@@ -273,10 +277,14 @@ impl MutableState {
 
     /// Whether this event has closed the run, and no other run goes on with it.
     fn is_last(&self, closed: &Attributes) -> bool {
+        self.has_ended(closed) && self.execution.close().is_some_and(|close| close.next_run.is_none())
+    }
+
+    /// Whether this event has closed the run, and no other run gets its inputs, as after a reset or a conflict.
+    fn has_ended(&self, closed: &Attributes) -> bool {
         let gives_way =
             matches!(closed, Attributes::WorkflowExecutionTerminatedEventAttributes(a) if a.identity == RESETTER);
-        let is_last = |close: &Close| close.next_run.is_none() && !close.lost;
-        !gives_way && self.execution.close().is_some_and(is_last)
+        !gives_way && self.execution.close().is_some_and(|close| !close.lost)
     }
 
     /// The run is over, with all that was pending.

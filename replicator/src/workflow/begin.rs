@@ -62,7 +62,7 @@ impl MutableState {
         };
         let versions = VersionHistory::new(VersionHistoryItem { event_id: at.event, version: at.version });
         let mut callbacks = Callbacks::default();
-        callbacks.register(at, "", &attributes.completion_callbacks);
+        callbacks.register(at, "", &attributes.completion_callbacks, None);
         Ok(Self {
             run,
             execution: Execution::begin(start),

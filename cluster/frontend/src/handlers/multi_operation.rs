@@ -22,7 +22,7 @@ pub(super) async fn execute(
     if start.request_id.is_empty() {
         start.request_id = frontend.fresh_id();
     }
-    update::name(frontend, &mut wanted);
+    update::prepare(frontend, call, &mut wanted)?;
     let named = update::Named::of(&wanted);
     let workflow = WorkflowKey { namespace: call.id(), workflow: start.workflow_id.as_str().into() };
     let at_once = UpdateWorkflowExecutionRequest { wait_policy: None, ..wanted.clone() };

@@ -42,7 +42,7 @@ pub(super) async fn update(
     let named = request.workflow_execution.as_ref();
     let (workflow, run) = validation::chain(call.id(), named, &request.first_execution_run_id)?;
     validation::update(&mut request, call.sizes)?;
-    name(frontend, &mut request);
+    prepare(frontend, call, &mut request)?;
     let named = Named::of(&request);
     let at_once = UpdateWorkflowExecutionRequest { wait_policy: None, ..request.clone() };
     let calls = [io::Call::Update(Box::new(request)), io::Call::Update(Box::new(at_once))];
@@ -65,12 +65,18 @@ pub(super) async fn poll(
     Ok(PollWorkflowExecutionUpdateResponse { outcome: told.outcome, stage: told.stage, update_ref: told.update_ref })
 }
 
-/// Give an update that has no id one of its own.
-pub(super) fn name(frontend: &Frontend, request: &mut UpdateWorkflowExecutionRequest) {
-    let meta = request.request.get_or_insert_default().meta.get_or_insert_default();
+/// Check the callbacks of an update, and give one that has no id an id of its own.
+pub(super) fn prepare(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: &mut UpdateWorkflowExecutionRequest,
+) -> Result<(), Error> {
+    let asked = request.request.get_or_insert_default();
+    let meta = asked.meta.get_or_insert_default();
     if meta.update_id.is_empty() {
         meta.update_id = frontend.fresh_id();
     }
+    validation::callbacks(&mut asked.completion_callbacks, &frontend.allowed, &call.namespace.name)
 }
 
 /// The names that a caller gave.

@@ -24,8 +24,8 @@ pub(crate) fn update(request: &mut UpdateWorkflowExecutionRequest, sizes: Sizes)
     if input.name.is_empty() {
         return refuse("Update name is not set on request.");
     }
-    if !asked.completion_callbacks.is_empty() {
-        return refuse("completion_callbacks is not supported");
+    if !asked.completion_callbacks.is_empty() && asked.request_id.is_empty() {
+        return refuse("invalid *update.Request: request_id is required when completion_callbacks are set");
     }
     links(&asked.links)?;
     blob(input.args.as_ref(), sizes)?;

@@ -100,13 +100,13 @@ impl Completion<'_, '_> {
     }
 
     fn reject_update(&mut self, id: &str, message: Rejection) -> Result<(), Refusal> {
-        let run = &mut *self.transition.run;
+        let (now, run) = (self.transition.now, &mut *self.transition.run);
         match run.state.updates.get(id).map(|update| &update.progress) {
             Some(Progress::Accepted | Progress::Completed { .. }) => return Err(self.wrong_state(id, "Rejection")),
             None if run.updates.get(id).is_none() && message.rejected_request.is_none() => return Err(unknown(id)),
             Some(Progress::Admitted { .. }) | None => {}
         }
-        reject_update(run, id, message.failure.unwrap_or_default(), &mut self.replies);
+        reject_update(run, id, (now, message.failure.unwrap_or_default()), &mut self.replies);
         Ok(())
     }
 

@@ -1,13 +1,14 @@
-//! Who is told how a workflow ends. Callbacks pass from run to run, and become due when the last one closes.
+//! Who is told how a workflow or an update ends. The callbacks of a workflow pass from run to run, and become due when
+//! the last one closes. Those of an update stay with its run (`update_callbacks.rs`).
 //!
-//! A closed run has no more events. So peers learn in the place of an activity's state which callbacks are delivered.
+//! No event tells of a delivery. So peers learn in the place of an activity's state which callbacks are delivered.
 
 use alloc::{boxed::Box, format, string::ToString, vec::Vec};
 
 use bytes::Bytes;
 use prost::Message;
 use proto::{
-    meridian::nexus::v1::{Callback, CallbackProgress, Outcome},
+    meridian::nexus::v1::{Callback, CallbackProgress, Outcome, UpdateTrigger},
     temporal::{
         api::{
             activity::v1::activity_execution_outcome::Value,
@@ -54,6 +55,11 @@ fn state(callback: &Callback) -> CallbackState {
     callback.progress.as_ref().map_or(CallbackState::Standby, CallbackProgress::state)
 }
 
+/// The update that it waits for; `None`: the workflow.
+pub(super) fn update_of(callback: &Callback) -> Option<&str> {
+    callback.update.as_ref().map(|update| update.update_id.as_str())
+}
+
 fn is_over(state: CallbackState) -> bool {
     matches!(state, CallbackState::Succeeded | CallbackState::Failed)
 }
@@ -63,6 +69,7 @@ impl Callbacks {
     #[must_use]
     pub fn waiting(&self) -> Vec<common::Callback> {
         let waiting = self.table.iter().filter(|(_, callback)| state(callback) == CallbackState::Standby);
+        let waiting = waiting.filter(|(_, callback)| callback.update.is_none());
         waiting.filter_map(|(_, callback)| callback.callback.clone()).collect()
     }
 
@@ -79,49 +86,78 @@ impl Callbacks {
         self.due().any(|(_, callback)| attempts(callback).unwrap_or(0) < FRESH)
     }
 
-    /// How the run ended, while a callback is due.
-    pub(super) fn outcome(&self) -> Option<&Outcome> {
-        self.table.get(&0)?.outcome.as_ref()
+    /// The numbers of the callbacks of an update, or of the workflow.
+    pub(super) fn numbers(&self, update: Option<&str>) -> Vec<u32> {
+        self.table.iter().filter(|(_, callback)| update_of(callback) == update).map(|(number, _)| *number).collect()
     }
 
-    /// An event brings callbacks. One that the run has already counts once.
-    pub(in crate::workflow) fn register(&mut self, at: At, request_id: &str, callbacks: &[common::Callback]) {
+    /// What a callback that is due says.
+    pub(super) fn outcome(&self, due: &Callback) -> Option<&Outcome> {
+        self.table.get(self.numbers(update_of(due)).first()?)?.outcome.as_ref()
+    }
+
+    /// An event brings callbacks of an update, or of the workflow. One that is there already counts once.
+    pub(in crate::workflow) fn register(
+        &mut self,
+        at: At,
+        request_id: &str,
+        callbacks: &[common::Callback],
+        update: Option<&UpdateTrigger>,
+    ) {
         for callback in callbacks {
-            if self.table.iter().all(|(_, known)| known.callback.as_ref() != Some(callback)) {
-                let (callback, registered) = (Some(callback.clone()), Some(at.time.into()));
-                let row = Callback { callback, registered, request_id: request_id.into(), ..Callback::default() };
+            if !self.has(update.map(|update| update.update_id.as_str()), callback) {
+                let row = Callback {
+                    callback: Some(callback.clone()),
+                    registered: Some(at.time.into()),
+                    request_id: request_id.into(),
+                    update: update.cloned(),
+                    ..Callback::default()
+                };
                 self.table.insert(self.table.len() as u32, Box::new(row));
             }
         }
     }
 
-    /// The workflow is over.
-    pub(in crate::workflow) fn schedule(&mut self, outcome: Outcome) {
-        let mut outcome = Some(outcome);
-        for number in 0..self.table.len() as u32 {
-            if let Some(callback) = self.table.get_mut(&number) {
-                callback.progress.get_or_insert_default().set_state(CallbackState::Scheduled);
-                callback.outcome = outcome.take();
-            }
+    /// Whether an update, or the workflow, has this callback.
+    pub(in crate::workflow) fn has(&self, update: Option<&str>, callback: &common::Callback) -> bool {
+        self.table.iter().any(|(_, known)| update_of(known) == update && known.callback.as_ref() == Some(callback))
+    }
+
+    /// An update, or the workflow, is over. Callbacks that were due before stay as they are.
+    pub(in crate::workflow) fn schedule(&mut self, update: Option<&str>, end: Timestamp, outcome: Outcome) {
+        let numbers = self.numbers(update);
+        let waits = |number: &u32| self.table.get(number).is_some_and(|it| state(it) == CallbackState::Standby);
+        let waiting: Vec<u32> = numbers.iter().copied().filter(waits).collect();
+        for number in &waiting {
+            let callback = self.table.get_mut(number).expect("it was listed");
+            callback.progress.get_or_insert_default().set_state(CallbackState::Scheduled);
+            callback.update.iter_mut().for_each(|update| update.end = Some(end.into()));
+        }
+        if !waiting.is_empty() {
+            self.table.get_mut(&numbers[0]).expect("it was listed").outcome = Some(outcome);
         }
     }
 
     /// A callback has come so far.
     pub(super) fn advance(&mut self, number: u32, progress: CallbackProgress) {
-        if let Some(callback) = self.table.get_mut(&number) {
-            callback.progress = Some(progress);
-        }
-        if self.due().next().is_none()
-            && let Some(first) = self.table.get_mut(&0)
-        {
-            first.outcome = None;
+        let Some(callback) = self.table.get_mut(&number) else { return };
+        callback.progress = Some(progress);
+        let update = update_of(callback).map(ToString::to_string);
+        if self.due().all(|(_, due)| update_of(due) != update.as_deref()) {
+            let first = self.numbers(update.as_deref())[0];
+            self.table.get_mut(&first).expect("it was listed").outcome = None;
         }
     }
 
     /// A peer says how far the callbacks are there. Answers whether that ended any.
     pub fn follow(&mut self, theirs: &[CallbackProgress]) -> bool {
         let ended = |number: u32| Some((number, theirs.get(number as usize).filter(|theirs| is_over(theirs.state()))?));
-        let ended: Vec<_> = self.due().filter_map(|(number, _)| ended(number)).collect();
+        // One that still waits here is of an update that a worker has rejected there: no event says so.
+        let open = self
+            .table
+            .iter()
+            .filter(|(_, it)| state(it) == CallbackState::Scheduled || it.update.is_some() && !is_over(state(it)));
+        let ended: Vec<_> = open.filter_map(|(number, _)| ended(*number)).collect();
         for (number, progress) in &ended {
             self.advance(*number, (*progress).clone());
         }
@@ -141,18 +177,30 @@ impl MutableState {
         all
     }
 
+    /// How many callbacks count towards the run's limit: those that events have brought, buffered ones too.
+    pub(in crate::workflow) fn callback_count(&self) -> usize {
+        let buffered = self.local.buffered.iter().map(|event| match &event.attributes {
+            Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a)) => {
+                a.attached_completion_callbacks.len()
+            }
+            _ => 0,
+        });
+        self.callbacks.table.len() + buffered.sum::<usize>()
+    }
+
     /// What tells a peer, or all of them, which callbacks are over; `None` if none is.
     #[must_use]
     pub fn news_of_callbacks(&self, now: Timestamp, to: Option<ClusterId>) -> Option<ReplicationTask> {
         let all = || self.callbacks.table.iter().map(|(_, callback)| callback);
         all().find(|callback| is_over(state(callback)))?;
+        let standby = || CallbackProgress { state: CallbackState::Standby.into(), attempts: None };
         let news = SyncActivityTaskAttributes {
             namespace_id: self.run.workflow.namespace.to_string(),
             workflow_id: self.run.workflow.workflow.to_string(),
             run_id: self.run.run.to_string(),
             version: self.last_write_version().0,
             version_history: Some(self.histories.current().to_wire()),
-            meridian_callbacks: all().map(|callback| callback.progress.clone().unwrap_or_default()).collect(),
+            meridian_callbacks: all().map(|callback| callback.progress.clone().unwrap_or_else(standby)).collect(),
             ..SyncActivityTaskAttributes::default()
         };
         let attributes = news.encode_to_vec().into();

@@ -109,9 +109,15 @@ impl Callbacks {
     }
 
     pub(in crate::workflow) fn of_workflow(&self, now: Timestamp) -> Vec<workflow::CallbackInfo> {
-        use workflow::callback_info::{Trigger, WorkflowClosed, trigger::Variant};
-        let of_workflow = |info: CallbackInfo| workflow::CallbackInfo {
-            trigger: Some(Trigger { variant: Some(Variant::WorkflowClosed(WorkflowClosed {})) }),
+        use workflow::callback_info::{Trigger, UpdateWorkflowExecutionCompleted, WorkflowClosed, trigger::Variant};
+        let triggers = self.table.iter().map(|(_, callback)| match callback.update.clone() {
+            Some(update) => Variant::UpdateWorkflowExecutionCompleted(UpdateWorkflowExecutionCompleted {
+                update_id: update.update_id,
+            }),
+            None => Variant::WorkflowClosed(WorkflowClosed {}),
+        });
+        let of_workflow = |(info, trigger): (CallbackInfo, Variant)| workflow::CallbackInfo {
+            trigger: Some(Trigger { variant: Some(trigger) }),
             callback: info.callback,
             registration_time: info.registration_time,
             state: info.state,
@@ -122,7 +128,7 @@ impl Callbacks {
             next_attempt_schedule_time: info.next_attempt_schedule_time,
             blocked_reason: info.blocked_reason,
         };
-        self.describe(now).map(of_workflow).collect()
+        self.describe(now).zip(triggers).map(of_workflow).collect()
     }
 
     pub(in crate::workflow) fn of_activity(&self, now: Timestamp) -> Vec<activity::CallbackInfo> {

@@ -9,6 +9,7 @@ mod news;
 mod operations;
 mod outbound;
 mod standalone;
+mod update_callbacks;
 
 pub use callbacks::Callbacks;
 pub use operations::{Operation, Operations};

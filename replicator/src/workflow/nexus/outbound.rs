@@ -106,16 +106,25 @@ pub fn request(state: &MutableState, namespace: &Namespace, purpose: Purpose, no
             let to = receiver(callback).cloned().unwrap_or_default();
             let began = match callback.request_id.as_str() {
                 "" => event(EventId::FIRST, EventType::WorkflowExecutionStarted),
-                attached => workflow_event::Reference::RequestIdRef(workflow_event::RequestIdReference {
-                    request_id: attached.into(),
-                    event_type: EventType::WorkflowExecutionOptionsUpdated.into(),
+                request => workflow_event::Reference::RequestIdRef(workflow_event::RequestIdReference {
+                    request_id: request.into(),
+                    event_type: match &callback.update {
+                        Some(update) if !update.is_attached => EventType::WorkflowExecutionUpdateAccepted.into(),
+                        _ => EventType::WorkflowExecutionOptionsUpdated.into(),
+                    },
                 }),
             };
+            let (start_time, close_time) = match &callback.update {
+                Some(update) => (callback.registered, update.end),
+                None => {
+                    (Some(state.execution.start.time.into()), state.execution.close().map(|close| close.time.into()))
+                }
+            };
             let completion = Completion {
-                outcome: state.callbacks.outcome().cloned(),
-                close_time: state.execution.close().map(|close| close.time.into()),
+                outcome: state.callbacks.outcome(callback).cloned(),
+                close_time,
                 operation_token: to.header.get("nexus-operation-token").cloned().unwrap_or_default(),
-                start_time: Some(state.execution.start.time.into()),
+                start_time,
                 links: [link(state, namespace, began)].into(),
             };
             Outbound::Callback { to, completion: Arc::new(completion) }

@@ -103,7 +103,7 @@ fn complete(
 
     // Those who wait for updates of a run that is over are told that.
     if !is_heartbeat(completion) && transition.run.state.is_open() {
-        updates::reject_ignored(transition.run, &mut replies);
+        updates::reject_ignored(transition.run, transition.now, &mut replies);
     }
     queries::answer(transition.run, &completion.query_results, &mut replies);
     let activities = start_activity::eagerly(&mut transition, completion, worker(completion).as_ref());

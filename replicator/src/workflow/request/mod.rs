@@ -56,7 +56,8 @@ pub(super) use terminate::{SERVER, make_way};
 pub(super) use update_options::buffered as buffered_requests;
 pub(crate) use update_options::is_attached;
 pub(super) use updates::{
-    has_callers_of_admitted, has_undecided_updates, has_unsent_updates, reject as reject_update, tell as tell_of_update,
+    closed_before, has_callers_of_admitted, has_undecided_updates, has_unsent_updates, reject as reject_update,
+    tell as tell_of_update,
 };
 
 use alloc::boxed::Box;

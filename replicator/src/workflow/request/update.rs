@@ -1,10 +1,15 @@
 //! Update an open run, or learn how far an update has come.
 
-use alloc::{boxed::Box, format};
+use alloc::{boxed::Box, format, vec::Vec};
 
 use prost::Message;
 use proto::temporal::api::{
+    common::v1::Callback,
     enums::v1::{ResourceExhaustedCause, UpdateWorkflowExecutionLifecycleStage as Stage},
+    history::v1::{
+        WorkflowExecutionOptionsUpdatedEventAttributes as OptionsUpdated,
+        workflow_execution_options_updated_event_attributes::WorkflowUpdateOptionsUpdate,
+    },
     update::v1::{Request as Asked, WaitPolicy},
     workflowservice::v1::{
         PollWorkflowExecutionUpdateRequest, StartWorkflowExecutionResponse, UpdateWorkflowExecutionRequest,
@@ -13,10 +18,12 @@ use proto::temporal::api::{
 
 use super::{Handled, find, pause, query::FAILING_ATTEMPT, updates};
 use crate::{
+    history::event::Attributes,
     ids::RunId,
     io::{Failure, Request, RequestId, UpdateStage},
     version::Feature,
     workflow::{
+        EventMeta,
         draft::{Draft, Run},
         speculative,
         updates_in_memory::{Caller, id_of},
@@ -35,9 +42,54 @@ pub(super) fn handle(
         check(draft, Some(run), asked)?;
         admit(draft, run, asked);
     } else {
-        speculative::renew(&mut draft.transition(run).expect("the run is loaded"));
+        repeat(draft, run, asked)?;
     }
     wait(draft, id, run, wanted, None)
+}
+
+/// A caller asks for an update that the run knows. Its callbacks join those of the update, unless that is over.
+pub(super) fn repeat(draft: &mut Draft<'_>, run: RunId, asked: &Asked) -> Result<(), Failure> {
+    let (entry, id) = (&draft.runs[&run], id_of(asked));
+    let is_open = find::is_running(&entry.state) && entry.state.updates.get(id).is_none_or(|it| !it.is_completed());
+    let in_memory = entry.updates.get(id).map_or(&[][..], |first| &first.completion_callbacks);
+    let is_new = |callback: &&Callback| !entry.state.callbacks.has(Some(id), callback) && !in_memory.contains(callback);
+    let callbacks: Vec<_> = asked.completion_callbacks.iter().filter(|_| is_open).filter(is_new).cloned().collect();
+    check_callbacks(draft, Some(entry), callbacks.len())?;
+    let mut transition = draft.transition(run).expect("the run is loaded");
+    if let Some(first) = transition.run.updates.admitted.iter_mut().find(|first| id_of(first) == id) {
+        first.completion_callbacks.extend(callbacks);
+    } else if !callbacks.is_empty() {
+        // The event would be buffered, and the worker may complete the update before it is written.
+        if transition.is_buffering() {
+            return Err(Failure::ResourceExhausted {
+                message: "callbacks cannot be attached to an update while a worker has a workflow task".into(),
+                cause: ResourceExhaustedCause::BusyWorkflow.into(),
+            });
+        }
+        let options = WorkflowUpdateOptionsUpdate {
+            update_id: id.into(),
+            attached_request_id: asked.request_id.clone(),
+            attached_completion_callbacks: callbacks,
+        };
+        let attributes = OptionsUpdated { workflow_update_options: [options].into(), ..OptionsUpdated::default() };
+        transition
+            .receive(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes), EventMeta::default());
+    }
+    speculative::renew(&mut transition);
+    Ok(())
+}
+
+/// Refuse so many more callbacks if the run has no room for them, or a cluster would not deliver them.
+fn check_callbacks(draft: &Draft<'_>, run: Option<&Run>, more: usize) -> Result<(), Failure> {
+    if more == 0 {
+        return Ok(());
+    }
+    let has = run.map_or(0, |run| {
+        let admitted = run.updates.admitted.iter().map(|update| update.completion_callbacks.len());
+        run.state.callback_count() + admitted.sum::<usize>()
+    });
+    draft.require_room_for_callbacks(has, more)?;
+    draft.require_known(Feature::UpdateCallbacks)
 }
 
 /// Learn how far an update has come, now or when it has come far enough.
@@ -67,7 +119,9 @@ pub(super) fn asked(wanted: &UpdateWorkflowExecutionRequest) -> Result<&Asked, F
 /// Refuse an update that a run cannot take. `None`: the run is yet to be started.
 pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, asked: &Asked) -> Result<(), Failure> {
     draft.require_known(Feature::Updates)?;
-    let Some(run) = run.map(|run| &draft.runs[&run]) else { return Ok(()) };
+    let run = run.map(|run| &*draft.runs[&run]);
+    check_callbacks(draft, run, asked.completion_callbacks.len())?;
+    let Some(run) = run else { return Ok(()) };
     if !find::is_running(&run.state) {
         return Err(find::completed());
     }

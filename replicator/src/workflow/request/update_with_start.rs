@@ -17,7 +17,7 @@ use super::{
 use crate::{
     ids::RunId,
     io::{Failure, RequestId},
-    workflow::{draft::Draft, speculative, update::Update, updates_in_memory::id_of},
+    workflow::{draft::Draft, update::Update, updates_in_memory::id_of},
 };
 
 /// A refusal names the half of the request that it is about. In both cases nothing was started.
@@ -50,7 +50,7 @@ pub(super) fn handle(
                 StartWorkflowExecutionResponse { run_id: found.run_id, status: found.status, ..Default::default() }
             }
         });
-        speculative::renew(&mut draft.transition(run).expect("the run is loaded"));
+        update::repeat(draft, run, asked).map_err(of_update)?;
         return update::wait(draft, id, run, wanted, Some(answer)).map_err(of_update);
     }
     start::check(start).map_err(of_start)?;

@@ -19,6 +19,7 @@ use super::{find, view};
 use crate::{
     ids::{EventId, RunId},
     io::{Failure, Reply, RequestId, Response, UpdateOutcome, UpdateStage, Updated},
+    time::Timestamp,
     workflow::{
         draft::{Draft, Run},
         update::Progress,
@@ -130,10 +131,12 @@ fn told(run: RunId, caller: &Caller, stage: UpdateStage, outcome: Option<UpdateO
 pub(in crate::workflow) fn reject(
     run: &mut Run,
     id: &str,
-    failure: FailureMessage,
+    (now, failure): (Timestamp, FailureMessage),
     replies: &mut Vec<(RequestId, Reply)>,
 ) {
     run.updates.take(id);
+    // It has callbacks if it was accepted in another branch or run.
+    run.state.callbacks.fail_update(id, now, failure.clone());
     run.state.updates.reject(id);
     let this = run.state.run.run;
     for caller in run.updates.take_callers(id, UpdateStage::Completed) {
@@ -164,9 +167,9 @@ pub(super) fn abort_sent(run: &mut Run, replies: &mut Vec<(RequestId, Reply)>) {
 }
 
 /// Reject the updates that a worker had with its workflow task and did not mention. It does not know of updates.
-pub(super) fn reject_ignored(run: &mut Run, replies: &mut Vec<(RequestId, Reply)>) {
+pub(super) fn reject_ignored(run: &mut Run, now: Timestamp, replies: &mut Vec<(RequestId, Reply)>) {
     for id in core::mem::take(&mut run.updates.sent).into_keys() {
-        reject(run, &id, ignored(), replies);
+        reject(run, &id, (now, ignored()), replies);
     }
 }
 
@@ -221,7 +224,7 @@ fn failed(failure: FailureMessage) -> UpdateOutcome {
 }
 
 /// The workflow accepted the update and closed before it had an outcome.
-fn closed_before() -> FailureMessage {
+pub(in crate::workflow) fn closed_before() -> FailureMessage {
     application(
         "Workflow Update failed because the Workflow completed before the Update completed.",
         "AcceptedUpdateCompletedWorkflow",

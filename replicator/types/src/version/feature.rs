@@ -30,11 +30,13 @@ pub enum Feature {
     Nexus = 8,
     /// Runs that only some versions of workers may have.
     WorkerVersions = 9,
+    /// Callbacks of updates.
+    UpdateCallbacks = 10,
 }
 
 impl Feature {
     /// What this release knows.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -44,6 +46,7 @@ impl Feature {
         Self::StandaloneActivities,
         Self::Nexus,
         Self::WorkerVersions,
+        Self::UpdateCallbacks,
     ];
 
     /// Those with these numbers. A later release may send others.
@@ -71,6 +74,7 @@ impl fmt::Display for Feature {
             Self::StandaloneActivities => "standalone activities",
             Self::Nexus => "Nexus operations and callbacks",
             Self::WorkerVersions => "versions of workers",
+            Self::UpdateCallbacks => "callbacks of updates",
         })
     }
 }

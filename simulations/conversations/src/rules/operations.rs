@@ -9,6 +9,7 @@ use proto::{
         enums::v1::{CallbackState, EventType as Kind, NexusOperationCancellationState as Cancelling},
         failure::v1::{Failure, failure::FailureInfo},
         history::v1::{HistoryEvent, history_event::Attributes as E},
+        update::v1::outcome::Value,
         workflowservice::v1::DescribeWorkflowExecutionResponse as Description,
     },
 };
@@ -150,6 +151,8 @@ fn check_sent(scene: Scene<'_>, run: &MutableState) -> Verdict {
     // The last run of a chain tells its callbacks. Another run goes on with those of a run that was reset or lost.
     let Some(close) = run.execution.close() else { return Ok(()) };
     let is_last = close.next_run.is_none() && close.status.as_str_name() != "WORKFLOW_EXECUTION_STATUS_TERMINATED";
+    let mut of_updates = run.callbacks.table.iter().filter(|(_, it)| it.update.is_some());
+    require(close.next_run.is_none() || of_updates.all(|(_, it)| it.progress.is_some()), "updates end with their run")?;
     require(
         !is_last || run.callbacks.table.iter().all(|(_, it)| it.progress.is_some()),
         "the end of a run makes its callbacks due",
@@ -210,6 +213,24 @@ fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request:
         }
         (Purpose::Cancel(scheduled), Outbound::Cancel { token, .. }) => {
             same("its token", Some(token.as_str()), run.operations.get(scheduled).and_then(|it| it.token()))
+        }
+        (Purpose::Callback(number), Outbound::Callback { completion, .. })
+            if let Some(update) = run.callbacks.table.get(&number).and_then(|it| it.update.as_ref()) =>
+        {
+            let Outcome { result, failure, .. } = completion.outcome.clone().ok_or("it has no outcome")?;
+            let last = run.updates.table.get(&update.update_id).and_then(|it| scene.event(run, it.event.0));
+            let is_told = match last.ok_or("its update has no event")?.attributes.clone() {
+                Some(E::WorkflowExecutionUpdateCompletedEventAttributes(it)) => {
+                    match it.outcome.and_then(|it| it.value) {
+                        Some(Value::Success(all)) => failure.is_none() && result == all.payloads.into_iter().next(),
+                        Some(Value::Failure(should)) => failure == Some(should),
+                        None => failure.is_none(),
+                    }
+                }
+                Some(E::WorkflowExecutionUpdateAcceptedEventAttributes(_)) => failure.is_some() && !run.is_open(),
+                _ => failure.is_some(),
+            };
+            require(is_told, "a callback says how its update ended")
         }
         (Purpose::Callback(_), Outbound::Callback { completion, .. }) if !run.is_activity() && !run.is_operation() => {
             let end =
@@ -325,3 +346,9 @@ fn check_end(scene: Scene<'_>, run: &MutableState, scheduled: i64, outcome: &Out
 
 /// Only so many requests are sure to go out at a time.
 const CROWD: usize = 24;
+
+/// How many callbacks of a run were delivered or given up.
+pub(super) fn ended_callbacks(run: &MutableState) -> usize {
+    let states = run.callbacks.table.iter().filter_map(|(_, it)| it.progress.as_ref().map(|it| it.state()));
+    states.filter(|state| matches!(state, CallbackState::Succeeded | CallbackState::Failed)).count()
+}

@@ -182,8 +182,7 @@ fn check_level(scene: Scene<'_>) -> Verdict {
                 if !may_differ {
                     same("its attempts", attempts(theirs), attempts(ours))?;
                 }
-                let over = |run: &MutableState| run.callbacks.table.len() - run.callbacks.due().count();
-                same("its callbacks that are over", over(theirs), over(ours))?;
+                same("its callbacks", callbacks(theirs), callbacks(ours))?;
             }
         }
     }
@@ -215,3 +214,19 @@ const CROWD: usize = 60;
 const BEAT: i64 = 40_000_000;
 /// Fewer tasks fit into one frame.
 const LONGEST: usize = 100;
+
+/// How many callbacks a run has, how many are over, and how many its events have made due. No event tells of the
+/// rejection of an update, so its callbacks are due only where it was rejected.
+fn callbacks(run: &MutableState) -> [usize; 3] {
+    let is_admitted = |id: &String| {
+        run.updates
+            .table
+            .get(id)
+            .is_some_and(|it| matches!(it.progress, replicator::workflow::update::Progress::Admitted { .. }))
+    };
+    let due = run
+        .callbacks
+        .due()
+        .filter(|(_, it)| !run.is_open() || it.update.as_ref().is_none_or(|it| !is_admitted(&it.update_id)));
+    [run.callbacks.table.len(), super::operations::ended_callbacks(run), due.count()]
+}

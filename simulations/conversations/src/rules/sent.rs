@@ -138,7 +138,7 @@ fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableS
                 // After a failover, a cluster repeats what others may lack.
                 let old = old.filter(|_| !scene.past.had(&[Trouble::Change, Trouble::Valve]));
                 let Some(activity) = run.activities.table.get(scheduled) else {
-                    let over = |run: &MutableState| run.callbacks.table.len() - run.callbacks.due().count();
+                    let over = super::operations::ended_callbacks;
                     require(old.is_none_or(|old| over(old) < over(run)), "a callback has ended")?;
                     continue;
                 };

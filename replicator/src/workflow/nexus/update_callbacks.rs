@@ -1,0 +1,79 @@
+//! Callbacks of updates. They come with the event that admits or accepts the update, or with one that attaches them
+//! later. They are due when the update completes, or fails with its run.
+
+use alloc::{collections::BTreeSet, string::String};
+
+use proto::{
+    meridian::nexus::v1::{Outcome, UpdateTrigger},
+    temporal::api::{
+        failure::v1::Failure,
+        update::v1::{Request, outcome::Value},
+    },
+};
+
+use super::{Callbacks, callbacks::update_of};
+use crate::{
+    history::event::Attributes,
+    time::Timestamp,
+    workflow::{MutableState, apply::At, updates_in_memory::id_of},
+};
+
+impl MutableState {
+    /// What an event that was applied means for the callbacks of updates.
+    pub(in crate::workflow) fn apply_to_update_callbacks(&mut self, at: At, attributes: &Attributes) {
+        match attributes {
+            Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(a) => self.register(at, a.request.as_ref()),
+            Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(a) => {
+                self.register(at, a.accepted_request.as_ref());
+            }
+            Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
+                for options in &a.workflow_update_options {
+                    if self.updates.table.get(&options.update_id).is_some_and(|update| !update.is_completed()) {
+                        let update =
+                            UpdateTrigger { update_id: options.update_id.clone(), is_attached: true, end: None };
+                        let callbacks = &options.attached_completion_callbacks;
+                        self.callbacks.register(at, &options.attached_request_id, callbacks, Some(&update));
+                    }
+                }
+            }
+            Attributes::WorkflowExecutionUpdateCompletedEventAttributes(a) if !self.callbacks.table.is_empty() => {
+                let outcome = match a.outcome.as_ref().and_then(|outcome| outcome.value.as_ref()) {
+                    Some(Value::Failure(failure)) => failed(failure.clone()),
+                    Some(Value::Success(all)) => {
+                        Outcome { result: all.payloads.first().cloned(), ..Outcome::default() }
+                    }
+                    None => Outcome::default(),
+                };
+                self.callbacks.schedule(Some(a.meta.as_ref().map_or("", |meta| &meta.update_id)), at.time, outcome);
+            }
+            _ => {}
+        }
+    }
+
+    fn register(&mut self, at: At, request: Option<&Request>) {
+        let Some(request) = request.filter(|request| !request.completion_callbacks.is_empty()) else { return };
+        let update = UpdateTrigger { update_id: id_of(request).into(), ..UpdateTrigger::default() };
+        self.callbacks.register(at, &request.request_id, &request.completion_callbacks, Some(&update));
+    }
+}
+
+impl Callbacks {
+    /// An update has failed without an event that says so.
+    pub(in crate::workflow) fn fail_update(&mut self, id: &str, now: Timestamp, failure: Failure) {
+        self.schedule(Some(id), now, failed(failure));
+    }
+
+    /// All updates that are not over have failed.
+    pub(in crate::workflow) fn fail_updates(&mut self, now: Timestamp, failure: &Failure) {
+        let waiting = self.table.iter().filter(|(_, callback)| callback.progress.is_none());
+        let updates: BTreeSet<String> =
+            waiting.filter_map(|(_, callback)| update_of(callback)).map(Into::into).collect();
+        for id in updates {
+            self.fail_update(&id, now, failure.clone());
+        }
+    }
+}
+
+fn failed(failure: Failure) -> Outcome {
+    Outcome { failure: Some(failure), ..Outcome::default() }
+}
