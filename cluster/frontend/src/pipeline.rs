@@ -209,6 +209,11 @@ impl Frontend {
             Err(Error::Refused(_)) if caller.rpc.is_poll => {
                 Err(Failure::Unavailable("the namespace has moved to another cluster; poll again".into()).into())
             }
+            // "Not active" would say that nothing was written.
+            Err(Error::Refused(_)) if !self.may_forward(caller) => {
+                let text = "the namespace has moved to another cluster during the call, whose outcome is unknown";
+                Err(Failure::Unavailable(text.into()).into())
+            }
             checked => checked.map(|()| answer),
         }
     }

@@ -196,3 +196,37 @@ async fn requests_to_the_standby_are_redirected() {
     assert_eq!(refusal.details[0]["@type"], "temporal.api.errordetails.v1.NamespaceNotActiveFailure");
     assert_eq!([&refusal.details[0]["currentCluster"], &refusal.details[0]["activeCluster"]], ["b", "a"]);
 }
+
+/// Send an update that waits for its outcome in cluster a, which is told not to forward it.
+fn update(world: &World, id: &str) -> tokio::task::JoinHandle<Result<Value, Refusal>> {
+    let request = json!({
+        "namespace": "default", "workflowExecution": {"workflowId": "run"},
+        "request": {"meta": {"updateId": id}, "input": {"name": "add"}},
+    });
+    let client = world.a.without_redirection();
+    tokio::spawn(async move { client.call("UpdateWorkflowExecution", request).await })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn update_is_accepted_and_its_caller_waits() {
+    let world = World::new("accepted-update").await;
+    start(&world.a).await;
+    answer(&world.a, &workflow_task(&world.a).await, json!([])).await.expect("completed");
+    let accepted_one = update(&world, "accepted");
+    let task = workflow_task(&world.a).await;
+    let body = json!({
+        "@type": "type.googleapis.com/temporal.api.update.v1.Acceptance",
+        "acceptedRequestMessageId": task["messages"][0]["id"],
+        "acceptedRequestSequencingEventId": task["messages"][0]["eventId"],
+    });
+    let messages = json!([{"id": "yes", "protocolInstanceId": "accepted", "body": body}]);
+    let completion = json!({"namespace": "default", "taskToken": task["taskToken"], "messages": messages});
+    accepted(&world.a, "RespondWorkflowTaskCompleted", completion).await;
+    let admitted_one = update(&world, "admitted");
+    workflow_task(&world.a).await;
+    world.failover("b");
+    let told = accepted_one.await.expect("no panic").expect("it was written");
+    assert_eq!(told["stage"], "UPDATE_WORKFLOW_EXECUTION_LIFECYCLE_STAGE_ACCEPTED");
+    let refusal = admitted_one.await.expect("no panic").expect_err("nothing was written");
+    assert_eq!(refusal.code, Code::FailedPrecondition, "{refusal}");
+}

@@ -17,13 +17,13 @@ use proto::temporal::api::{
     history::v1::history_event::Attributes,
     update::v1::{Outcome, UpdateRef},
     workflowservice::v1::{
-        PollWorkflowExecutionUpdateRequest, PollWorkflowExecutionUpdateResponse, UpdateWorkflowExecutionRequest,
-        UpdateWorkflowExecutionResponse,
+        PollWorkflowExecutionUpdateRequest, PollWorkflowExecutionUpdateResponse, StartWorkflowExecutionResponse,
+        UpdateWorkflowExecutionRequest, UpdateWorkflowExecutionResponse,
     },
 };
 use replicator::{
     ids::{RunId, WorkflowKey},
-    io::{self, Response, UpdateOutcome, UpdateStage, Updated},
+    io::{self, Failure, Response, UpdateOutcome, UpdateStage, Updated},
 };
 use tokio::time::timeout;
 
@@ -102,13 +102,44 @@ pub(super) async fn ask(
     [waiting, at_once]: [io::Call; 2],
 ) -> Result<Updated, Error> {
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
-    let response = match timeout(LONGEST_WAIT, frontend.ask(workflow.clone(), run, waiting)).await {
-        Ok(response) => response?,
-        Err(_) => frontend.ask(workflow.clone(), run, at_once).await?,
+    let (sent, with_start) = match &waiting {
+        io::Call::Update(sent) => (Some(Named::of(sent)), false),
+        io::Call::UpdateWithStart(_, sent) => (Some(Named::of(sent)), true),
+        _ => (None, false),
     };
-    match response {
-        Response::Updated(updated) => Ok(*updated),
-        other => Err(unexpected(&other)),
+    let response = match timeout(LONGEST_WAIT, frontend.ask(workflow.clone(), run, waiting)).await {
+        Ok(response) => response,
+        Err(_) => frontend.ask(workflow.clone(), run, at_once).await,
+    };
+    let is_left_here = call.namespace.is_active_in(&frontend.about.cluster) && !frontend.may_forward(call.caller);
+    match (response, sent) {
+        (Ok(Response::Updated(updated)), _) => Ok(*updated),
+        (Ok(other), _) => Err(unexpected(&other)),
+        (Err(refusal @ Error::Refused(Failure::NotActive { .. })), Some(sent)) if is_left_here => {
+            let mut updated = accepted(frontend, workflow, run, sent.update).await?.ok_or(refusal)?;
+            let start = StartWorkflowExecutionResponse { run_id: updated.run.to_string(), ..Default::default() };
+            updated.start = with_start.then(|| start.into());
+            Ok(updated)
+        }
+        (Err(error), _) => Err(error),
+    }
+}
+
+/// The namespace has left while a caller waited. "Not active" says that nothing was written, so the caller of an update
+/// that was accepted is told that instead.
+async fn accepted(
+    frontend: &Frontend,
+    workflow: &WorkflowKey,
+    run: Option<RunId>,
+    update_id: String,
+) -> Result<Option<Updated>, Error> {
+    let update_ref = Some(UpdateRef { workflow_execution: None, update_id });
+    let poll = PollWorkflowExecutionUpdateRequest { update_ref, ..Default::default() };
+    match frontend.ask(workflow.clone(), run, io::Call::PollUpdate(Box::new(poll))).await {
+        Ok(Response::Updated(updated)) => Ok(Some(*updated).filter(|it| UpdateStage::Accepted <= it.stage)),
+        Ok(other) => Err(unexpected(&other)),
+        Err(Error::Refused(Failure::NotActive { .. } | Failure::NotFound(_))) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
