@@ -5,7 +5,12 @@ use std::time::Duration;
 
 use http::Extensions;
 use prost::Message;
-use proto::meridian::nexus::v1::{CompleteRequest, CompleteResponse, DispatchRequest, DispatchResponse};
+use proto::{
+    meridian::nexus::v1::{CompleteRequest, CompleteResponse, DispatchRequest, DispatchResponse},
+    temporal::api::workflowservice::v1::{
+        SignalWithStartWorkflowExecutionRequest, SignalWithStartWorkflowExecutionResponse,
+    },
+};
 use tokio::time::timeout;
 use tonic::{Status, metadata::MetadataMap};
 
@@ -55,6 +60,19 @@ impl Frontend {
         request: &CompleteRequest,
     ) -> Result<CompleteResponse, Status> {
         self.carry("CompleteNexusOperation", asker, &request.namespace, request).await
+    }
+
+    /// Signal a workflow with start, for a run that waits so long.
+    ///
+    /// # Errors
+    ///
+    /// What a client would get.
+    pub async fn signal_with_start(
+        &self,
+        patience: Duration,
+        request: &SignalWithStartWorkflowExecutionRequest,
+    ) -> Result<SignalWithStartWorkflowExecutionResponse, Status> {
+        self.carry("SignalWithStartWorkflowExecution", Asker::Run(patience), &request.namespace, request).await
     }
 
     async fn carry<A: Message + Default>(

@@ -23,10 +23,10 @@ use replicator::{
     ids::NamespaceId,
     io::{Delivery, Outbound},
     namespace::Namespace,
-    nexus::{Endpoints, SYSTEM_URL, origin},
+    nexus::{Endpoints, SYSTEM_ENDPOINT, SYSTEM_URL, origin},
 };
 
-use super::{NexusService, outside::Outside};
+use super::{NexusService, outside::Outside, system};
 use crate::{
     metrics::Metrics,
     ports::{Clock, Ports},
@@ -59,6 +59,10 @@ impl history::Courier for Courier {
             };
             let trip = Trip { courier: &self, inside, from: &from, allowed: (self.allowed)() };
             let (method, delivery) = match &*request {
+                Outbound::Start { operation, link, .. } if operation.endpoint == SYSTEM_ENDPOINT => {
+                    let started = system::start(&inside.frontend, &from.name, operation, link, PATIENCE);
+                    ("StartOperation", Box::pin(started).await)
+                }
                 Outbound::Start { operation, reference, link, timeout } => {
                     let start = |callback| tasks::start(operation, reference, link, *timeout, callback);
                     ("StartOperation", trip.ask_handler(operation, true, &start).await)

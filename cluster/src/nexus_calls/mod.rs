@@ -1,9 +1,11 @@
 //! Nexus between this cluster and everybody else. The `courier` carries what runs want: to workers and runs through the
-//! frontend, and to web servers `outside`. The `service` takes what comes in, from other clusters and over HTTP.
+//! frontend, and to web servers `outside`. The `system` endpoint is the server's own.
+//! The `service` takes what comes in, from other clusters and over HTTP.
 
 mod courier;
 mod outside;
 mod service;
+mod system;
 
 use nexus::failures::handler_error;
 use proto::temporal::api::failure::v1::Failure;

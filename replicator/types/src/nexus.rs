@@ -2,13 +2,56 @@
 
 use alloc::{collections::BTreeMap, format, string::String};
 
-use proto::temporal::api::enums::v1::{NexusOperationExecutionStatus, WorkflowExecutionStatus};
+use prost::Message;
+use proto::temporal::api::{
+    common::v1::Payload,
+    enums::v1::{NexusOperationExecutionStatus, WorkflowExecutionStatus},
+    history::v1::NexusOperationScheduledEventAttributes,
+    workflowservice::v1::SignalWithStartWorkflowExecutionRequest,
+};
 
 /// The ids of the endpoints that workflows may call, by name.
 pub type Endpoints = BTreeMap<String, String>;
 
 /// The URL of a callback that goes to a run of these clusters.
 pub const SYSTEM_URL: &str = "temporal://system";
+
+/// The endpoint that the server itself answers.
+pub const SYSTEM_ENDPOINT: &str = "__temporal_system";
+
+/// What an operation of [`SYSTEM_ENDPOINT`] asks for. There is one: signal with start, in the caller's namespace.
+///
+/// # Errors
+///
+/// What is wrong with it.
+pub fn system_request(
+    operation: &NexusOperationScheduledEventAttributes,
+    namespace: &str,
+) -> Result<SignalWithStartWorkflowExecutionRequest, String> {
+    if operation.service != "temporal.api.workflowservice.v1.WorkflowService" {
+        return Err(format!("service {:?} not found", operation.service));
+    }
+    if operation.operation != "SignalWithStartWorkflowExecution" {
+        return Err(format!("operation {:?} not found", operation.operation));
+    }
+    let is_binary = |input: &&Payload| input.metadata.get("encoding").is_some_and(|it| it == "binary/protobuf");
+    let input = operation.input.as_ref().filter(is_binary).ok_or("input must have the encoding binary/protobuf")?;
+    let request = SignalWithStartWorkflowExecutionRequest::decode(input.data.clone())
+        .map_err(|error| format!("failed to decode input payload: {error}"))?;
+    if !request.namespace.is_empty() && request.namespace != namespace {
+        return Err(format!("input.namespace is {:?}, and must be the caller's, {namespace:?}", request.namespace));
+    }
+    if !request.request_id.is_empty() {
+        return Err("input.request_id must not be set".into());
+    }
+    let required = [("workflow_id", &request.workflow_id), ("signal_name", &request.signal_name)];
+    if let Some((field, _)) = required.iter().find(|(_, value)| value.is_empty()) {
+        return Err(format!("input.{field} is not set"));
+    }
+    // The operation's request id makes it count once, however often it is sent.
+    let (namespace, request_id) = (namespace.into(), operation.request_id.clone());
+    Ok(SignalWithStartWorkflowExecutionRequest { namespace, request_id, ..request })
+}
 
 /// Workflow ids that begin so are those of operations without a workflow. The rest is the operation's id.
 pub const PREFIX: &str = "temporal-sys-nexus:";

@@ -17,6 +17,7 @@ use super::{Completion, LONGEST_NAME, Refusal, check_size};
 use crate::{
     history::event::Attributes,
     ids::EventId,
+    nexus::{SYSTEM_ENDPOINT, system_request},
     time::{duration, proto_duration},
     version::Feature,
     workflow::{EventMeta, retry::check_duration},
@@ -31,7 +32,9 @@ impl Completion<'_, '_> {
         meta: EventMeta,
     ) -> Result<(), Refusal> {
         self.require(Feature::Nexus, BAD)?;
-        let Some(endpoint_id) = self.transition.endpoints.get(&command.endpoint).cloned() else {
+        let is_system = command.endpoint == SYSTEM_ENDPOINT;
+        let known = self.transition.endpoints.get(&command.endpoint).cloned();
+        let Some(endpoint_id) = known.or_else(|| is_system.then(String::new)) else {
             return Err(Refusal::new(BAD, format!("endpoint {:?} not found", command.endpoint)));
         };
         let (state, limits) = (&self.transition.run.state, self.transition.limits);
@@ -39,6 +42,10 @@ impl Completion<'_, '_> {
         let scheduled = normalized(command, run_timeout)
             .map_err(|problem| Refusal::new(BAD, format!("ScheduleNexusOperationCommandAttributes.{problem}")))?;
         check_size(BAD, "ScheduleNexusOperationCommandAttributes.Input", command.input.as_ref(), limits.blob)?;
+        if is_system {
+            self.require(Feature::SystemEndpoint, BAD)?;
+            system_request(&scheduled, &self.transition.namespace.name).map_err(|why| Refusal::new(BAD, why))?;
+        }
         let most = limits.pending_operations;
         if most <= state.operations.table.len() {
             let detail = format!("workflow has reached the pending nexus operation limit of {most} for this namespace");

@@ -32,11 +32,13 @@ pub enum Feature {
     WorkerVersions = 9,
     /// Callbacks of updates.
     UpdateCallbacks = 10,
+    /// Operations of the Nexus endpoint that the server itself answers.
+    SystemEndpoint = 11,
 }
 
 impl Feature {
     /// What this release knows.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -47,6 +49,7 @@ impl Feature {
         Self::Nexus,
         Self::WorkerVersions,
         Self::UpdateCallbacks,
+        Self::SystemEndpoint,
     ];
 
     /// Those with these numbers. A later release may send others.
@@ -75,6 +78,7 @@ impl fmt::Display for Feature {
             Self::Nexus => "Nexus operations and callbacks",
             Self::WorkerVersions => "versions of workers",
             Self::UpdateCallbacks => "callbacks of updates",
+            Self::SystemEndpoint => "operations of the system's Nexus endpoint",
         })
     }
 }

@@ -2,11 +2,18 @@
 
 mod outside;
 
+use prost::Message as _;
+use proto::temporal::api::{
+    common::v1::WorkflowType, enums::v1::WorkflowIdReusePolicy, taskqueue::v1::TaskQueue,
+    workflowservice::v1::SignalWithStartWorkflowExecutionRequest,
+};
 use serde_json::{Value, json};
 use tests::{
     apart::Apart,
     cli::{self, Outcome},
     pair::{self, Keep},
+    raw::{Client, base64},
+    request::{self, command, merged},
     sdk::{Language, Run, Sdk},
     server::Server,
     wait,
@@ -160,4 +167,54 @@ fn the_published_cli_runs_operations() {
     assert_eq!(temporal(address, "workflow list").ok().trim(), "", "they are no workflows");
     let refused = temporal(address, "operator namespace delete -n bank --yes").refused();
     assert!(refused.contains("target of a Nexus endpoint bank"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_workflow_signals_another_one_with_start() {
+    let server = Server::meridian("system-endpoint", 1, &[]);
+    let client = Client::connect(server.address(0)).await.expect("connect");
+    let call =
+        async |rpc: &str, request: Value| client.call(rpc, merged(json!({"namespace": "default"}), request)).await;
+    // Answers the event that ends the operation.
+    let through = async |caller: &str, wanted: SignalWithStartWorkflowExecutionRequest| {
+        let wanted = SignalWithStartWorkflowExecutionRequest {
+            workflow_id: "target".into(),
+            workflow_type: Some(WorkflowType { name: "order".into() }),
+            task_queue: Some(TaskQueue { name: "nobody".into(), ..TaskQueue::default() }),
+            signal_name: caller.into(),
+            ..wanted
+        };
+        let input =
+            json!({"metadata": {"encoding": base64(b"binary/protobuf")}, "data": base64(&wanted.encode_to_vec())});
+        let operation = json!({
+            "service": "temporal.api.workflowservice.v1.WorkflowService",
+            "operation": "SignalWithStartWorkflowExecution", "input": input,
+        });
+        let poll = async || call("PollWorkflowTaskQueue", json!({"taskQueue": {"name": caller}})).await;
+        call("StartWorkflowExecution", request::start(caller, caller)).await?;
+        let commands = [command::operation("__temporal_system", operation)];
+        call("RespondWorkflowTaskCompleted", json!({"taskToken": poll().await?["taskToken"], "commands": commands}))
+            .await?;
+        poll().await.map(|task| task["history"]["events"][5].clone())
+    };
+    for caller in ["first", "second"] {
+        let end = through(caller, Default::default()).await.expect("it is carried out");
+        assert_eq!(end["eventType"], "EVENT_TYPE_NEXUS_OPERATION_COMPLETED", "{end}");
+        assert_eq!(end["links"][0]["workflowEvent"]["workflowId"], "target");
+    }
+    let target = json!({"execution": {"workflowId": "target"}});
+    let history = call("GetWorkflowExecutionHistory", target).await.expect("it was started");
+    let events = history["history"]["events"].as_array().expect("events").iter();
+    let signals = events.filter(|event| event["eventType"] == "EVENT_TYPE_WORKFLOW_EXECUTION_SIGNALED");
+    let senders: Vec<_> = signals.map(|signal| &signal["links"][0]["workflowEvent"]["workflowId"]).collect();
+    assert_eq!(senders, ["first", "second"]);
+
+    call("TerminateWorkflowExecution", json!({"workflowExecution": {"workflowId": "target"}})).await.expect("it runs");
+    let mut once = SignalWithStartWorkflowExecutionRequest::default();
+    once.set_workflow_id_reuse_policy(WorkflowIdReusePolicy::RejectDuplicate);
+    let end = through("late", once).await.expect("it is carried out");
+    assert!(end["nexusOperationFailedEventAttributes"].to_string().contains("already finished"), "{end}");
+    let elsewhere = SignalWithStartWorkflowExecutionRequest { namespace: "other".into(), ..Default::default() };
+    let refusal = through("foreign", elsewhere).await.expect_err("only its own namespace");
+    assert!(refusal.message.contains("input.namespace"), "{refusal}");
 }
