@@ -1,5 +1,7 @@
 //! Schedules. The core keeps each as a run, and what it remembers in the run's memo. This turns that into answers.
 
+use std::time::Duration;
+
 use prost::Message;
 use proto::{
     meridian::schedule::v1::State,
@@ -7,7 +9,8 @@ use proto::{
         common::v1::{Memo, SearchAttributes},
         enums::v1::WorkflowExecutionStatus as Status,
         schedule::v1::{
-            Schedule, ScheduleInfo, ScheduleListEntry, ScheduleListInfo, ScheduleSpec, schedule_action::Action,
+            Schedule, ScheduleInfo, ScheduleListEntry, ScheduleListInfo, SchedulePatch, ScheduleSpec,
+            schedule_action::Action,
         },
         workflow::v1::WorkflowExecutionInfo,
         workflowservice::v1::{
@@ -28,6 +31,7 @@ use replicator::{
     workflow::schedules,
 };
 use store::visibility::{Page, filter};
+use tokio::time::{sleep, timeout};
 
 use super::{
     Call,
@@ -53,9 +57,30 @@ pub(super) async fn create(
     }
     validation::schedule_id(&request.schedule_id, call.sizes)?;
     validation::schedule(request.schedule.get_or_insert_default(), call.sizes)?;
-    let workflow = workflow(call, &request.schedule_id);
-    frontend.tell(workflow, None, io::Call::CreateSchedule(Box::new(request))).await?;
+    let (id, acts) = (request.schedule_id.clone(), request.initial_patch.as_ref().is_some_and(acts_now));
+    frontend.tell(workflow(call, &id), None, io::Call::CreateSchedule(Box::new(request))).await?;
+    if acts {
+        await_starts(frontend, call, &id).await;
+    }
     Ok(CreateScheduleResponse { conflict_token: token(1) })
+}
+
+fn acts_now(patch: &SchedulePatch) -> bool {
+    patch.trigger_immediately.is_some() || !patch.backfill_request.is_empty()
+}
+
+/// Wait a moment for the actions that are starting, so that the caller's next description counts them. The request is
+/// durable already, so nothing here fails it.
+async fn await_starts(frontend: &Frontend, call: Call<'_>, id: &str) {
+    let started = async {
+        let mut pause = Duration::from_millis(2);
+        while Known::read(frontend, call, id).await.is_ok_and(|known| !known.state.starting.is_empty()) {
+            sleep(pause).await;
+            pause *= 2;
+        }
+    };
+    let half_left = call.caller.deadline.map_or(LONGEST_START, |deadline| deadline.since(frontend.now()) / 2);
+    let _ = timeout(LONGEST_START.min(half_left), started).await;
 }
 
 fn token(number: i64) -> bytes::Bytes {
@@ -90,8 +115,11 @@ pub(super) async fn patch(
             return Err(Error::invalid(format!("the notes of a pause have more than {LONGEST_NOTES} bytes")));
         }
     }
-    let workflow = workflow(call, &request.schedule_id);
-    frontend.tell(workflow, None, io::Call::PatchSchedule(Box::new(request))).await?;
+    let (id, acts) = (request.schedule_id.clone(), acts_now(patch));
+    frontend.tell(workflow(call, &id), None, io::Call::PatchSchedule(Box::new(request))).await?;
+    if acts {
+        await_starts(frontend, call, &id).await;
+    }
     Ok(PatchScheduleResponse::default())
 }
 
@@ -240,3 +268,6 @@ const FEW: usize = 5;
 
 /// Bytes.
 const LONGEST_NOTES: usize = 1000;
+
+/// How long a caller waits for the actions that it has asked for.
+const LONGEST_START: Duration = Duration::from_secs(2);
