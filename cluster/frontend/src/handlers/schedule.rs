@@ -26,7 +26,7 @@ use replicator::{
     ids::{RunId, WorkflowKey},
     io::{self, Response, VisibilityRecord},
     schedule::{self, decide, spec::Times},
-    search::value::shown,
+    search::{self, value::shown},
     time::Timestamp,
     workflow::schedules,
 };
@@ -56,13 +56,24 @@ pub(super) async fn create(
         return Err(Error::invalid("RequestId is not set on request."));
     }
     validation::schedule_id(&request.schedule_id, call.sizes)?;
-    validation::schedule(request.schedule.get_or_insert_default(), call.sizes)?;
+    check(call, request.schedule.get_or_insert_default())?;
     let (id, acts) = (request.schedule_id.clone(), request.initial_patch.as_ref().is_some_and(acts_now));
     frontend.tell(workflow(call, &id), None, io::Call::CreateSchedule(Box::new(request))).await?;
     if acts {
         await_starts(frontend, call, &id).await;
     }
     Ok(CreateScheduleResponse { conflict_token: token(1) })
+}
+
+fn check(call: Call<'_>, schedule: &mut Schedule) -> Result<(), Error> {
+    validation::schedule(schedule, call.sizes)?;
+    let checked = action_attributes(schedule).map(|given| search::check(&call.namespace.name, names(call), given));
+    checked.transpose().map(drop).map_err(|problem| Error::invalid(problem.text()))
+}
+
+fn action_attributes(schedule: &mut Schedule) -> Option<&mut SearchAttributes> {
+    let Action::StartWorkflow(workflow) = schedule.action.as_mut()?.action.as_mut()?;
+    workflow.search_attributes.as_mut()
 }
 
 fn acts_now(patch: &SchedulePatch) -> bool {
@@ -97,7 +108,7 @@ pub(super) async fn update(
     if action.is_none_or(|action| action.action.is_none()) {
         return Err(Error::invalid("Only StartWorkflow action is supported for schedules"));
     }
-    validation::schedule(request.schedule.get_or_insert_default(), call.sizes)?;
+    check(call, request.schedule.get_or_insert_default())?;
     let workflow = workflow(call, &request.schedule_id);
     frontend.tell(workflow, None, io::Call::UpdateSchedule(Box::new(request))).await?;
     Ok(UpdateScheduleResponse::default())
@@ -168,7 +179,10 @@ pub(super) async fn describe(
     request: DescribeScheduleRequest,
 ) -> Result<DescribeScheduleResponse, Error> {
     let known = Known::read(frontend, call, &request.schedule_id).await?;
-    let Known { schedule, state, run, seed } = known;
+    let Known { mut schedule, state, run, seed } = known;
+    if let Some(attributes) = action_attributes(&mut schedule) {
+        attributes.indexed_fields.extend(shown(attributes.clone(), names(call)).indexed_fields);
+    }
     let future = decide::future(&schedule, &state, seed, frontend.now(), 10);
     let info = state.info.unwrap_or_default();
     Ok(DescribeScheduleResponse {
