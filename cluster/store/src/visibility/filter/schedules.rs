@@ -29,6 +29,7 @@ pub fn parse_schedules(query: &str, names: Names<'_>) -> Result<Query, String> {
     let mut query = understand(tokens, names)?;
     if let Some(condition) = &mut query.condition {
         name_runs(condition, schedule::workflow_id);
+        name_divisions(condition);
     }
     let open = [named(schedule::PREFIX), is_running()];
     query.condition = Some(Condition::All(query.condition.into_iter().chain(open).collect()));
@@ -97,15 +98,16 @@ pub fn batches(only_open: bool) -> Query {
     }
 }
 
-/// The same query without all these runs, unless it names a workflow or asks for what the server hides.
+/// The same query without all these runs, unless it names a workflow. One that asks for a division finds schedules and
+/// batch jobs, too.
 #[must_use]
-pub fn only_workflows(query: Query) -> Query {
-    let names_one = |condition: &Condition| condition.workflow_id().is_some() || asks_for_hidden(condition);
-    if query.condition.as_ref().is_some_and(names_one) {
+pub fn only_workflows(mut query: Query) -> Query {
+    let asks_for_division = query.condition.as_mut().is_some_and(name_divisions);
+    if query.condition.as_ref().is_some_and(|condition| condition.workflow_id().is_some()) {
         return query;
     }
-    let runs = [schedule::PREFIX, batch::PREFIX, activity::PREFIX, nexus::PREFIX]
-        .map(|prefix| Condition::Not(Box::new(named(prefix))));
+    let divided = DIVISIONS.iter().map(|(prefix, _)| *prefix).filter(|_| !asks_for_division);
+    let runs = divided.chain([activity::PREFIX, nexus::PREFIX]).map(not_named);
     Query { condition: Some(Condition::All(query.condition.into_iter().chain(runs).collect())), ..query }
 }
 
@@ -118,17 +120,39 @@ fn is_running() -> Condition {
     Condition::Compare(Attribute::Column(Column::ExecutionStatus), Comparison::Equal, running)
 }
 
-fn asks_for_hidden(condition: &Condition) -> bool {
-    match condition {
-        Condition::All(parts) | Condition::Any(parts) => parts.iter().any(asks_for_hidden),
-        Condition::Not(part) => asks_for_hidden(part),
+fn not_named(prefix: &str) -> Condition {
+    Condition::Not(Box::new(named(prefix)))
+}
+
+/// No record has `TemporalNamespaceDivision`: it follows from the workflow id. So replace the conditions about it by
+/// conditions about that. Answers whether there were any.
+fn name_divisions(condition: &mut Condition) -> bool {
+    let attribute = match condition {
+        Condition::All(parts) | Condition::Any(parts) => {
+            return parts.iter_mut().map(name_divisions).filter(|found| *found).count() > 0;
+        }
+        Condition::Not(part) => return name_divisions(part),
         Condition::Compare(attribute, ..)
         | Condition::Between(attribute, ..)
         | Condition::In(attribute, _)
         | Condition::StartsWith(attribute, _)
-        | Condition::IsNull(attribute) => attribute.name() == "TemporalNamespaceDivision",
+        | Condition::IsNull(attribute) => attribute,
+    };
+    if attribute.name() != "TemporalNamespaceDivision" {
+        return false;
     }
+    let matching = DIVISIONS.iter().filter(|(_, name)| condition.holds_for(&|_| vec![Value::Text((*name).into())]));
+    let mut any: Vec<_> = matching.map(|(prefix, _)| named(prefix)).collect();
+    // For all other runs it stays null.
+    any.push(Condition::All(
+        DIVISIONS.iter().map(|(prefix, _)| not_named(prefix)).chain([condition.clone()]).collect(),
+    ));
+    *condition = Condition::Any(any);
+    true
 }
+
+/// How the workflow ids of a division begin, and its name.
+const DIVISIONS: [(&str, &str); 2] = [(schedule::PREFIX, "TemporalScheduler"), (batch::PREFIX, "TemporalBatcher")];
 
 /// Make ids of schedules or activities those of their runs.
 fn name_runs(condition: &mut Condition, run: fn(&str) -> String) {
@@ -180,6 +204,23 @@ mod tests {
             only_workflows(query.clone()) != query
         };
         assert!(of("") && of("WorkflowType = 'a'"));
-        assert!(!of("WorkflowId = 'a'") && !of("TemporalNamespaceDivision = 'TemporalScheduler'"));
+        assert!(!of("WorkflowId = 'a'"));
+    }
+
+    #[test]
+    fn divisions_follow_from_ids() {
+        let registered = BTreeMap::new();
+        let found = |query: &str| {
+            let query = query.replace("Division", "TemporalNamespaceDivision");
+            let condition = only_workflows(super::super::parse(&query, Names::new(&registered)).unwrap()).condition;
+            ["order", schedule::PREFIX, batch::PREFIX, activity::PREFIX].map(|id| {
+                let has_id = |attribute: &Attribute| attribute.name() == "WorkflowId";
+                condition.as_ref().unwrap().holds_for(&|it| Vec::from_iter(has_id(it).then(|| Value::Text(id.into()))))
+            })
+        };
+        assert_eq!(found("Division = 'TemporalScheduler'"), [false, true, false, false]);
+        assert_eq!(found("NOT Division = 'TemporalScheduler'"), [false, false, true, false]);
+        assert_eq!(found("Division IS NULL"), [true, false, false, false]);
+        assert_eq!(found("Division IS NOT NULL"), [false, true, true, false]);
     }
 }
