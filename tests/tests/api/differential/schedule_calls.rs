@@ -209,3 +209,40 @@ fn lists_of_schedules() {
         side.call("CountWorkflowExecutions", runs).await;
     });
 }
+
+#[test]
+fn an_immediate_action_is_counted_at_once() {
+    let servers = super::compare::Servers::start("immediate", &[("frontend.rps", 100_000)], |server| {
+        // Only the real server has this namespace from the start.
+        let _ = tests::cli::temporal(server.address(0), &["operator", "namespace", "create", "--namespace", "default"]);
+        let register = ["operator", "search-attribute", "create", "--name", "Size", "--type", "Int"];
+        let _ = tests::cli::temporal(server.address(0), &register).ok();
+    });
+    super::compare::compare_on(&servers, "an immediate action", async |side| {
+        let create = |name: &str| {
+            let workflow = json!({
+                "workflowId": "job", "workflowType": {"name": "order"}, "taskQueue": {"name": "nobody"},
+                "searchAttributes": {"indexedFields": {name: tests::raw::payload(&json!(1))}},
+            });
+            json!({
+                "namespace": "default", "scheduleId": name, "requestId": name,
+                "schedule": {"action": {"startWorkflow": workflow}}, "initialPatch": {"triggerImmediately": {}},
+            })
+        };
+        side.step("unknown attribute", "CreateSchedule", create("Weight")).await;
+        // The real server knows a new attribute a moment later.
+        side.until("CreateSchedule", create("Size"), |_| true).await;
+        let told = side.quietly("DescribeSchedule", json!({"namespace": "default", "scheduleId": "Size"})).await;
+        side.note("count", told["info"]["actionCount"].clone());
+        side.note("attributes", told["schedule"]["action"]["startWorkflow"]["searchAttributes"].clone());
+        for query in [
+            "TemporalNamespaceDivision = 'TemporalScheduler'",
+            "TemporalNamespaceDivision IS NOT NULL",
+            "TemporalNamespaceDivision IS NULL",
+            "Size = 1.0",
+        ] {
+            let count = json!({"namespace": "default", "query": query});
+            side.until("CountWorkflowExecutions", count, |it| it["count"] == "1").await;
+        }
+    });
+}

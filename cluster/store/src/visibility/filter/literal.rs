@@ -59,8 +59,10 @@ fn mismatch(name: &str, wanted: &str, literal: &TokenKind) -> String {
     format!("invalid expression: invalid value for search attribute {name}: it takes {wanted}, not {literal}")
 }
 
+/// A whole number, also one that is written as `1.0` or `1e3`, as long as a double holds it exactly.
 fn integer(text: &str) -> Option<i64> {
-    text.parse().ok()
+    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
+    text.parse().ok().or_else(|| text.parse().ok().filter(is_whole).map(|number| number as i64))
 }
 
 /// Names of statuses, by their numbers.
@@ -139,6 +141,12 @@ pub(super) fn duration(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn integers() {
+        let read = ["1", "1.0", "-2e3", "1.5", "1e300"].map(integer);
+        assert_eq!(read, [Some(1), Some(1), Some(-2000), None, None]);
+    }
 
     #[test]
     fn durations() {
