@@ -1,5 +1,6 @@
 //! The public API of one cluster, by raw calls, the published SDKs, the `temporal` command line and the Web UI.
 
+mod batches;
 mod cli;
 mod differential;
 mod dynamic;

@@ -21,7 +21,10 @@ use replicator::{
     search::Names,
     time::Timestamp,
 };
-use store::visibility::{MAX_PAGE_SIZE, filter};
+use store::visibility::{
+    MAX_PAGE_SIZE,
+    filter::{self, Attribute, Column, Comparison, Condition, Order, Query, Value},
+};
 use tokio::{select, sync::mpsc, time::sleep};
 use tonic::Code;
 
@@ -103,10 +106,7 @@ impl Frontend {
         }
         let (targets, mut progress, is_over) =
             self.targets(key, &job, &namespace.carried.search_attribute_aliases).await?;
-        let per_second = match f64::from(job.request.max_operations_per_second) {
-            asked if asked > 0.0 => asked.min(MOST_PER_SECOND),
-            _ => PER_SECOND,
-        };
+        let per_second = per_second(&job.request);
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between the two bounds")]
         let together = (per_second / LOOKS_PER_SECOND).clamp(10.0, 100.0) as usize;
         let pause = Duration::from_secs_f64(together as f64 / per_second);
@@ -160,15 +160,19 @@ impl Frontend {
             let is_over = done + targets.len() == named.len();
             return Ok((targets, progress, is_over));
         }
-        let query = filter::parse(&job.request.visibility_query, Names::new(aliases)).map_err(Error::invalid)?;
-        let query = filter::only_workflows(query);
-        let page = self.lists.list(key.namespace, &query, PAGE.min(MAX_PAGE_SIZE), &progress.next_page).await;
+        let mut query = matching(&job.request, Names::new(aliases))?;
+        // What the job itself has begun is not treated.
+        let is_older =
+            Condition::Compare(Attribute::Column(Column::StartTime), Comparison::Less, Value::Number(job.began.0));
+        query.condition = Some(Condition::All(query.condition.into_iter().chain([is_older]).collect()));
+        // A run keeps its place in this order when it closes, so it comes exactly once.
+        let by = |column| Order { attribute: Attribute::Column(column), descending: true };
+        query.order_by = [Column::StartTime, Column::RunId].map(by).into();
+        // No index has this order, so a fast job takes larger pages.
+        let size = (2.0 * per_second(&job.request)) as usize;
+        let page = self.lists.list(key.namespace, &query, size.clamp(PAGE, MAX_PAGE_SIZE), &progress.next_page).await;
         let page = page.map_err(|error| Failure::Unavailable(error.to_string()))?;
-        // What the job itself has closed or begun is not treated again.
-        let is_older = |record: &replicator::io::VisibilityRecord| {
-            record.start_time < job.began && record.close_time.is_none_or(|closed| closed < job.began)
-        };
-        let targets = page.records.into_iter().filter(is_older).map(|record| WorkflowExecution {
+        let targets = page.records.into_iter().map(|record| WorkflowExecution {
             workflow_id: record.run.workflow.workflow.to_string(),
             run_id: record.run.run.to_string(),
         });
@@ -201,6 +205,18 @@ impl Frontend {
     }
 }
 
+fn per_second(request: &StartBatchOperationRequest) -> f64 {
+    match f64::from(request.max_operations_per_second) {
+        asked if asked > 0.0 => asked.min(MOST_PER_SECOND),
+        _ => PER_SECOND,
+    }
+}
+
+/// The runs that a job's query means.
+pub(crate) fn matching(request: &StartBatchOperationRequest, names: Names<'_>) -> Result<Query, Error> {
+    filter::parse(&request.visibility_query, names).map(filter::only_workflows).map_err(Error::invalid)
+}
+
 /// The workflows that a job names, if it names some.
 pub(crate) fn named(request: &StartBatchOperationRequest) -> Vec<WorkflowExecution> {
     #[allow(deprecated, reason = "clients still send `executions`")]
@@ -210,7 +226,7 @@ pub(crate) fn named(request: &StartBatchOperationRequest) -> Vec<WorkflowExecuti
     older.chain(newer).collect()
 }
 
-/// Workflows that are treated between two notes of how far a job has come.
+/// Workflows that are treated between two notes of how far a job has come, at least.
 const PAGE: usize = 200;
 
 /// The rate of a job whose caller wants no other one, and the highest that a caller gets.

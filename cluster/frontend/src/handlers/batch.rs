@@ -30,7 +30,7 @@ use super::{
     visibility::{names, refused},
 };
 use crate::{
-    batches::{named, reset_options},
+    batches::{matching, named, reset_options},
     errors::Error,
     frontend::{Frontend, unexpected},
 };
@@ -65,8 +65,7 @@ pub(super) async fn start(
     }
     check(request.operation.as_ref())?;
     let total = if targets.is_empty() {
-        let query = filter::parse(&request.visibility_query, names(call)).map_err(Error::invalid)?;
-        frontend.lists.count(call.id(), &filter::only_workflows(query)).await.map_err(refused)?.total
+        frontend.lists.count(call.id(), &matching(&request, names(call))?).await.map_err(refused)?.total
     } else {
         i64::try_from(targets.len()).unwrap_or(i64::MAX)
     };
