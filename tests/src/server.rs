@@ -23,7 +23,8 @@ use crate::{
 const CLUSTER_STEP: u16 = 100;
 
 /// Settings of the real dev server: limits that are made for production are raised, caches are refreshed soon.
-const TEMPORAL_SETTINGS: [&str; 14] = [
+const TEMPORAL_SETTINGS: [&str; 15] = [
+    "frontend.enableBatchOperationsForStandaloneActivities=true",
     "history.enableCHASMSignalBacklinks=true",
     "nexusoperation.enableStandalone=true",
     "frontend.WorkflowPauseEnabled=true",

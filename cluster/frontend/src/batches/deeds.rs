@@ -152,10 +152,32 @@ impl Frontend {
                     };
                     ("UpdateActivityOptions", request.encode_to_vec())
                 }
-                Operation::CancelActivitiesOperation(_)
-                | Operation::TerminateActivitiesOperation(_)
-                | Operation::DeleteActivitiesOperation(_) => {
-                    return Err(Error::invalid("standalone activities are not supported"));
+                Operation::CancelActivitiesOperation(wanted) => {
+                    let request = api::RequestCancelActivityExecutionRequest {
+                        namespace: name(),
+                        activity_id: target.workflow_id.clone(),
+                        run_id: target.run_id.clone(),
+                        identity: wanted.identity.clone(),
+                        request_id,
+                        reason: wanted.reason.clone(),
+                    };
+                    ("RequestCancelActivityExecution", request.encode_to_vec())
+                }
+                Operation::TerminateActivitiesOperation(wanted) => {
+                    let request = api::TerminateActivityExecutionRequest {
+                        namespace: name(),
+                        activity_id: target.workflow_id.clone(),
+                        run_id: target.run_id.clone(),
+                        identity: wanted.identity.clone(),
+                        request_id,
+                        reason: wanted.reason.clone(),
+                    };
+                    ("TerminateActivityExecution", request.encode_to_vec())
+                }
+                Operation::DeleteActivitiesOperation(_) => {
+                    let (activity_id, run_id) = (target.workflow_id.clone(), target.run_id.clone());
+                    let request = api::DeleteActivityExecutionRequest { namespace: name(), activity_id, run_id };
+                    ("DeleteActivityExecution", request.encode_to_vec())
                 }
             };
         self.call(namespace, method, request.into()).await.map(drop)

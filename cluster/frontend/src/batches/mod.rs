@@ -10,12 +10,13 @@ use prost::Message;
 use proto::{
     meridian::batch::v1::Progress,
     temporal::api::{
-        common::v1::WorkflowExecution, enums::v1::WorkflowExecutionStatus as Status,
-        workflowservice::v1::StartBatchOperationRequest,
+        common::v1::WorkflowExecution,
+        enums::v1::{ExecutionType, WorkflowExecutionStatus as Status},
+        workflowservice::v1::{StartBatchOperationRequest, start_batch_operation_request::Operation},
     },
 };
 use replicator::{
-    batch,
+    activity, batch,
     ids::WorkflowKey,
     io::{Call, Failure, Response},
     search::Names,
@@ -172,8 +173,10 @@ impl Frontend {
         let size = (2.0 * per_second(&job.request)) as usize;
         let page = self.lists.list(key.namespace, &query, size.clamp(PAGE, MAX_PAGE_SIZE), &progress.next_page).await;
         let page = page.map_err(|error| Failure::Unavailable(error.to_string()))?;
+        // A standalone activity goes by its own id.
+        let prefix = if target_type(&job.request) == ExecutionType::Activity { activity::PREFIX } else { "" };
         let targets = page.records.into_iter().map(|record| WorkflowExecution {
-            workflow_id: record.run.workflow.workflow.to_string(),
+            workflow_id: record.run.workflow.workflow.as_str().strip_prefix(prefix).unwrap_or_default().to_owned(),
             run_id: record.run.run.to_string(),
         });
         progress.next_page = page.next;
@@ -214,7 +217,24 @@ fn per_second(request: &StartBatchOperationRequest) -> f64 {
 
 /// The runs that a job's query means.
 pub(crate) fn matching(request: &StartBatchOperationRequest, names: Names<'_>) -> Result<Query, Error> {
-    filter::parse(&request.visibility_query, names).map(filter::only_workflows).map_err(Error::invalid)
+    let query = &request.visibility_query;
+    let parsed = match target_type(request) {
+        ExecutionType::Activity => filter::parse_activities(query, names),
+        _ => filter::parse(query, names).map(filter::only_workflows),
+    };
+    parsed.map_err(Error::invalid)
+}
+
+/// Whether a job is about workflows, or about standalone activities.
+pub(crate) fn target_type(request: &StartBatchOperationRequest) -> ExecutionType {
+    match request.operation {
+        Some(
+            Operation::CancelActivitiesOperation(_)
+            | Operation::TerminateActivitiesOperation(_)
+            | Operation::DeleteActivitiesOperation(_),
+        ) => ExecutionType::Activity,
+        _ => ExecutionType::Workflow,
+    }
 }
 
 /// The workflows that a job names, if it names some.

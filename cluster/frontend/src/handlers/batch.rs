@@ -30,7 +30,7 @@ use super::{
     visibility::{names, refused},
 };
 use crate::{
-    batches::{matching, named, reset_options},
+    batches::{matching, named, reset_options, target_type},
     errors::Error,
     frontend::{Frontend, unexpected},
 };
@@ -64,6 +64,12 @@ pub(super) async fn start(
         return Err(Error::invalid("visibility query, executions, and target executions are mutually exclusive"));
     }
     check(request.operation.as_ref())?;
+    let required = target_type(&request);
+    let is_other = |target: &Execution| ![ExecutionType::Unspecified, required].contains(&target.r#type());
+    if let Some(place) = request.target_executions.iter().position(is_other) {
+        let required = required.as_str_name();
+        return Err(Error::invalid(format!("target_executions[{place}].type must be {required} for this operation")));
+    }
     let total = if targets.is_empty() {
         frontend.lists.count(call.id(), &matching(&request, names(call))?).await.map_err(refused)?.total
     } else {
@@ -94,11 +100,6 @@ fn check(operation: Option<&Operation>) -> Result<(), Error> {
         Some(Operation::UpdateWorkflowOptionsOperation(change)) if change.workflow_execution_options.is_none() => {
             Err(Error::invalid("must provide UpdateOptions"))
         }
-        Some(
-            Operation::CancelActivitiesOperation(_)
-            | Operation::TerminateActivitiesOperation(_)
-            | Operation::DeleteActivitiesOperation(_),
-        ) => Err(Error::invalid("batch operations on standalone activities are not supported")),
         _ => Ok(()),
     }
 }
@@ -137,7 +138,7 @@ pub(super) async fn describe(
     };
     let (wanted, progress) = read(&run.memo.clone().unwrap_or_default());
     let executions = named(&wanted).into_iter().map(|target| Execution {
-        r#type: ExecutionType::Workflow.into(),
+        r#type: target_type(&wanted).into(),
         business_id: target.workflow_id,
         run_id: target.run_id,
     });
@@ -219,7 +220,9 @@ fn identity(request: &StartBatchOperationRequest) -> &str {
         Some(Operation::UnpauseActivitiesOperation(it)) => &it.identity,
         Some(Operation::ResetActivitiesOperation(it)) => &it.identity,
         Some(Operation::UpdateActivityOptionsOperation(it)) => &it.identity,
-        _ => "",
+        Some(Operation::CancelActivitiesOperation(it)) => &it.identity,
+        Some(Operation::TerminateActivitiesOperation(it)) => &it.identity,
+        Some(Operation::DeleteActivitiesOperation(_)) | None => "",
     }
 }
 

@@ -81,3 +81,36 @@ fn jobs_that_are_refused() {
         }
     });
 }
+
+#[test]
+fn jobs_about_standalone_activities() {
+    compare("batch jobs of activities", async |side| {
+        let order = json!({"identity": "me", "reason": "enough"});
+        for (what, fields) in [("cancel", order.clone()), ("terminate", order), ("delete", json!({}))] {
+            let activity = json!({"namespace": "default", "activityId": side.id(what)});
+            let start = json!({
+                "activityType": {"name": "add"}, "taskQueue": {"name": side.script}, "startToCloseTimeout": "60s",
+                "requestId": what,
+            });
+            side.quietly("StartActivityExecution", merged(activity.clone(), start)).await;
+            let query = format!("ActivityId = '{}'", side.id(what));
+            let count = json!({"namespace": "default", "query": query});
+            side.until("CountActivityExecutions", count, |it| it["count"] == "1").await;
+            let targets = match what {
+                "terminate" => {
+                    json!({"targetExecutions": [{"type": "EXECUTION_TYPE_ACTIVITY", "businessId": side.id(what)}]})
+                }
+                _ => json!({"visibilityQuery": query}),
+            };
+            done(side, what, merged(targets, json!({format!("{what}ActivitiesOperation"): fields}))).await;
+            if what == "delete" {
+                let describe = async || side.quietly_or_not("DescribeActivityExecution", activity.clone()).await;
+                wait::until_async("its removal", async || describe().await.map_or(Ok(()), Err)).await;
+            } else {
+                side.call("PollActivityExecution", activity).await;
+            }
+        }
+        let workflow = json!([{"type": "EXECUTION_TYPE_WORKFLOW", "businessId": "a"}]);
+        begin(side, "mixed", json!({"targetExecutions": workflow, "cancelActivitiesOperation": {}})).await;
+    });
+}
