@@ -16,7 +16,6 @@ use metadata::{
     Metadata, OpenError, Own,
     service::{Mover, NamespaceCalls, Offer},
 };
-use proto::temporal::api::namespace::v1::namespace_info;
 use quorum::{MemberId, decisions::Versions};
 use replicator::{
     batch,
@@ -515,18 +514,7 @@ fn refresher(
 
 /// What SDKs may do with a namespace.
 fn offer() -> Offer {
-    let capabilities = namespace_info::Capabilities {
-        eager_workflow_start: true,
-        sync_update: true,
-        async_update: true,
-        workflow_pause: true,
-        standalone_activities: true,
-        standalone_nexus_operation: true,
-        worker_heartbeats: true,
-        poller_autoscaling: true,
-        ..Default::default()
-    };
-    Offer { capabilities, schedules: true }
+    Offer { capabilities: frontend::capabilities::of_namespace(), schedules: true }
 }
 
 /// The configured limits, with the core's defaults.

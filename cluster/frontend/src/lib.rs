@@ -43,6 +43,7 @@ mod refused_workers;
 mod lease;
 
 mod batches;
+pub mod capabilities;
 #[cfg(test)]
 mod fake;
 mod handlers;

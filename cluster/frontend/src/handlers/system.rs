@@ -2,35 +2,18 @@
 
 use proto::temporal::api::workflowservice::v1::{
     GetClusterInfoRequest, GetClusterInfoResponse, GetSearchAttributesRequest, GetSearchAttributesResponse,
-    GetSystemInfoRequest, GetSystemInfoResponse, get_system_info_response::Capabilities,
+    GetSystemInfoRequest, GetSystemInfoResponse,
 };
 
 use crate::{
+    capabilities,
     errors::Error,
     frontend::Frontend,
     versions::{SERVER_VERSION, SUPPORTED_CLIENTS},
 };
 
 pub(super) async fn get_system_info(_: &Frontend, _: GetSystemInfoRequest) -> Result<GetSystemInfoResponse, Error> {
-    Ok(GetSystemInfoResponse { server_version: SERVER_VERSION.into(), capabilities: Some(capabilities()) })
-}
-
-/// The capabilities that client libraries may use. What is false is not built, even if Temporal has it.
-fn capabilities() -> Capabilities {
-    Capabilities {
-        build_id_based_versioning: true,
-        signal_and_query_header: true,
-        internal_error_differentiation: true,
-        activity_failure_include_heartbeat: true,
-        encoded_failure_attributes: true,
-        sdk_metadata: true,
-        supports_schedules: true,
-        count_group_by_execution_status: true,
-        eager_workflow_start: true,
-        nexus: true,
-        upsert_memo: true,
-        ..Default::default()
-    }
+    Ok(GetSystemInfoResponse { server_version: SERVER_VERSION.into(), capabilities: Some(capabilities::of_system()) })
 }
 
 pub(super) async fn get_cluster_info(

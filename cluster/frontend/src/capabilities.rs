@@ -1,0 +1,89 @@
+//! What SDKs are told that they may use. A capability holds if the methods that it needs are in the table of methods.
+//! No field has a default, so a new one of the API does not compile until it is decided here.
+
+use proto::temporal::api::{
+    namespace::v1::namespace_info::Capabilities as OfNamespace,
+    workflowservice::v1::get_system_info_response::Capabilities as OfSystem,
+};
+
+use crate::rpcs::WORKFLOW;
+
+fn built(methods: &[&str]) -> bool {
+    methods.iter().all(|method| WORKFLOW.find(method).is_some())
+}
+
+/// Those of the server.
+pub(crate) fn of_system() -> OfSystem {
+    let workflow_tasks = built(&["RespondWorkflowTaskCompleted"]);
+    OfSystem {
+        signal_and_query_header: built(&["SignalWorkflowExecution", "QueryWorkflow"]),
+        internal_error_differentiation: true,
+        activity_failure_include_heartbeat: built(&["RespondActivityTaskFailed"]),
+        supports_schedules: built(&["CreateSchedule"]),
+        encoded_failure_attributes: workflow_tasks,
+        build_id_based_versioning: built(&["UpdateWorkerBuildIdCompatibility", "UpdateWorkerVersioningRules"]),
+        upsert_memo: workflow_tasks,
+        eager_workflow_start: built(&["StartWorkflowExecution"]),
+        sdk_metadata: workflow_tasks,
+        count_group_by_execution_status: built(&["CountWorkflowExecutions"]),
+        nexus: built(&["PollNexusTaskQueue"]),
+        // Their method is in the table, but refuses every compute provider: Meridian starts no workers.
+        server_scaled_deployments: false,
+        server_scaled_provider_cloud_run: false,
+    }
+}
+
+/// Those of every namespace.
+#[must_use]
+pub fn of_namespace() -> OfNamespace {
+    let updates = built(&["UpdateWorkflowExecution"]);
+    let activities = built(&["StartActivityExecution"]);
+    OfNamespace {
+        eager_workflow_start: of_system().eager_workflow_start,
+        sync_update: updates,
+        async_update: updates && built(&["PollWorkflowExecutionUpdate"]),
+        workflow_update_callbacks: updates,
+        worker_heartbeats: built(&["RecordWorkerHeartbeat"]),
+        workflow_pause: built(&["PauseWorkflowExecution", "UnpauseWorkflowExecution"]),
+        poller_autoscaling: built(&["PollWorkflowTaskQueue", "PollActivityTaskQueue"]),
+        standalone_activities: activities,
+        standalone_activity_start_delay: activities,
+        standalone_activity_batch_operations: activities && built(&["StartBatchOperation"]),
+        standalone_activity_operator_commands: built(&[
+            "PauseActivityExecution",
+            "UnpauseActivityExecution",
+            "ResetActivityExecution",
+            "UpdateActivityExecutionOptions",
+        ]),
+        standalone_nexus_operation: built(&["StartNexusOperationExecution"]),
+        // A dynamic setting decides it for each answer.
+        worker_poll_complete_on_shutdown: false,
+        // These need no method of their own, and are not built.
+        reported_problems_search_attribute: false,
+        worker_commands: false,
+        poller_autoscaling_auto_enroll: false,
+        workflow_task_completion_pagination: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Also catches a misspelt method.
+    #[test]
+    fn only_these_are_not_announced() {
+        let both = format!("{:#?}{:#?}", of_system(), of_namespace());
+        let missing: Vec<_> = both.lines().filter_map(|line| line.trim().strip_suffix(": false,")).collect();
+        let expected = [
+            "server_scaled_deployments",
+            "server_scaled_provider_cloud_run",
+            "reported_problems_search_attribute",
+            "worker_poll_complete_on_shutdown",
+            "worker_commands",
+            "poller_autoscaling_auto_enroll",
+            "workflow_task_completion_pagination",
+        ];
+        assert_eq!(missing, expected);
+    }
+}
