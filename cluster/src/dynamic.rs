@@ -3,13 +3,14 @@
 use std::{
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
-use config::{Change, Config, Dynamic, DynamicFile, Notice, Problem, Setting};
+use config::{Change, Config, Dynamic, DynamicFile, Notice, Problem, Retried, Setting};
 use frontend::{Allowed, Limits};
 use history::History;
 use matching::Matching;
-use replicator::workflow::limits::{self, HistoryLimit, RunLimits};
+use replicator::workflow::limits::{self, HistoryLimit, RetryDefaults, RunLimits};
 use system::Failed;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -149,7 +150,21 @@ fn run_limits(dynamic: &Dynamic) -> limits::Limits {
             suggestion: long(suggestion, usual.suggestion),
         };
         let count = |setting, usual| said(setting).map_or(usual, |most| usize::try_from(most).unwrap_or(usize::MAX));
+        let retries = |retried| match dynamic.retries(retried, namespace) {
+            None => RetryDefaults::default(),
+            Some(config::RetryDefaults { initial, maximum_factor, coefficient, attempts }) => {
+                RetryDefaults { initial: Duration::from_secs_f64(initial), maximum_factor, coefficient, attempts }
+            }
+        };
         RunLimits {
+            signals: count(Setting::Signals, usual.signals),
+            updates: count(Setting::Updates, usual.updates),
+            open_updates: count(Setting::OpenUpdates, usual.open_updates),
+            task_timeout: said(Setting::TaskTimeout)
+                .filter(|it| *it > 0)
+                .map_or(usual.task_timeout, Duration::from_millis),
+            activity_retries: retries(Retried::Activity),
+            workflow_retries: retries(Retried::Workflow),
             history_size: history(
                 usual.history_size,
                 Setting::HistorySize,

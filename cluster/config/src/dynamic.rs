@@ -15,6 +15,7 @@ use crate::{
     file,
     hosts::{HOSTS, Hosts},
     report::{Notice, Problem, Report},
+    retries::{Retried, RetryDefaults},
     section::Section,
     spelling::nearest,
     yaml,
@@ -122,6 +123,14 @@ pub enum Setting {
     BuildIdSets,
     /// Milliseconds for which a build counts as reachable after it got its last new run.
     ReachabilityGrace,
+    /// Milliseconds that a workflow task may take if the start does not say.
+    TaskTimeout,
+    /// Signals that a run may receive; 0: any number.
+    Signals,
+    /// Updates of a run that may be without an outcome; 0: any number.
+    OpenUpdates,
+    /// Updates that a run may have; 0: any number.
+    Updates,
 }
 
 impl Setting {
@@ -130,6 +139,7 @@ impl Setting {
         match self {
             Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::OtherNamespaces => false,
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
+            Self::TaskTimeout | Self::Signals | Self::OpenUpdates | Self::Updates => true,
             Self::ReadPartitions | Self::WritePartitions | Self::PendingOperations | Self::Callbacks => true,
             Self::DrainageGrace | Self::EndPolls | Self::EagerActivities | Self::WorkflowRules => true,
             Self::BuildIdRules | Self::BuildIdSets | Self::ReachabilityGrace => true,
@@ -148,6 +158,7 @@ impl Setting {
             }
             Self::ReadPartitions | Self::WritePartitions => 1..=100,
             Self::PendingOperations | Self::Callbacks => 0..=1_000_000_000,
+            Self::Signals | Self::OpenUpdates | Self::Updates => 0..=1_000_000_000,
             _ => 1..=1_000_000_000,
         }
     }
@@ -163,10 +174,11 @@ impl Setting {
 }
 
 /// The settings in the file.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Dynamic {
     /// By setting, and by namespace if the value is not meant for all.
     values: BTreeMap<(Setting, Option<String>), u64>,
+    retries: BTreeMap<(Retried, Option<String>), RetryDefaults>,
     /// The `Host` headers with which the API is answered over HTTP; `None`: any.
     hosts: Option<Hosts>,
     destinations: Arc<Destinations>,
@@ -201,7 +213,7 @@ impl Dynamic {
     }
 
     fn read(mut root: Section<'_>, report: &mut Report) -> Option<Self> {
-        let (mut values, mut hosts) = (BTreeMap::new(), None);
+        let (mut values, mut retries, mut hosts) = (BTreeMap::new(), BTreeMap::new(), None);
         let mut destinations = Destinations::default();
         for name in root.names().collect::<Vec<_>>() {
             let entries = root.sections(name, report);
@@ -218,8 +230,21 @@ impl Dynamic {
                 }
                 continue;
             }
+            if let Some(retried) = Retried::ALL.into_iter().find(|it| it.key().eq_ignore_ascii_case(name)) {
+                for entry in entries? {
+                    let mut entry = entry.in_any_case(report);
+                    let value = entry.section("value", report).and_then(|value| RetryDefaults::read(value, report));
+                    let namespace = read_constraints(&mut entry, true, report);
+                    entry.finish_strictly(report);
+                    if let (value, Some(namespace)) = (value?, namespace?) {
+                        retries.entry((retried, namespace)).or_insert(value);
+                    }
+                }
+                continue;
+            }
             let Some((_, setting)) = SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
                 let known = SETTINGS.iter().map(|(known, _)| *known).chain([HOSTS]).chain(Destinations::KEYS);
+                let known = known.chain(Retried::ALL.map(Retried::key));
                 let text = match nearest(name, known) {
                     Some(known) => format!("has no effect here; is {known} meant?"),
                     None => "has no effect here".to_owned(),
@@ -235,13 +260,14 @@ impl Dynamic {
             }
         }
         root.finish(report);
-        Some(Self { values, hosts, destinations: Arc::new(destinations) })
+        Some(Self { values, retries, hosts, destinations: Arc::new(destinations) })
     }
 
     /// Namespaces with settings of their own.
     #[must_use]
     pub fn namespaces(&self) -> BTreeSet<&str> {
-        self.values.keys().filter_map(|(_, namespace)| namespace.as_deref()).collect()
+        let of_retries = self.retries.keys().filter_map(|(_, namespace)| namespace.as_deref());
+        self.values.keys().filter_map(|(_, namespace)| namespace.as_deref()).chain(of_retries).collect()
     }
 
     /// The settings that are different in another file.
@@ -256,7 +282,12 @@ impl Dynamic {
         let of_hosts = Change { key: HOSTS, namespace: None, before: said(self), after: said(next) };
         let outward = self.destinations.shown().into_iter().zip(next.destinations.shown());
         let outward = outward.map(|((key, before), (_, after))| Change { key, namespace: None, before, after });
-        change.chain([of_hosts]).chain(outward).filter(|change| change.before != change.after).collect()
+        let retries: BTreeSet<_> = self.retries.keys().chain(next.retries.keys()).collect();
+        let retries = retries.into_iter().map(|key| {
+            let said = |dynamic: &Self| dynamic.retries.get(key).map(ToString::to_string);
+            Change { key: key.0.key(), namespace: key.1.clone(), before: said(self), after: said(next) }
+        });
+        change.chain(retries).chain([of_hosts]).chain(outward).filter(|change| change.before != change.after).collect()
     }
 
     /// Whether the API is answered over HTTP with this `Host` header.
@@ -269,6 +300,13 @@ impl Dynamic {
     #[must_use]
     pub fn destinations(&self) -> Arc<Destinations> {
         self.destinations.clone()
+    }
+
+    /// The defaults of retry policies in a namespace, if the file has them.
+    #[must_use]
+    pub fn retries(&self, retried: Retried, namespace: &str) -> Option<RetryDefaults> {
+        let own = self.retries.get(&(retried, Some(namespace.to_owned())));
+        own.or_else(|| self.retries.get(&(retried, None))).copied()
     }
 
     /// A setting for a namespace, if the file has it.
@@ -302,7 +340,7 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
         | Setting::WorkflowRules
         | Setting::BuildIdRules
         | Setting::BuildIdSets => entry.boolean("value", report).map(i64::from),
-        Setting::DrainageGrace | Setting::ReachabilityGrace => {
+        Setting::DrainageGrace | Setting::ReachabilityGrace | Setting::TaskTimeout => {
             entry.duration("value", report).map(|time| time.as_millis().min(1_000_000_000) as i64)
         }
         setting => entry.integer("value", setting.range(), report),
@@ -311,7 +349,19 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
         report.notice(entry.path("value"), format!("is {value} and counts as {most}, the most that there can be"));
         *value = most;
     }
-    let constraints = entry.section("constraints", report).and_then(|constraints| {
+    let constraints = read_constraints(&mut entry, setting.is_by_namespace(), report);
+    entry.finish_strictly(report);
+    let value = u64::try_from(value?).expect("in range");
+    Some(constraints?.map(|namespace| (namespace, value)))
+}
+
+/// The namespace for which a value is, if it is for one; the inner `None` when its constraints never apply here.
+fn read_constraints(
+    entry: &mut Section<'_>,
+    is_by_namespace: bool,
+    report: &mut Report,
+) -> Option<Option<Option<String>>> {
+    entry.section("constraints", report).and_then(|constraints| {
         let mut constraints = constraints.in_any_case(report);
         let namespace = constraints.text("namespace", report);
         let mut is_foreign = false;
@@ -322,21 +372,18 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
         // If a constraint were ignored, the value would be for all.
         constraints.finish_strictly(report);
         let namespace = namespace.map(|name| Some(name).filter(|name| !name.is_empty()))?;
-        if is_foreign || namespace.is_some() && !setting.is_by_namespace() {
-            let by = if setting.is_by_namespace() { "by namespace alone" } else { "without constraints" };
+        if is_foreign || namespace.is_some() && !is_by_namespace {
+            let by = if is_by_namespace { "by namespace alone" } else { "without constraints" };
             report
                 .notice(path.trim_end_matches('.').to_owned(), format!("has no effect: the setting is looked up {by}"));
             return Some(None);
         }
         Some(Some(namespace))
-    });
-    entry.finish_strictly(report);
-    let value = u64::try_from(value?).expect("in range");
-    Some(constraints?.map(|namespace| (namespace, value)))
+    })
 }
 
 /// Keys, in any case of letters.
-const SETTINGS: [(&str, Setting); 33] = [
+const SETTINGS: [(&str, Setting); 37] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -370,6 +417,10 @@ const SETTINGS: [(&str, Setting); 33] = [
     ("matching.rps", Setting::MatchingRps),
     ("matching.numTaskqueueReadPartitions", Setting::ReadPartitions),
     ("matching.numTaskqueueWritePartitions", Setting::WritePartitions),
+    ("history.defaultWorkflowTaskTimeout", Setting::TaskTimeout),
+    ("history.maximumSignalsPerExecution", Setting::Signals),
+    ("history.maxInFlightUpdates", Setting::OpenUpdates),
+    ("history.maxTotalUpdates", Setting::Updates),
 ];
 
 /// Bytes of an id that every database can store. It is the same for all, because namespaces are replicated to clusters
@@ -510,7 +561,11 @@ limit.historyCount.error: [{value: 9}, {value: 7, constraints: {namespace: small
             "history.hostLevelCacheMaxSizeBytes: [{value: -1}]",
             "! history.hostLevelCacheMaxSizeBytes[0].value: is -1; a whole number from 0 to 1099511627776 is required",
         );
-        check("history.rps: [{value: 5}]", "~ history.rps: has no effect here");
+        check("history.eventsCacheTTL: [{value: 5}]", "~ history.eventsCacheTTL: has no effect here");
+        check(
+            "history.defaultActivityRetryPolicy: [{value: {BackoffCoefficient: 0.5}}]",
+            "! history.defaultActivityRetryPolicy[0].value.BackoffCoefficient: is not a number from 1 to 1000000",
+        );
         check("frontend.rsp: [{value: 5}]", "~ frontend.rsp: has no effect here; is frontend.rps meant?");
         check(
             "frontend.rps: [{value: 5, constraints: {namespace: a}}]",

@@ -40,6 +40,7 @@ mod log;
 mod notifications;
 mod persistence;
 mod redirection;
+mod retries;
 mod search;
 mod service;
 mod tls;
@@ -70,6 +71,7 @@ pub use crate::{
     policies::{Durability, Mode, Policy, parse_policies},
     redirection::Redirection,
     report::{Notice, Problem},
+    retries::{Retried, RetryDefaults},
     search::SearchIndex,
     service::{Service, Services},
     tls::{Internode, Pem, PemSource, Tls, TlsChecks, TlsClient, TlsIdentity, TlsServer},

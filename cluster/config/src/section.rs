@@ -110,6 +110,20 @@ impl<'a> Section<'a> {
         None
     }
 
+    /// The number at `key`, with or without a fraction. It is required.
+    pub(crate) fn number(&mut self, key: &'a str, allowed: RangeInclusive<f64>, report: &mut Report) -> Option<f64> {
+        let value = match self.get(key) {
+            Some(Node::Integer(value)) => Some(*value as f64),
+            Some(Node::Fraction(value)) => Some(*value),
+            _ => None,
+        };
+        let value = value.filter(|value| allowed.contains(value));
+        if value.is_none() {
+            report.problem(self.path(key), format!("is not a number from {} to {}", allowed.start(), allowed.end()));
+        }
+        value
+    }
+
     /// The port at `key`, which is required.
     pub(crate) fn required_port(&mut self, key: &'a str, report: &mut Report) -> Option<u16> {
         self.integer(key, 1..=i64::from(u16::MAX), report).map(|port| u16::try_from(port).expect("in range"))

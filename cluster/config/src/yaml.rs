@@ -20,7 +20,6 @@ pub(crate) enum Node {
     Null,
     Boolean(bool),
     Integer(i128),
-    /// Only for messages: no key takes a fraction.
     Fraction(f64),
     Text(String),
     List(Vec<Node>),

@@ -51,9 +51,10 @@ fn dynamic_keys_are_known() {
     let keys: Vec<&str> = keys.filter(|key| key.contains('.')).collect();
     assert!(keys.len() >= 20, "{keys:?}");
     for key in keys {
-        // Most are numbers, the others switches, durations and lists of texts.
+        // Most are numbers, the others switches, durations, lists of texts and retry policies.
         let read = |value: &str| Dynamic::parse(&format!("{key}: [{{value: {value}}}]"));
-        let (_, notices) = ["1", "true", "1s", "['a']"].into_iter().find_map(|value| read(value).ok()).expect(key);
+        let values = ["1", "true", "1s", "['a']", "{MaximumAttempts: 1}"];
+        let (_, notices) = values.into_iter().find_map(|value| read(value).ok()).expect(key);
         assert!(notices.is_empty(), "{key}: {notices:?}");
     }
 }

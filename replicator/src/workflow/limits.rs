@@ -1,9 +1,10 @@
-//! How large a run may grow.
+//! How large a run may grow, and its defaults.
 //!
 //! The host that decides applies its own limits; clusters do not share them. The effect is written as events. A peer
 //! that follows these events applies no limit of its own.
 
 use alloc::{collections::BTreeMap, string::String};
+use core::time::Duration;
 
 use super::draft::Run;
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
 };
 
 /// Limits of the runs of one namespace.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RunLimits {
     /// Bytes of history, as they are stored.
     pub history_size: HistoryLimit,
@@ -38,6 +39,38 @@ pub struct RunLimits {
     pub other_namespaces: bool,
     /// Whether a worker may take activities with the completion that schedules them.
     pub eager_activities: bool,
+    /// Signals that a run may receive; 0: any number.
+    pub signals: usize,
+    /// Updates that a run may have; 0: any number.
+    pub updates: usize,
+    /// Those of them that may have no outcome yet; 0: any number.
+    pub open_updates: usize,
+    /// The timeout of workflow tasks where a start names none.
+    pub task_timeout: Duration,
+    /// For the retry policies of activities.
+    pub activity_retries: RetryDefaults,
+    /// For those of workflows.
+    pub workflow_retries: RetryDefaults,
+}
+
+/// What a retry policy gets where it says nothing.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct RetryDefaults {
+    /// The first interval.
+    pub initial: Duration,
+    /// The longest interval, as a multiple of the first.
+    pub maximum_factor: f64,
+    /// By how much each interval is longer than the one before.
+    pub coefficient: f64,
+    /// Attempts; 0: any number.
+    pub attempts: i32,
+}
+
+impl Default for RetryDefaults {
+    /// Temporal's.
+    fn default() -> Self {
+        Self { initial: Duration::from_secs(1), maximum_factor: 100.0, coefficient: 2.0, attempts: 0 }
+    }
 }
 
 /// Limits of a history, and what happens beyond each.
@@ -52,7 +85,7 @@ pub struct HistoryLimit {
 }
 
 /// Limits by the name of the namespace.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Limits {
     /// The default.
     pub usual: RunLimits,
@@ -84,6 +117,12 @@ impl Default for RunLimits {
             memo: 2 << 20,
             other_namespaces: false,
             eager_activities: true,
+            signals: 10_000,
+            updates: 2000,
+            open_updates: 10,
+            task_timeout: Duration::from_secs(10),
+            activity_retries: RetryDefaults::default(),
+            workflow_retries: RetryDefaults::default(),
         }
     }
 }

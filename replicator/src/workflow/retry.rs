@@ -12,6 +12,7 @@ use proto::temporal::api::{
     failure::v1::{Failure, failure::FailureInfo},
 };
 
+use super::limits::RetryDefaults;
 use crate::time::{Timestamp, duration, proto_duration};
 
 /// What is known when an attempt has failed.
@@ -99,16 +100,21 @@ fn power(mut base: f64, exponent: i32) -> f64 {
 }
 
 /// Fill in what a policy leaves open.
-pub fn fill_in(policy: &mut RetryPolicy) {
+pub fn fill_in(policy: &mut RetryPolicy, defaults: &RetryDefaults) {
+    if policy.maximum_attempts == 0 {
+        policy.maximum_attempts = defaults.attempts;
+    }
     if duration(policy.initial_interval.as_ref()).is_zero() {
-        policy.initial_interval = Some(proto_duration(INITIAL));
+        policy.initial_interval = Some(proto_duration(defaults.initial));
     }
     if policy.backoff_coefficient == 0.0 {
-        policy.backoff_coefficient = COEFFICIENT;
+        policy.backoff_coefficient = defaults.coefficient;
     }
     if duration(policy.maximum_interval.as_ref()).is_zero() {
         let initial = duration(policy.initial_interval.as_ref());
-        policy.maximum_interval = Some(proto_duration(initial.saturating_mul(MAXIMUM_FACTOR)));
+        // In thousandths, so that a whole factor gives an exact multiple.
+        let longest = initial.saturating_mul((defaults.maximum_factor * 1000.0) as u32) / 1000;
+        policy.maximum_interval = Some(proto_duration(longest));
     }
 }
 
@@ -188,12 +194,6 @@ fn asked_delay(failure: &Failure) -> Option<Duration> {
     }
 }
 
-/// Default of the first interval.
-const INITIAL: Duration = Duration::from_secs(1);
-/// Default of the growth of intervals.
-const COEFFICIENT: f64 = 2.0;
-/// Default of the longest interval, as a multiple of the first one.
-const MAXIMUM_FACTOR: u32 = 100;
 /// Longer intervals are as good as never.
 const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
@@ -308,7 +308,7 @@ mod tests {
                 (_, listed) => policy.non_retryable_error_types.push(listed.to_string()),
             }
         }
-        fill_in(&mut policy);
+        fill_in(&mut policy, &RetryDefaults::default());
         policy
     }
 

@@ -279,3 +279,58 @@ async fn a_host_says_that_too_much_waits() {
         bytes => Err(bytes),
     });
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workflows_get_the_defaults_and_limits_of_the_file() {
+    let text = "
+history.defaultWorkflowTaskTimeout: [{value: 33s}]
+history.defaultWorkflowRetryPolicy: [{value: {MaximumAttempts: 4}}]
+history.defaultActivityRetryPolicy:
+  - value: {InitialIntervalInSeconds: 2, MaximumIntervalCoefficient: 1.5, BackoffCoefficient: 3, MaximumAttempts: 5}
+    constraints: {namespace: default}
+history.maximumSignalsPerExecution: [{value: 2}]
+history.maxInFlightUpdates: [{value: 1, constraints: {namespace: default}}]
+history.maxTotalUpdates: [{value: 1, constraints: {namespace: small}}]";
+    let (_limited, client) = Limited::start("dynamic-defaults", text).await;
+    let call = async |namespace: &str, rpc: &str, request: Value| {
+        client.call(rpc, merged(request, json!({"namespace": namespace}))).await
+    };
+    let poll = async |namespace| call(namespace, "PollWorkflowTaskQueue", json!({"taskQueue": {"name": "q"}})).await;
+    for (namespace, initial, maximum, refused) in
+        [("default", "2s", "3s", "in-flight"), ("small", "1s", "100s", "total number")]
+    {
+        let start = merged(request::start("w", "q"), json!({"retryPolicy": {}, "workflowTaskTimeout": null}));
+        call(namespace, "StartWorkflowExecution", start).await.expect("started");
+        let task = poll(namespace).await.expect("a task");
+        let started = &task["history"]["events"][0]["workflowExecutionStartedEventAttributes"];
+        assert_eq!(
+            (&started["workflowTaskTimeout"], &started["retryPolicy"]["maximumAttempts"]),
+            (&json!("33s"), &json!(4))
+        );
+        let commands = [request::command::activity("a", "nobody", json!({"retryPolicy": null}))];
+        let completion = json!({"taskToken": task["taskToken"], "commands": commands});
+        call(namespace, "RespondWorkflowTaskCompleted", completion).await.expect("completed");
+        let run = call(namespace, "DescribeWorkflowExecution", json!({"execution": {"workflowId": "w"}})).await;
+        let policy = &run.expect("described")["pendingActivities"][0]["activityOptions"]["retryPolicy"];
+        assert_eq!([&policy["initialInterval"], &policy["maximumInterval"]], [initial, maximum]);
+
+        let update = |id: &str| {
+            let request = json!({"meta": {"updateId": id}, "input": {"name": "add"}});
+            call(
+                namespace,
+                "UpdateWorkflowExecution",
+                json!({"workflowExecution": {"workflowId": "w"}, "request": request}),
+            )
+        };
+        let second = async {
+            poll(namespace).await.expect("the task of the first update");
+            update("two").await
+        };
+        let refusal = tokio::select! { first = update("one") => first, second = second => second };
+        assert!(refusal.as_ref().is_err_and(|it| it.message.contains(refused)), "{refusal:?}");
+
+        for number in 0..3 {
+            assert_eq!(signal(&client, namespace, "w", number).await.is_ok(), number < 2);
+        }
+    }
+}

@@ -83,10 +83,11 @@ impl Completion<'_, '_> {
             duration(before.attributes.workflow_execution_timeout.as_ref()),
             or_before(command.workflow_run_timeout.as_ref(), before.run_timeout()),
             or_before(command.workflow_task_timeout.as_ref(), before.task_timeout()),
+            self.transition.limits,
         );
         let mut retry_policy = command.retry_policy.clone();
         if let Some(policy) = &mut retry_policy {
-            retry::fill_in(policy);
+            retry::fill_in(policy, &self.transition.limits.workflow_retries);
         }
         let initiator = match command.initiator() {
             ContinueAsNewInitiator::Unspecified => ContinueAsNewInitiator::Workflow,

@@ -12,7 +12,7 @@ use super::{Completion, LONGEST_NAME, Refusal, check_queue, check_size};
 use crate::{
     history::event::Attributes,
     time::{duration, proto_duration},
-    workflow::{EventMeta, request::normal_queue, retry},
+    workflow::{EventMeta, limits::RunLimits, request::normal_queue, retry},
 };
 
 const BAD: Cause = Cause::BadScheduleActivityAttributes;
@@ -24,7 +24,7 @@ impl Completion<'_, '_> {
         meta: EventMeta,
     ) -> Result<(), Refusal> {
         let state = &self.transition.run.state;
-        let mut attributes = scheduled(command, state.execution.start.run_timeout())?;
+        let mut attributes = scheduled(command, state.execution.start.run_timeout(), self.transition.limits)?;
         check_size(
             BAD,
             "ScheduleActivityTaskCommandAttributes.Input",
@@ -55,6 +55,7 @@ impl Completion<'_, '_> {
 fn scheduled(
     command: &ScheduleActivityTaskCommandAttributes,
     run: Duration,
+    limits: &RunLimits,
 ) -> Result<ActivityTaskScheduledEventAttributes, Refusal> {
     let attributes = ActivityTaskScheduledEventAttributes {
         activity_id: command.activity_id.clone(),
@@ -72,13 +73,14 @@ fn scheduled(
         use_workflow_build_id: command.use_workflow_build_id,
         ..ActivityTaskScheduledEventAttributes::default()
     };
-    normalized(attributes, run).map_err(|detail| Refusal::new(BAD, detail))
+    normalized(attributes, run, limits).map_err(|detail| Refusal::new(BAD, detail))
 }
 
 /// The same with what the server fills in, or why they make no sense.
 pub(in crate::workflow) fn normalized(
     mut attributes: ActivityTaskScheduledEventAttributes,
     run: Duration,
+    limits: &RunLimits,
 ) -> Result<ActivityTaskScheduledEventAttributes, String> {
     let queue = attributes.task_queue.as_ref().map_or("", |queue| &queue.name);
     let kind = attributes.activity_type.as_ref().map_or("", |kind| &kind.name);
@@ -95,7 +97,7 @@ pub(in crate::workflow) fn normalized(
     }
     let mut retry_policy = attributes.retry_policy.take().unwrap_or_default();
     retry::check(&retry_policy)?;
-    retry::fill_in(&mut retry_policy);
+    retry::fill_in(&mut retry_policy, &limits.activity_retries);
     let asked = [
         ("ScheduleToCloseTimeout", &attributes.schedule_to_close_timeout),
         ("ScheduleToStartTimeout", &attributes.schedule_to_start_timeout),

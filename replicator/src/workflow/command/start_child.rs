@@ -71,11 +71,12 @@ impl Completion<'_, '_> {
             duration(command.workflow_execution_timeout.as_ref()),
             duration(command.workflow_run_timeout.as_ref()),
             duration(command.workflow_task_timeout.as_ref()),
+            self.transition.limits,
         );
         let queue = command.task_queue.as_ref().map_or("", |queue| &queue.name);
         let mut retry_policy = command.retry_policy.clone();
         if let Some(policy) = &mut retry_policy {
-            retry::fill_in(policy);
+            retry::fill_in(policy, &self.transition.limits.workflow_retries);
         }
         let or = |asked: i32, default: i32| if asked == 0 { default } else { asked };
         StartChildWorkflowExecutionInitiatedEventAttributes {

@@ -176,7 +176,7 @@ pub(super) fn change_options(
             (Some(asked), Some(paths)) if !wanted.restore_original => {
                 let activity = transition.activity(scheduled).expect("a pending activity");
                 let merged = merged(&activity.attributes, asked, paths).map_err(Failure::InvalidArgument)?;
-                Some(normalized_activity(merged, run_timeout).map_err(Failure::InvalidArgument)?)
+                Some(normalized_activity(merged, run_timeout, transition.limits).map_err(Failure::InvalidArgument)?)
             }
             _ => None,
         };

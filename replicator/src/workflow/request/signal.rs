@@ -101,11 +101,11 @@ pub(super) fn check_count(transition: &Transition<'_>) -> Result<(), Failure> {
         .buffered
         .iter()
         .filter(|event| matches!(event.attributes, Some(Attributes::WorkflowExecutionSignaledEventAttributes(_))));
-    if state.signals.count.saturating_add(i64::try_from(buffered.count()).unwrap_or(i64::MAX)) < MOST_SIGNALS {
+    let (count, most) =
+        (usize::try_from(state.signals.count).unwrap_or(0) + buffered.count(), transition.limits.signals);
+    // The signals of a schedule are the server's own.
+    if most == 0 || count < most || state.is_schedule() {
         return Ok(());
     }
     Err(Failure::InvalidArgument("exceeded workflow execution limit for signal events".into()))
 }
-
-/// Signals that one run may receive.
-const MOST_SIGNALS: i64 = 10_000;

@@ -47,7 +47,8 @@ pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartActivityExecutionReques
         priority: wanted.priority.clone(),
         ..ActivityTaskScheduledEventAttributes::default()
     };
-    let attributes = normalized_activity(attributes, core::time::Duration::ZERO).map_err(Failure::InvalidArgument)?;
+    let attributes =
+        normalized_activity(attributes, core::time::Duration::ZERO, draft.limits).map_err(Failure::InvalidArgument)?;
     let reuse = match wanted.id_reuse_policy() {
         ActivityIdReusePolicy::AllowDuplicateFailedOnly => WorkflowIdReusePolicy::AllowDuplicateFailedOnly,
         ActivityIdReusePolicy::RejectDuplicate => WorkflowIdReusePolicy::RejectDuplicate,

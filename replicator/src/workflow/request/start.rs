@@ -40,7 +40,7 @@ use crate::{
     schedule,
     search::{self, Names},
     time::{Timestamp, duration, proto_duration},
-    workflow::{EventMeta, MutableState, cron::Cron, draft::Draft, overrides, retry, versioning},
+    workflow::{EventMeta, MutableState, cron::Cron, draft::Draft, limits::RunLimits, overrides, retry, versioning},
 };
 
 /// How a start deals with the workflow's current run.
@@ -271,7 +271,7 @@ pub(super) fn replace(
 }
 
 fn create_as(draft: &mut Draft<'_>, run: RunId, request: &StartWorkflowExecutionRequest, parent: Option<Parent<'_>>) {
-    let mut attributes = started(draft.now, run, request);
+    let mut attributes = started(draft.now, run, request, draft.limits);
     if let Some(Parent { run: parent, wanted }) = parent {
         attributes.parent_workflow_namespace = parent.namespace.clone();
         attributes.parent_workflow_namespace_id = parent.namespace_id.clone();
@@ -308,15 +308,17 @@ fn started(
     now: Timestamp,
     run: RunId,
     request: &StartWorkflowExecutionRequest,
+    limits: &RunLimits,
 ) -> WorkflowExecutionStartedEventAttributes {
     let timeouts = Timeouts::effective(
         duration(request.workflow_execution_timeout.as_ref()),
         duration(request.workflow_run_timeout.as_ref()),
         duration(request.workflow_task_timeout.as_ref()),
+        limits,
     );
     let mut retry_policy = request.retry_policy.clone();
     if let Some(policy) = &mut retry_policy {
-        retry::fill_in(policy);
+        retry::fill_in(policy, &limits.workflow_retries);
     }
     let cron = Cron::parse(&request.cron_schedule).ok();
     let delay = match &cron {
@@ -367,9 +369,14 @@ pub(in crate::workflow) struct Timeouts {
 
 impl Timeouts {
     /// The timeouts that apply when these were asked for: none is longer than the one that contains it.
-    pub(in crate::workflow) fn effective(execution: Duration, run: Duration, task: Duration) -> Self {
+    pub(in crate::workflow) fn effective(
+        execution: Duration,
+        run: Duration,
+        task: Duration,
+        limits: &RunLimits,
+    ) -> Self {
         let run = within(if run.is_zero() { execution } else { run }, execution);
-        let task = if task.is_zero() { DEFAULT_TASK_TIMEOUT } else { task.min(LONGEST_TASK_TIMEOUT) };
+        let task = if task.is_zero() { limits.task_timeout } else { task }.min(LONGEST_TASK_TIMEOUT);
         Self { execution, run, task: within(task, run) }
     }
 }
@@ -481,8 +488,6 @@ fn reference_to_start() -> link::workflow_event::Reference {
     })
 }
 
-/// The default timeout of a workflow task.
-const DEFAULT_TASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest timeout of a workflow task.
 const LONGEST_TASK_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -504,7 +509,7 @@ mod tests {
     #[track_caller]
     fn check(asked: [u64; 3], granted: [u64; 3]) {
         let [execution, run, task] = asked.map(Duration::from_secs);
-        let timeouts = Timeouts::effective(execution, run, task);
+        let timeouts = Timeouts::effective(execution, run, task, &RunLimits::default());
         assert_eq!([timeouts.execution, timeouts.run, timeouts.task].map(|time| time.as_secs()), granted);
     }
 }

@@ -7,7 +7,7 @@ use proto::temporal::api::{
     workflowservice::v1::PollWorkflowTaskQueueRequest,
 };
 
-use super::{find, queries, update, updates, view};
+use super::{find, queries, updates, view};
 use crate::{
     history::event::Attributes,
     ids::EventId,
@@ -167,11 +167,14 @@ pub(super) fn started_attributes(task: &WorkflowTask, start: &WorkflowTaskStart)
 }
 
 fn reasons_to_continue_as_new(state: &MutableState, limits: &RunLimits) -> Vec<i32> {
-    let (size, next_event) = (state.local.history_size, state.next_event_id().0);
+    let (size, next_event, updates) = (state.local.history_size, state.next_event_id().0, limits.updates);
     let reasons = [
         (limits.history_size.suggestion <= size, SuggestContinueAsNewReason::HistorySizeTooLarge),
         (limits.history_count.suggestion <= next_event, SuggestContinueAsNewReason::TooManyHistoryEvents),
-        (update::SUGGESTION <= state.updates.table.len(), SuggestContinueAsNewReason::TooManyUpdates),
+        (
+            updates > 0 && (updates * 9).div_ceil(10) <= state.updates.table.len(),
+            SuggestContinueAsNewReason::TooManyUpdates,
+        ),
     ];
     reasons.into_iter().filter(|(applies, _)| *applies).map(|(_, reason)| reason.into()).collect()
 }

@@ -25,6 +25,7 @@ use crate::{
     workflow::{
         EventMeta,
         draft::{Draft, Run},
+        limits::RunLimits,
         speculative,
         updates_in_memory::{Caller, id_of},
     },
@@ -135,23 +136,24 @@ pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, asked: &Asked) -> Res
             "Unable to perform workflow execution update due to Workflow Task in failed state.".into(),
         ));
     }
-    check_limits(run, asked)
+    check_limits(run, asked, draft.limits)
 }
 
-fn check_limits(run: &Run, asked: &Asked) -> Result<(), Failure> {
+fn check_limits(run: &Run, asked: &Asked, limits: &RunLimits) -> Result<(), Failure> {
+    let (most, most_open) = (limits.updates, limits.open_updates);
     let refuse =
         |message, cause: ResourceExhaustedCause| Err(Failure::ResourceExhausted { message, cause: cause.into() });
-    if run.state.updates.open.len() + run.updates.admitted.len() >= MOST_OPEN {
-        let message = format!("limit on number of concurrent in-flight updates has been reached ({MOST_OPEN})");
+    if most_open > 0 && run.state.updates.open.len() + run.updates.admitted.len() >= most_open {
+        let message = format!("limit on number of concurrent in-flight updates has been reached ({most_open})");
         return refuse(message, ResourceExhaustedCause::ConcurrentLimit);
     }
     if run.updates.admitted.iter().map(Message::encoded_len).sum::<usize>() + asked.encoded_len() > MOST_BYTES {
         let message = format!("limit on total size of in-flight updates has been reached ({MOST_BYTES})");
         return refuse(message, ResourceExhaustedCause::ConcurrentLimit);
     }
-    if run.state.updates.table.len() + run.updates.admitted.len() >= MOST {
+    if most > 0 && run.state.updates.table.len() + run.updates.admitted.len() >= most {
         return Err(Failure::FailedPrecondition(format!(
-            "The limit on the total number of distinct updates in this workflow has been reached ({MOST}). Make sure \
+            "The limit on the total number of distinct updates in this workflow has been reached ({most}). Make sure \
              any duplicate updates share an Update ID so the server can deduplicate them, and consider rejecting \
              updates that you aren't going to process"
         )));
@@ -192,11 +194,5 @@ fn stage(policy: Option<WaitPolicy>) -> UpdateStage {
     }
 }
 
-/// From so many updates on, a run should continue as new.
-pub(super) const SUGGESTION: usize = MOST * 9 / 10;
-/// Updates that one run may have.
-const MOST: usize = 2000;
-/// Those of them that may have no outcome yet.
-const MOST_OPEN: usize = 10;
 /// Bytes of updates that may wait for a worker.
 const MOST_BYTES: usize = 20 << 20;

@@ -1,0 +1,66 @@
+//! Defaults of retry policies, in the dynamic configuration.
+
+use std::fmt;
+
+use crate::{report::Report, section::Section};
+
+/// What is retried.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Retried {
+    /// Activities.
+    Activity,
+    /// Workflows that have a retry policy.
+    Workflow,
+}
+
+impl Retried {
+    pub(crate) const ALL: [Self; 2] = [Self::Activity, Self::Workflow];
+
+    pub(crate) fn key(self) -> &'static str {
+        match self {
+            Self::Activity => "history.defaultActivityRetryPolicy",
+            Self::Workflow => "history.defaultWorkflowRetryPolicy",
+        }
+    }
+}
+
+/// What a retry policy gets where it says nothing.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct RetryDefaults {
+    /// Seconds before the first retry.
+    pub initial: f64,
+    /// The longest interval, as a multiple of the first.
+    pub maximum_factor: f64,
+    /// By how much each interval is longer than the one before.
+    pub coefficient: f64,
+    /// Attempts; 0: any number.
+    pub attempts: i32,
+}
+
+impl RetryDefaults {
+    /// Read a value. What it leaves out is as in Temporal.
+    pub(crate) fn read(value: Section<'_>, report: &mut Report) -> Option<Self> {
+        let mut value = value.in_any_case(report);
+        let mut number = |key, least, default| match value.is_set(key) {
+            true => value.number(key, least..=1e6, report),
+            false => Some(default),
+        };
+        let initial = number("InitialIntervalInSeconds", 0.001, 1.0);
+        let maximum_factor = number("MaximumIntervalCoefficient", 1.0, 100.0);
+        let coefficient = number("BackoffCoefficient", 1.0, 2.0);
+        let attempts = match value.is_set("MaximumAttempts") {
+            true => value.integer("MaximumAttempts", 0..=i32::MAX.into(), report),
+            false => Some(0),
+        };
+        value.finish_strictly(report);
+        let attempts = i32::try_from(attempts?).expect("in range");
+        Some(Self { initial: initial?, maximum_factor: maximum_factor?, coefficient: coefficient?, attempts })
+    }
+}
+
+impl fmt::Display for RetryDefaults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { initial, maximum_factor, coefficient, attempts } = self;
+        write!(f, "initial {initial}s, coefficient {coefficient}, at most {maximum_factor} times, attempts {attempts}")
+    }
+}
