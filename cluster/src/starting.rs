@@ -34,7 +34,7 @@ use uuid::Uuid;
 use crate::{
     archiving::{self, Archiving},
     cluster::Cluster,
-    counted_store::{Counted, Counts},
+    counted_store::{Counted, Counts, Throttle},
     entrance,
     errands::call_elsewhere,
     failover::{
@@ -143,7 +143,8 @@ impl Ground {
         let lists = Lists::start(&store, config, &metrics, ports)?;
         let store = lists.queued.clone().map_or(store, |queued| queued);
         let counts = Counts::new(&metrics);
-        let store: Arc<dyn Store> = Arc::new(Counted { store, counts: counts.clone() });
+        let throttle = Throttle::new(ports.limits.clone());
+        let store: Arc<dyn Store> = Arc::new(Counted { store, counts: counts.clone(), throttle });
         let cluster_id = store.begin_incarnation(entropy.uuid()).await.map_err(StartError::Unavailable)?.id;
         let membership = joining::join(config, ports, &store, cluster_id).await?;
         let shards = config.persistence.num_history_shards;

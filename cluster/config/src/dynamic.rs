@@ -131,6 +131,18 @@ pub enum Setting {
     OpenUpdates,
     /// Updates that a run may have; 0: any number.
     Updates,
+    /// Calls a second that all frontends answer together; 0: each has its own limit.
+    GlobalRps,
+    /// The same for a namespace.
+    GlobalNamespaceRps,
+    /// Calls a second that the shards of a host answer.
+    HistoryRps,
+    /// Reads and writes a second of the shards of a host; 0: any number.
+    HistoryQps,
+    /// Lists and counts a second that a host asks of its store; 0: any number.
+    FrontendQps,
+    /// The same for task queues. They store nothing, so every limit holds.
+    MatchingQps,
 }
 
 impl Setting {
@@ -139,6 +151,8 @@ impl Setting {
         match self {
             Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::OtherNamespaces => false,
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
+            Self::GlobalNamespaceRps => true,
+            Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
             Self::TaskTimeout | Self::Signals | Self::OpenUpdates | Self::Updates => true,
             Self::ReadPartitions | Self::WritePartitions | Self::PendingOperations | Self::Callbacks => true,
             Self::DrainageGrace | Self::EndPolls | Self::EagerActivities | Self::WorkflowRules => true,
@@ -159,6 +173,8 @@ impl Setting {
             Self::ReadPartitions | Self::WritePartitions => 1..=100,
             Self::PendingOperations | Self::Callbacks => 0..=1_000_000_000,
             Self::Signals | Self::OpenUpdates | Self::Updates => 0..=1_000_000_000,
+            Self::GlobalRps | Self::GlobalNamespaceRps => 0..=1_000_000_000,
+            Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => 0..=1_000_000_000,
             _ => 1..=1_000_000_000,
         }
     }
@@ -383,7 +399,7 @@ fn read_constraints(
 }
 
 /// Keys, in any case of letters.
-const SETTINGS: [(&str, Setting); 37] = [
+const SETTINGS: [(&str, Setting); 43] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -421,6 +437,12 @@ const SETTINGS: [(&str, Setting); 37] = [
     ("history.maximumSignalsPerExecution", Setting::Signals),
     ("history.maxInFlightUpdates", Setting::OpenUpdates),
     ("history.maxTotalUpdates", Setting::Updates),
+    ("frontend.globalRPS", Setting::GlobalRps),
+    ("frontend.globalNamespaceRPS", Setting::GlobalNamespaceRps),
+    ("history.rps", Setting::HistoryRps),
+    ("history.persistenceMaxQPS", Setting::HistoryQps),
+    ("frontend.persistenceMaxQPS", Setting::FrontendQps),
+    ("matching.persistenceMaxQPS", Setting::MatchingQps),
 ];
 
 /// Bytes of an id that every database can store. It is the same for all, because namespaces are replicated to clusters

@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use config::Service;
+use config::Setting;
 use hosts::wanted_at;
 use proto::temporal::api::enums::v1::NamespaceState as State;
 use replicator::{
@@ -29,7 +30,7 @@ use crate::{
     frontend::Frontend,
     handlers,
     metrics::UNKNOWN,
-    rates::What,
+    rates::{self, What},
     redirection::{check_meant, undecided},
     rpcs::{Home, Place, Rpc, Scope},
     tokens, versions,
@@ -46,7 +47,13 @@ impl Frontend {
         let answer = async {
             let namespace = namespace?;
             self.permit_commands(caller, namespace.as_deref()).await?;
-            self.rates.take(&self.limits, (self.clock)(), namespace.as_deref(), wanted(caller))?;
+            let frontends = || self.hosts.as_ref().map_or(1, |hosts| hosts.others(config::Service::Frontend).len() + 1);
+            self.rates.take(
+                &rates::of_frontend(&self.limits, frontends),
+                (self.clock)(),
+                namespace.as_deref(),
+                wanted(caller),
+            )?;
             match namespace {
                 Some(namespace) => self.place(caller, &namespace).await,
                 None => self.handle(caller, None).await,
@@ -241,9 +248,8 @@ impl Frontend {
         };
         let count = Count::begin(self, service, caller.rpc, namespace.map_or(UNKNOWN, |namespace| &namespace.name));
         let answer = async {
-            if service == Service::Matching {
-                self.rates.take_matching(&self.limits, self.now())?;
-            }
+            let limit = if service == Service::Matching { Setting::MatchingRps } else { Setting::HistoryRps };
+            self.rates.take_service(&self.limits, limit, self.now())?;
             handlers::run(self, caller, namespace).await
         };
         let outcome = answer.await.map_err(Status::from);

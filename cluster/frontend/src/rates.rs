@@ -23,8 +23,8 @@ struct Buckets {
     host: Bucket,
     /// For operators, who get answers even when applications have used up their limit.
     operators: Bucket,
-    /// For the task queues of this host.
-    matching: Bucket,
+    /// For the shards and for the task queues of this host, by their setting.
+    services: BTreeMap<Setting, Bucket>,
     namespaces: BTreeMap<(NamespaceId, What), Bucket>,
 }
 
@@ -50,7 +50,7 @@ impl Rates {
     /// Count a call. Refused when there are too many.
     pub(crate) fn take(
         &self,
-        limits: &Limits,
+        limits: &impl Fn(Setting, &str) -> Option<u32>,
         now: Timestamp,
         namespace: Option<&Namespace>,
         what: What,
@@ -90,11 +90,25 @@ impl Rates {
         if buckets.operators.take(rate, now) { Ok(()) } else { Err(too_many_for_host()) }
     }
 
-    /// Count a call to the task queues of this host. Refused when there are too many.
-    pub(crate) fn take_matching(&self, limits: &Limits, now: Timestamp) -> Result<(), Error> {
-        let Some(rate) = limits(Setting::MatchingRps, "") else { return Ok(()) };
+    /// Count a call to the service of this host that a setting limits. Refused when there are too many.
+    pub(crate) fn take_service(&self, limits: &Limits, setting: Setting, now: Timestamp) -> Result<(), Error> {
+        let Some(rate) = limits(setting, "") else { return Ok(()) };
         let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if buckets.matching.take(rate, now) { Ok(()) } else { Err(too_many_for_host()) }
+        if buckets.services.entry(setting).or_default().take(rate, now) { Ok(()) } else { Err(too_many_for_host()) }
+    }
+}
+
+/// The limits of one frontend. A limit for the whole cluster is divided among its frontends, and takes the place of the
+/// limit for each.
+pub(crate) fn of_frontend(limits: &Limits, frontends: impl Fn() -> usize) -> impl Fn(Setting, &str) -> Option<u32> {
+    move |setting, namespace| {
+        let whole = match setting {
+            Setting::Rps => limits(Setting::GlobalRps, namespace),
+            Setting::NamespaceRps => limits(Setting::GlobalNamespaceRps, namespace),
+            _ => None,
+        };
+        let share = |whole: u32| (whole / u32::try_from(frontends()).unwrap_or(u32::MAX).max(1)).max(1);
+        whole.filter(|whole| *whole > 0).map(share).or_else(|| limits(setting, namespace))
     }
 }
 
@@ -139,7 +153,23 @@ mod tests {
 
     fn taken(rates: &Rates, limits: &Limits, at: i64, name: &str) -> usize {
         let namespace = namespace(name);
-        (0..100).take_while(|_| rates.take(limits, Timestamp(at), Some(&namespace), What::Other).is_ok()).count()
+        (0..100)
+            .take_while(|_| {
+                rates.take(&of_frontend(limits, || 3), Timestamp(at), Some(&namespace), What::Other).is_ok()
+            })
+            .count()
+    }
+
+    #[test]
+    fn frontends_share_the_limits_of_the_cluster() {
+        let limits: Limits = Arc::new(|limit, name| match (limit, name) {
+            (Setting::Rps | Setting::NamespaceRps, "" | "loud") => Some(1),
+            (Setting::GlobalRps, _) => Some(90),
+            (Setting::GlobalNamespaceRps, "loud") => Some(30),
+            _ => None,
+        });
+        let rates = Rates::default();
+        assert_eq!([taken(&rates, &limits, 0, "loud"), taken(&rates, &limits, 0, "other")], [10, 20]);
     }
 
     #[test]
@@ -163,7 +193,9 @@ mod tests {
     fn lists_have_a_limit_of_their_own_if_one_is_set() {
         let take = |rates: &Rates, limits: &Limits, what| {
             let namespace = namespace("loud");
-            (0..100).take_while(|_| rates.take(limits, Timestamp(0), Some(&namespace), what).is_ok()).count()
+            (0..100)
+                .take_while(|_| rates.take(&of_frontend(limits, || 3), Timestamp(0), Some(&namespace), what).is_ok())
+                .count()
         };
         let (rates, shared) = (Rates::default(), limits(None, Some(3)));
         assert_eq!((take(&rates, &shared, What::List), take(&rates, &shared, What::Other)), (3, 0));
@@ -181,7 +213,9 @@ mod tests {
         let rates = Rates::default();
         let operations = |host| {
             let limits = limits(Some(host), None);
-            (0..1000).take_while(|_| rates.take(&limits, Timestamp(0), None, What::Operation).is_ok()).count()
+            (0..1000)
+                .take_while(|_| rates.take(&of_frontend(&limits, || 3), Timestamp(0), None, What::Operation).is_ok())
+                .count()
         };
         assert_eq!(taken(&rates, &limits(Some(10), None), 0, "a"), 10);
         assert_eq!(operations(10), 20);
@@ -189,7 +223,9 @@ mod tests {
         let rates = Rates::default();
         let limits = limits(Some(1000), None);
         assert_eq!(
-            (0..1000).take_while(|_| rates.take(&limits, Timestamp(0), None, What::Operation).is_ok()).count(),
+            (0..1000)
+                .take_while(|_| rates.take(&of_frontend(&limits, || 3), Timestamp(0), None, What::Operation).is_ok())
+                .count(),
             200
         );
     }
@@ -198,7 +234,8 @@ mod tests {
     fn task_queues_have_a_limit_of_their_own() {
         let rates = Rates::default();
         let limits: Limits = Arc::new(|setting, _| (setting == Setting::MatchingRps).then_some(3));
-        let answered = (0..100).take_while(|_| rates.take_matching(&limits, Timestamp(0)).is_ok()).count();
+        let answered =
+            (0..100).take_while(|_| rates.take_service(&limits, Setting::MatchingRps, Timestamp(0)).is_ok()).count();
         assert_eq!((answered, taken(&rates, &limits, 0, "a")), (3, 100));
     }
 

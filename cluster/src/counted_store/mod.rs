@@ -1,8 +1,9 @@
-//! A store that counts its operations, and forwards them to another one.
+//! A store that counts its operations, keeps them within their limits, and forwards them to another one.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use config::Setting::{FrontendQps, HistoryQps};
 use replicator::{
     history::Branch,
     ids::{EventId, Life, NamespaceId, RunId, ShardId, WorkflowId, WorkflowKey},
@@ -17,14 +18,17 @@ use store::{
 use uuid::Uuid;
 
 mod counts;
+mod throttle;
 
 pub(crate) use counts::Counts;
 use counts::{About, Operation, failed, of_commit, of_history, of_list, of_load};
+pub(crate) use throttle::Throttle;
 
 /// A store, and what is counted of it.
 pub(crate) struct Counted {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) counts: Counts,
+    pub(crate) throttle: Throttle,
 }
 
 impl Counted {
@@ -43,13 +47,17 @@ impl Counted {
 
 impl Store for Counted {
     fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
-        let operation = writing(&transaction);
-        self.counts.measured(operation, self.store.commit(transaction), of_commit)
+        self.throttle.pass(HistoryQps, move || {
+            let operation = writing(&transaction);
+            self.counts.measured(operation, self.store.commit(transaction), of_commit)
+        })
     }
 
     fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
-        let operation = reading(&load);
-        self.counts.measured(operation, self.store.load(shard, load), of_load)
+        self.throttle.pass(HistoryQps, move || {
+            let operation = reading(&load);
+            self.counts.measured(operation, self.store.load(shard, load), of_load)
+        })
     }
 
     fn read_history<'a>(
@@ -61,8 +69,10 @@ impl Store for Counted {
         end: EventId,
         max_events: usize,
     ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        let answer = self.store.read_history(shard, workflow, branch, first, end, max_events);
-        self.counts.measured(of_runs("ReadHistoryBranch", workflow.namespace), answer, of_history)
+        self.throttle.pass(HistoryQps, move || {
+            let answer = self.store.read_history(shard, workflow, branch, first, end, max_events);
+            self.counts.measured(of_runs("ReadHistoryBranch", workflow.namespace), answer, of_history)
+        })
     }
 
     fn read_history_reverse<'a>(
@@ -74,8 +84,10 @@ impl Store for Counted {
         end: EventId,
         max_events: usize,
     ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        let answer = self.store.read_history_reverse(shard, workflow, branch, first, end, max_events);
-        self.counts.measured(of_runs("ReadHistoryBranchReverse", workflow.namespace), answer, of_history)
+        self.throttle.pass(HistoryQps, move || {
+            let answer = self.store.read_history_reverse(shard, workflow, branch, first, end, max_events);
+            self.counts.measured(of_runs("ReadHistoryBranchReverse", workflow.namespace), answer, of_history)
+        })
     }
 
     fn list<'a>(
@@ -85,13 +97,17 @@ impl Store for Counted {
         page_size: usize,
         token: &'a [u8],
     ) -> Answer<'a, Result<Page, VisibilityError>> {
-        let answer = self.store.list(namespace, query, page_size, token);
-        self.counts.measured(of_lists("ListWorkflowExecutions", namespace), answer, of_list)
+        self.throttle.pass(FrontendQps, move || {
+            let answer = self.store.list(namespace, query, page_size, token);
+            self.counts.measured(of_lists("ListWorkflowExecutions", namespace), answer, of_list)
+        })
     }
 
     fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
-        let answer = self.store.count(namespace, query);
-        self.counts.measured(of_lists("CountWorkflowExecutions", namespace), answer, of_list)
+        self.throttle.pass(FrontendQps, move || {
+            let answer = self.store.count(namespace, query);
+            self.counts.measured(of_lists("CountWorkflowExecutions", namespace), answer, of_list)
+        })
     }
 
     fn scan<'a>(

@@ -334,3 +334,22 @@ history.maxTotalUpdates: [{value: 1, constraints: {namespace: small}}]";
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limits_of_the_cluster_and_of_its_shards() {
+    let (limited, client) = Limited::start("dynamic-cluster", "").await;
+    let describe = json!({"namespace": "default", "execution": {"workflowId": "nobody"}});
+    for (key, text) in [
+        ("frontend.globalRPS", "service rate limit exceeded"),
+        ("frontend.globalNamespaceRPS", "namespace rate limit exceeded"),
+        ("history.rps", "service rate limit exceeded"),
+    ] {
+        limited.write(&format!("{key}: [{{value: 1}}]"));
+        limited.until_logged(&["has changed", key, r#""after":"1""#]);
+        wait::until_async(key, async || match client.call("DescribeWorkflowExecution", describe.clone()).await {
+            Err(refusal) if refusal.message == text => Ok(()),
+            other => Err(other),
+        })
+        .await;
+    }
+}
