@@ -57,8 +57,6 @@ pub struct Cluster {
     pub(crate) quorum: Quorum,
     pub(crate) is_serving: AtomicBool,
     pub(crate) is_one_of_several: bool,
-    /// Whether it forwards all calls to where a namespace is active.
-    pub(crate) passes_on: bool,
     /// Streams to peers end.
     pub(crate) draining: CancellationToken,
     /// For everybody.
@@ -104,7 +102,7 @@ impl Cluster {
             };
         }
         let is_heard = self.lags.by_peer().await.get(active.as_str()).is_some_and(|lag| lag.is_connected);
-        match (self.passes_on, is_heard) {
+        match (self.frontend.policy_of(&namespace) == frontend::Policy::AllApis, is_heard) {
             (false, _) => not_now(format!("it is active in cluster {active}, and calls are not passed on")),
             (true, false) => not_now(format!("cluster {active}, where it is active, is not reached")),
             (true, true) => Some(Whereabouts::PassedOn(active.clone())),
@@ -273,11 +271,16 @@ impl Cluster {
         self.metadata.namespaces().appeared(name).await;
     }
 
+    /// Fail health checks from now on, so that load balancers send callers elsewhere.
+    pub async fn fail_health_checks(&self) {
+        self.is_serving.store(false, Ordering::Relaxed);
+        self.health.set(ServingStatus::NotServing).await;
+    }
+
     /// This process is about to stop: health checks fail, polls end without work, and streams to peers end. Calls are
     /// still answered. In a cluster of several hosts, its shards and task queues go to the others.
     pub async fn drain(&self) {
-        self.is_serving.store(false, Ordering::Relaxed);
-        self.health.set(ServingStatus::NotServing).await;
+        self.fail_health_checks().await;
         self.membership.set_presence(Presence::Leaving).await;
         self.frontend.stop();
         self.matching.shutdown();

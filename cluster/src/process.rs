@@ -6,9 +6,9 @@
 
 use std::{collections::BTreeSet, future::ready, io, sync::Arc, time::Duration};
 
-use config::Config;
+use config::{Config, Setting};
 use console::Console;
-use frontend::SERVER_VERSION;
+use frontend::{Limits, SERVER_VERSION};
 use futures_util::{
     FutureExt, Stream,
     future::{BoxFuture, join, join_all},
@@ -146,7 +146,14 @@ struct Member {
     closing: CancellationToken,
     /// Everything that was accepted is answered.
     closed: CancellationToken,
+    /// Its dynamic settings, if it runs a frontend.
+    frontend: Option<Limits>,
     span: Span,
+}
+
+/// A setting that is a time; 0 counts as none.
+fn time_of(limits: &Limits, setting: Setting) -> Option<Duration> {
+    limits(setting, "").filter(|millis| *millis > 0).map(|millis| Duration::from_millis(millis.into()))
 }
 
 impl Member {
@@ -192,21 +199,23 @@ impl Member {
         }
         span.in_scope(|| security.watch(&ports, cluster.counters()));
         dynamic.watch(&ports.spawn, cluster.counters(), cluster.history(), cluster.matching());
+        let frontend = listeners.grpc.is_some().then(|| ports.limits.clone());
+        let age = time_of(&ports.limits, Setting::ConnectionAge);
         let sockets = [
-            (listeners.grpc, cluster.routes(), security.frontend, "frontend"),
-            (listeners.internal, cluster.internal_routes(), security.inside, "internode"),
+            (listeners.grpc, cluster.routes(), security.frontend, "frontend", age),
+            (listeners.internal, cluster.internal_routes(), security.inside, "internode", None),
         ];
-        let answers = sockets.into_iter().filter_map(|(listener, routes, server, port)| {
+        let answers = sockets.into_iter().filter_map(|(listener, routes, server, port, age)| {
             let (listener, closing, marked) = (listener?, closing.clone(), span.clone());
             Some(match server {
                 None => {
                     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-                    answer(routes, incoming, closing, marked).left_future()
+                    answer(routes, incoming, age, closing, marked).left_future()
                 }
                 Some(server) => {
                     let spawn = ports.spawn.clone();
                     let incoming = security::accept(listener, server, port, spawn, cluster.counters(), span.clone());
-                    answer(routes, incoming, closing, marked).right_future()
+                    answer(routes, incoming, age, closing, marked).right_future()
                 }
             })
         });
@@ -220,11 +229,15 @@ impl Member {
             join(all, over_http).await;
             done.cancel();
         }));
-        Ok(Self { cluster, address, closing, closed, span })
+        Ok(Self { cluster, address, closing, closed, frontend, span })
     }
 
     async fn drain(&self) {
         self.span.in_scope(|| info!("stopping"));
+        if let Some(time) = self.frontend.as_ref().and_then(|limits| time_of(limits, Setting::DrainTime)) {
+            self.cluster.fail_health_checks().await;
+            tokio::time::sleep(time).await;
+        }
         self.cluster.drain().await;
     }
 
@@ -237,16 +250,19 @@ impl Member {
     }
 }
 
-/// Answer gRPC until `closing`, then what is left. What calls log is marked with `span`.
+/// Answer gRPC until `closing`, then what is left. What calls log is marked with `span`. A connection that is older
+/// than `age` takes no new calls.
 pub(crate) async fn answer<S>(
     routes: Routes,
     incoming: impl Stream<Item = io::Result<S>>,
+    age: Option<Duration>,
     closing: CancellationToken,
     span: Span,
 ) where
     S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
 {
-    let server = Server::builder()
+    let server = age
+        .map_or_else(Server::builder, |age| Server::builder().max_connection_age(age))
         .trace_fn(move |_| span.clone())
         .tcp_nodelay(true)
         .http2_keepalive_interval(Some(KEEP_ALIVE))

@@ -109,7 +109,6 @@ impl Cluster {
             health: services.health,
             quorum: engine.quorum,
             is_serving: AtomicBool::new(true),
-            passes_on: config.redirection == Redirection::AllApis,
             is_one_of_several: config.host.is_some(),
             draining: services.draining,
             routes: services.everybody,

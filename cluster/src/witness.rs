@@ -58,12 +58,12 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
         match security.frontend.clone() {
             None => {
                 let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-                process::answer(routes, incoming, stop, span.clone()).await;
+                process::answer(routes, incoming, None, stop, span.clone()).await;
             }
             Some(server) => {
                 let incoming =
                     security::accept(listener, server, "witness", ports.spawn.clone(), &metrics, span.clone());
-                process::answer(routes, incoming, stop, span.clone()).await;
+                process::answer(routes, incoming, None, stop, span.clone()).await;
             }
         }
     };

@@ -143,6 +143,14 @@ pub enum Setting {
     FrontendQps,
     /// The same for task queues. They store nothing, so every limit holds.
     MatchingQps,
+    /// Whether calls on a namespace are forwarded as `dcRedirectionPolicy` says.
+    Forwarding,
+    /// Milliseconds after which a poll ends without a task.
+    PollTime,
+    /// Milliseconds after which a caller is asked to connect again; 0: never.
+    ConnectionAge,
+    /// Milliseconds for which a frontend that stops fails its health checks and still answers.
+    DrainTime,
 }
 
 impl Setting {
@@ -151,6 +159,8 @@ impl Setting {
         match self {
             Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::OtherNamespaces => false,
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
+            Self::Forwarding | Self::PollTime => true,
+            Self::ConnectionAge | Self::DrainTime => false,
             Self::GlobalNamespaceRps => true,
             Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
             Self::TaskTimeout | Self::Signals | Self::OpenUpdates | Self::Updates => true,
@@ -351,14 +361,18 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
     let mut entry = entry.in_any_case(report);
     let mut value = match setting {
         Setting::OtherNamespaces
+        | Setting::Forwarding
         | Setting::EndPolls
         | Setting::EagerActivities
         | Setting::WorkflowRules
         | Setting::BuildIdRules
         | Setting::BuildIdSets => entry.boolean("value", report).map(i64::from),
-        Setting::DrainageGrace | Setting::ReachabilityGrace | Setting::TaskTimeout => {
-            entry.duration("value", report).map(|time| time.as_millis().min(1_000_000_000) as i64)
-        }
+        Setting::DrainageGrace
+        | Setting::ReachabilityGrace
+        | Setting::TaskTimeout
+        | Setting::PollTime
+        | Setting::ConnectionAge
+        | Setting::DrainTime => entry.duration("value", report).map(|time| time.as_millis().min(1_000_000_000) as i64),
         setting => entry.integer("value", setting.range(), report),
     };
     if let Some((value, most)) = value.as_mut().zip(setting.most()).filter(|(value, most)| most < *value) {
@@ -399,7 +413,7 @@ fn read_constraints(
 }
 
 /// Keys, in any case of letters.
-const SETTINGS: [(&str, Setting); 43] = [
+const SETTINGS: [(&str, Setting); 47] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -443,6 +457,10 @@ const SETTINGS: [(&str, Setting); 43] = [
     ("history.persistenceMaxQPS", Setting::HistoryQps),
     ("frontend.persistenceMaxQPS", Setting::FrontendQps),
     ("matching.persistenceMaxQPS", Setting::MatchingQps),
+    ("system.enableNamespaceNotActiveAutoForwarding", Setting::Forwarding),
+    ("matching.longPollExpirationInterval", Setting::PollTime),
+    ("frontend.keepAliveMaxConnectionAge", Setting::ConnectionAge),
+    ("frontend.shutdownDrainDuration", Setting::DrainTime),
 ];
 
 /// Bytes of an id that every database can store. It is the same for all, because namespaces are replicated to clusters

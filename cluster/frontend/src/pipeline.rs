@@ -126,7 +126,7 @@ impl Frontend {
                 None => self.here_soon(caller, namespace, is_told).await,
             };
             match outcome.as_ref().err().and_then(active_elsewhere) {
-                Some(active) if self.may_forward(caller) => {
+                Some(active) if self.may_forward(caller, namespace) => {
                     is_told = elsewhere.is_some();
                     elsewhere = (active != self.about.cluster.as_str()).then(|| active.into());
                 }
@@ -198,7 +198,7 @@ impl Frontend {
         let is_active = namespace.is_active_in(&self.about.cluster);
         if !caller.rpc.needs_lease() || !is_active {
             // A caller whose read may be forwarded expects what the active cluster has.
-            let expects_news = is_active && self.may_forward(caller);
+            let expects_news = is_active && self.may_forward(caller, namespace);
             if expects_news {
                 self.check_holder(namespace)?;
             }
@@ -217,7 +217,7 @@ impl Frontend {
                 Err(Failure::Unavailable("the namespace has moved to another cluster; poll again".into()).into())
             }
             // "Not active" would say that nothing was written.
-            Err(Error::Refused(_)) if !self.may_forward(caller) => {
+            Err(Error::Refused(_)) if !self.may_forward(caller, namespace) => {
                 let text = "the namespace has moved to another cluster during the call, whose outcome is unknown";
                 Err(Failure::Unavailable(text.into()).into())
             }

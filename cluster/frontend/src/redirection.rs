@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use config::Setting;
 use hosts::{BytesCodec, calls};
 use http::uri::PathAndQuery;
 use metadata::PeerChannel;
@@ -52,14 +53,22 @@ impl Policy {
 
 impl Frontend {
     /// Whether calls like this one may be forwarded at all.
-    pub(crate) fn may_forward(&self, caller: &Caller) -> bool {
-        self.policy.covers(caller.rpc.place) && !caller.was_forwarded() && !caller.insists_on_this_cluster()
+    pub(crate) fn may_forward(&self, caller: &Caller, namespace: &Namespace) -> bool {
+        let is_covered = self.policy_of(namespace).covers(caller.rpc.place);
+        is_covered && !caller.was_forwarded() && !caller.insists_on_this_cluster()
+    }
+
+    /// Which calls on a namespace are forwarded now.
+    #[must_use]
+    pub fn policy_of(&self, namespace: &Namespace) -> Policy {
+        let is_off = self.policy != Policy::Noop && (self.limits)(Setting::Forwarding, &namespace.name) == Some(0);
+        if is_off { Policy::Noop } else { self.policy }
     }
 
     /// The cluster to which a call on this namespace is forwarded, if it is.
     pub(crate) fn elsewhere(&self, caller: &Caller, namespace: &Namespace) -> Option<ClusterName> {
         let is_elsewhere = !namespace.is_active_in(&self.about.cluster);
-        (is_elsewhere && self.may_forward(caller)).then(|| namespace.active.clone())
+        (is_elsewhere && self.may_forward(caller, namespace)).then(|| namespace.active.clone())
     }
 
     /// Forward a call and wait for the answer.

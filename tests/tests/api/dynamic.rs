@@ -2,12 +2,16 @@
 
 use std::{
     fs,
+    io::{Read as _, Write as _},
+    net::TcpStream,
     path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
 };
 
 use serde_json::{Value, json};
 use tests::{
-    pages::Metrics,
+    pages::{self, Metrics},
     pair::{self, Keep},
     provision,
     raw::{Client, Refusal, payload, payloads},
@@ -349,6 +353,56 @@ async fn limits_of_the_cluster_and_of_its_shards() {
         wait::until_async(key, async || match client.call("DescribeWorkflowExecution", describe.clone()).await {
             Err(refusal) if refusal.message == text => Ok(()),
             other => Err(other),
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_for_load_balancers() {
+    let text = "
+matching.longPollExpirationInterval: [{value: 1500ms}]
+frontend.keepAliveMaxConnectionAge: [{value: 500ms}]
+frontend.shutdownDrainDuration: [{value: 1h}]";
+    let (mut limited, client) = Limited::start("dynamic-balancers", text).await;
+    let address = limited.server.address(0).to_owned();
+    // The poll outlives its connection's age, and ends long before its deadline.
+    let poll = json!({"namespace": "default", "taskQueue": {"name": "empty"}});
+    let patient = client.with_deadline(Duration::from_secs(3600));
+    assert_eq!(patient.call("PollWorkflowTaskQueue", poll).await, Ok(json!({})));
+
+    let mut connection = TcpStream::connect(&address).expect("connect");
+    connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("begin HTTP/2");
+    connection.set_read_timeout(Some(Duration::from_secs(25))).expect("set a timeout");
+    const GOAWAY: u8 = 7;
+    let mut head = [0; 9];
+    while head[3] != GOAWAY {
+        connection.read_exact(&mut head).expect("a frame");
+        connection.read_exact(&mut vec![0; usize::from(head[2])]).expect("its body");
+    }
+
+    let stopped = Command::new("kill").arg(limited.server.process().id().to_string()).status();
+    assert!(stopped.expect("kill runs").success());
+    wait::until_eq(&503, || pages::page(&pages::http(&address), "/readyz").0);
+    client.call_patiently("StartWorkflowExecution", request::start("late", "q")).await.expect("it still answers");
+    limited.server.kill();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forwarding_is_switched_off_for_one_namespace() {
+    let file = provision::scratch("forwarding-file").join("limits.yaml");
+    let text = "system.enableNamespaceNotActiveAutoForwarding: [{value: false, constraints: {namespace: stays}}]";
+    fs::write(&file, text).expect("write limits");
+    let more = format!("dynamicConfigClient: {{filepath: {}}}", file.display());
+    let [a, b] = pair::start_with("forwarding", Keep::InMemory, &more);
+    pair::join(&a, &b);
+    let client = Client::connect(b.address(0)).await.expect("connect");
+    for (namespace, expected) in [("follows", Ok(())), ("stays", Err(Code::FailedPrecondition))] {
+        pair::register(&a, namespace);
+        let start = merged(request::start("w", "q"), json!({"namespace": namespace}));
+        wait::until_async(namespace, async || {
+            let outcome = client.call("StartWorkflowExecution", start.clone()).await.map(drop).map_err(|it| it.code);
+            if outcome == expected { Ok(()) } else { Err(outcome) }
         })
         .await;
     }

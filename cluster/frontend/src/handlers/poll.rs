@@ -39,7 +39,9 @@ pub(super) fn until(frontend: &Frontend, call: Call<'_>) -> Result<Timestamp, Er
     if deadline.since(now) < SHORTEST_POLL {
         return Err(Failure::FailedPrecondition("Context timeout is too short.".into()).into());
     }
-    Ok((now + LONGEST_POLL).min(deadline - MARGIN))
+    let set = (frontend.limits)(config::Setting::PollTime, &call.namespace.name).filter(|millis| *millis > 0);
+    let longest = set.map_or(LONGEST_POLL, |millis| Duration::from_millis(millis.into()));
+    Ok((now + longest).min(deadline - MARGIN))
 }
 
 /// Wait for work.
@@ -112,7 +114,7 @@ async fn called_back(frontend: &Frontend, call: Call<'_>) {
 /// Wait in the active cluster whenever it is another one. Errors there are no reason to answer: the worker could only
 /// poll again.
 async fn wait_elsewhere(frontend: &Frontend, call: Call<'_>) -> Bytes {
-    if !frontend.may_forward(call.caller) {
+    if !frontend.may_forward(call.caller, call.namespace) {
         return std::future::pending().await;
     }
     let mut namespace = call.namespace.clone();

@@ -111,7 +111,8 @@ pub(super) async fn ask(
         Ok(response) => response,
         Err(_) => frontend.ask(workflow.clone(), run, at_once).await,
     };
-    let is_left_here = call.namespace.is_active_in(&frontend.about.cluster) && !frontend.may_forward(call.caller);
+    let is_left_here =
+        call.namespace.is_active_in(&frontend.about.cluster) && !frontend.may_forward(call.caller, call.namespace);
     match (response, sent) {
         (Ok(Response::Updated(updated)), _) => Ok(*updated),
         (Ok(other), _) => Err(unexpected(&other)),
