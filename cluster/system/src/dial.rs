@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
 use tls::{Client, Quiet, TlsStream, reason};
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::timeout};
 use tonic::transport::{Channel, Endpoint, Error, Uri};
 use tower::{Service, service_fn};
 use tracing::warn;
@@ -52,7 +52,10 @@ impl Way {
         let way = self.clone();
         service_fn(move |uri: Uri| {
             let way = way.clone();
-            async move { way.connect(&uri).await.map(TokioIo::new) }
+            // A channel polls this only while a call waits. Without a task of its own, a handshake would stand still when
+            // that call is cancelled, and the next call would get a connection that the server has given up.
+            let connected = tokio::spawn(async move { timeout(CONNECT_TIMEOUT, way.connect(&uri)).await });
+            async move { connected.await??.map(TokioIo::new) }
         })
     }
 

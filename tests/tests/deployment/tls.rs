@@ -298,7 +298,9 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
     }
     for cluster in &clusters {
         for host in 0..cluster.hosts.len() {
-            assert_eq!(cluster.metrics(host).sum("tls_handshakes_refused", &[]), 0.0);
+            let log = log(&cluster.hosts[host].1);
+            let reasons: Vec<_> = log.lines().filter(|line| line.contains("a caller is refused")).collect();
+            assert_eq!(cluster.metrics(host).sum("tls_handshakes_refused", &[]), 0.0, "{reasons:#?}");
         }
     }
 }
