@@ -155,6 +155,18 @@ impl Teller {
         match news {
             News::Namespace(namespace) => {
                 let before = self.known.insert(namespace.id, namespace.clone());
+                // A change of its clusters begins a failover history, too. After a restart that would look like a move.
+                let stays = |before: &Arc<Namespace>| {
+                    let is_same = before.failover_version == namespace.failover_version || !before.is_global;
+                    is_same && before.active == namespace.active && before.failover_history.is_empty()
+                };
+                if before.as_ref().is_some_and(stays)
+                    && !namespace.failover_history.is_empty()
+                    && self.take_duty().await
+                {
+                    let id = id_of_move(&namespace, namespace.failover_version);
+                    self.change(move |outbox| _ = outbox::notice(outbox, &id)).await;
+                }
                 let moved = before.filter(|before| before.active != namespace.active);
                 if let Some(before) = moved.filter(|_| namespace.active == self.parts.cluster)
                     && self.take_duty().await
@@ -195,7 +207,7 @@ impl Teller {
         let reason = if why.is_empty() { String::new() } else { format!(", because {why}") };
         let by = if who.is_empty() { String::new() } else { format!(" by {who}") };
         Message {
-            id: format!("moved-{}-{version}", namespace.id),
+            id: id_of_move(namespace, version),
             event: "moved",
             text: format!("Namespace {name} was moved {way}{by}{reason}."),
             from: from.map(ToString::to_string),
@@ -352,6 +364,10 @@ impl Teller {
     fn decisions(&self) -> Arc<Decisions> {
         self.parts.quorum.decisions()
     }
+}
+
+fn id_of_move(namespace: &Namespace, version: FailoverVersion) -> String {
+    format!("moved-{}-{version}", namespace.id)
 }
 
 /// When a namespace got its failover version, if that was a move. A restored cluster takes a new version without one.

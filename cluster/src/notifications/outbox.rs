@@ -31,14 +31,22 @@ pub(super) struct Message {
     pub(super) why: String,
 }
 
-/// Add a message for all receivers. Answers whether it is new.
-pub(super) fn add(outbox: &mut Outbox, message: &Message, at: Timestamp, receivers: &[String]) -> bool {
-    if outbox.noticed.contains(&message.id) {
+/// Remember an id, so that no later message has it. Answers whether it is new.
+pub(super) fn notice(outbox: &mut Outbox, id: &str) -> bool {
+    if outbox.noticed.iter().any(|known| known == id) {
         return false;
     }
-    outbox.noticed.push(message.id.clone());
+    outbox.noticed.push(id.into());
     let surplus = outbox.noticed.len().saturating_sub(NOTICED);
     outbox.noticed.drain(..surplus);
+    true
+}
+
+/// Add a message for all receivers. Answers whether it is new.
+pub(super) fn add(outbox: &mut Outbox, message: &Message, at: Timestamp, receivers: &[String]) -> bool {
+    if !notice(outbox, &message.id) {
+        return false;
+    }
     let body = serde_json::to_vec(message).expect("texts become JSON").into();
     outbox.notices.push(Notice { id: message.id.clone(), at: Some(at.into()), body, receivers: receivers.to_vec() });
     let surplus = outbox.notices.len().saturating_sub(MOST);
