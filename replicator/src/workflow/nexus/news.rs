@@ -21,6 +21,7 @@ use super::Operation;
 use crate::{
     history::event::{self, Attributes, HistoryEvent, OperationNews},
     ids::EventId,
+    time::Timestamp,
     workflow::{
         EventMeta,
         draft::Transition,
@@ -31,8 +32,14 @@ use crate::{
 };
 
 impl Transition<'_> {
-    /// The handler works on an operation.
-    pub(in crate::workflow) fn start_operation(&mut self, scheduled: EventId, token: String, links: Vec<Link>) {
+    /// The handler works on an operation, and says since when.
+    pub(in crate::workflow) fn start_operation(
+        &mut self,
+        scheduled: EventId,
+        token: String,
+        links: Vec<Link>,
+        since: Timestamp,
+    ) {
         let operation = self.run.state.operations.get(scheduled);
         let Some(operation) = operation.filter(|operation| operation.token().is_none()) else { return };
         let started = history::NexusOperationStartedEventAttributes {
@@ -41,7 +48,10 @@ impl Transition<'_> {
             operation_id: token.clone(),
             operation_token: token,
         };
-        self.hear(Attributes::NexusOperationStartedEventAttributes(started), links);
+        // The handler's clock is not trusted beyond what is possible.
+        let since = since.max(operation.scheduled_time).min(self.now);
+        let meta = EventMeta { links, ..EventMeta::default() };
+        self.receive_at(since, Attributes::NexusOperationStartedEventAttributes(started), meta);
     }
 
     /// An operation is over.

@@ -184,7 +184,7 @@ impl Transition<'_> {
         let Some(operation) = self.run.state.operations.table.get_mut(&scheduled) else { return };
         attempts::note(&mut operation.attempts, &delivery, self.now, self.entropy);
         match delivery {
-            Delivery::Started(token, links) => self.start_operation(scheduled, token, links),
+            Delivery::Started(token, links) => self.start_operation(scheduled, token, links, self.now),
             Delivery::Ended(outcome, links) => self.end_operation(scheduled, outcome, links),
             Delivery::Accepted => self.end_operation(scheduled, Outcome::default(), Vec::new()),
             Delivery::Refused(failure) => {

@@ -36,7 +36,8 @@ pub(super) fn handle(
     let mut transition = draft.transition(run).expect("the run is loaded");
     failover::on_version_change(&mut transition);
     // The handler may be quicker than the answer to the start.
-    transition.start_operation(scheduled, completion.operation_token.clone(), completion.links.clone());
+    let since = completion.start_time.map_or(transition.now, Timestamp::from);
+    transition.start_operation(scheduled, completion.operation_token.clone(), completion.links.clone(), since);
     transition.end_operation(scheduled, completion.outcome.clone().unwrap_or_default(), Vec::new());
     Ok(Response::Done)
 }
