@@ -171,12 +171,18 @@ fn check_report<'a>(
                 RetryState::InProgress => {
                     let (new, failure) = (new.ok_or("it is not tried again")?, failure.clone().unwrap_or_default());
                     same("its next attempt", (new.attempt, new.started.is_some()), (old.attempt + 1, false))?;
-                    let kept = new.last_failure.as_deref().ok_or("it has no failure")?;
-                    let is_shortened = LONG < failure.encoded_len() && failure.message.starts_with(&kept.message);
-                    require(
-                        *kept == *failure && kept.encoded_len() <= 4_096 || is_shortened && kept.encoded_len() < 4_200,
-                        "it keeps the failure",
-                    )?;
+                    if begins_anew(old) {
+                        let is_first = new.attempt_number() == 1 && new.last_failure.is_none();
+                        require(is_first, "after its reset it is as new")?;
+                    } else {
+                        let kept = new.last_failure.as_deref().ok_or("it has no failure")?;
+                        let is_shortened = LONG < failure.encoded_len() && failure.message.starts_with(&kept.message);
+                        require(
+                            *kept == *failure && kept.encoded_len() <= 4_096
+                                || is_shortened && kept.encoded_len() < 4_200,
+                            "it keeps the failure",
+                        )?;
+                    }
                     if old.control.reset.is_some_and(|reset| reset.forgets_progress) {
                         return same("its progress", progress, None);
                     }
@@ -198,6 +204,12 @@ fn retry_state(activity: &Activity, failure: Option<&Failure>, now: Timestamp) -
     let (policy, attempt) = (activity.attributes.retry_policy.as_ref(), activity.attempt - activity.control.passed);
     match activity.cancel_requested {
         Some(_) => RetryState::CancelRequested,
+        None if begins_anew(activity) && end_of(activity).is_none_or(|end| now < end) => RetryState::InProgress,
         None => next_try(policy, attempt, failure, now, end_of(activity)).err().unwrap_or(RetryState::InProgress),
     }
+}
+
+/// Whether an operator wants its next attempt to be the first.
+fn begins_anew(activity: &Activity) -> bool {
+    activity.control.reset.is_some_and(|reset| reset.is_deferred)
 }
