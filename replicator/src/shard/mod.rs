@@ -1,53 +1,41 @@
-//! The shard: the protocol's endpoint, one state machine.
+//! The shard: the protocol's endpoint, one state machine. [`crate::io`] is its whole interface to the world.
 //!
-//! [`crate::io`] is the whole seam. `shard` routes. Parts that own their state, and answer what follows from a change:
+//! Each folder is a part. Its fields are private to the folder, and the rest of the shard calls its methods. A part's state
+//! never names [`Shard`]; the steps that involve other parts are methods of `Shard` in files of their own.
 //!
-//! - the store: `storage` (with `ownership` and `outbox`), `flight` (what a write's outcome means), `loading`;
-//! - workflows: `slots` and `slot` (which are in memory, and what they wait for), `work`, `turn` (how one decides),
-//!   `deciding` (what each kind of work does), `removing` (how a run goes);
-//! - who decides: `gates` with `failover`, `handover`, `recovery` (restored backups), `confirmations` (by another cluster);
-//! - peers: `streams` (what is sent), `arrivals` (what is received), `seeding` and `resending` (full resends),
-//!   `unknown_namespaces`, `reapplications`, `exposure` (what peers lack);
-//! - what stays behind: `quarantine` (tasks that cannot be applied), `acknowledged` (what peers need not repeat), `tombstones`
-//!   (removed runs), `copies` (clusters that may still have them) and `archiving`.
+//! - `storage`: ownership, the reads and writes under way, and the outputs that wait for a write;
+//! - `workflows`: the workflow cache, and the turns in which a workflow decides;
+//! - `outbound`: calls to other workflows, Nexus requests and archival;
+//! - `sender` and `receiver`: replication to and from peers;
+//! - `quarantine` and `tombstones`: peers' tasks that cannot be applied, and removed runs;
+//! - `failover`: what a namespace waits for when its active cluster changes.
+//!
+//! The files here route between the parts: `shard` (inputs), `lifecycle`, `commits`, `tasks` and `timeouts`. The others
+//! define what the parts pass to each other.
 
-mod acknowledged;
-mod archiving;
-mod arrivals;
-mod calls;
-mod confirmations;
-mod copies;
-mod couriers;
-mod deciding;
-mod exposure;
 mod failover;
-mod flight;
-mod gates;
-mod handover;
-mod loading;
-mod outbox;
-mod ownership;
+mod outbound;
 mod quarantine;
-mod reapplications;
-mod recovery;
-mod redirections;
-mod removing;
-mod resending;
-mod seeding;
-#[expect(clippy::module_inception, reason = "the type that the module is named after")]
-mod shard;
-mod slot;
-mod slots;
+mod receiver;
+mod sender;
 mod storage;
-mod streams;
 mod tombstones;
-mod turn;
-mod unknown_namespaces;
+mod workflows;
+
+mod in_flight;
+mod status;
+mod timers;
 mod work;
 
-pub use confirmations::Confirmation;
-pub use exposure::{Exposure, Standing};
-pub use shard::{Cache, Shard};
+mod commits;
+mod lifecycle;
+#[expect(clippy::module_inception, reason = "the type that the module is named after")]
+mod shard;
+mod tasks;
+mod timeouts;
+
+pub use shard::Shard;
+pub use status::{Cache, Confirmation, Exposure, Standing};
 
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,11 @@
 //! What waits at a slot until its workflow is ready to decide.
 
-use alloc::{boxed::Box, vec::Vec};
+use alloc::{boxed::Box, string::String, vec::Vec};
 
 use proto::temporal::server::api::replication::v1::ReplicationTask;
 
 use crate::{
-    ids::{RunId, RunKey, TaskId},
+    ids::{NamespaceId, RunId, RunKey, TaskId, WorkflowKey},
     io::{Answer, Call, CallId, Delivery, OutboundId, Request, RequestId, StreamKey},
     stream::{Incoming, incoming::IncomingKind},
     task::{HistoryTask, TaskKey},
@@ -32,37 +32,6 @@ pub(super) enum Work {
     Look,
     /// A peer's shard needs all of the run for a full resend.
     Seed(RunKey, StreamKey),
-}
-
-/// Something that a peer sent.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Arrival {
-    /// The stream on which it came.
-    pub(super) stream: StreamKey,
-    /// What it contains.
-    pub(super) incoming: Incoming,
-    /// How it came.
-    pub(super) how: How,
-}
-
-/// How something came from a peer.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum How {
-    /// As a task of the stream, which is acknowledged when it is durable.
-    Streamed(Box<ReplicationTask>),
-    /// It was in quarantine under this key, and is tried again.
-    Quarantined(TaskKey),
-    /// It came with a task that waits for it, and that is acknowledged later.
-    Ahead,
-    /// It was fetched because a later task needs it, which is of this run.
-    Fetched(RunId),
-}
-
-impl Arrival {
-    /// The task of the stream that is acknowledged when this is durable.
-    pub(super) fn acknowledges(&self) -> Option<(StreamKey, TaskId)> {
-        matches!(self.how, How::Streamed(_)).then_some((self.stream, self.incoming.task))
-    }
 }
 
 impl Work {
@@ -106,4 +75,56 @@ impl Work {
             Self::Moved(run) | Self::Call(run) | Self::Seed(run, _) => [run.run].into(),
         }
     }
+}
+
+/// Something that a peer sent.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Arrival {
+    /// The stream on which it came.
+    pub(super) stream: StreamKey,
+    /// What it contains.
+    pub(super) incoming: Incoming,
+    /// How it came.
+    pub(super) how: How,
+}
+
+impl Arrival {
+    /// The task of the stream that is acknowledged when this is durable.
+    pub(super) fn acknowledges(&self) -> Option<(StreamKey, TaskId)> {
+        matches!(self.how, How::Streamed(_)).then_some((self.stream, self.incoming.task))
+    }
+}
+
+/// How something came from a peer.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum How {
+    /// As a task of the stream, which is acknowledged when it is durable.
+    Streamed(Box<ReplicationTask>),
+    /// It was in quarantine under this key, and is tried again.
+    Quarantined(TaskKey),
+    /// It came with a task that waits for it, and that is acknowledged later.
+    Ahead,
+    /// It was fetched because a later task needs it, which is of this run.
+    Fetched(RunId),
+}
+
+/// A peer's task that cannot be applied.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Refused {
+    /// The stream on which it came.
+    pub(super) stream: StreamKey,
+    /// Its id there.
+    pub(super) source: TaskId,
+    /// Its run.
+    pub(super) run: RunKey,
+    /// The task.
+    pub(super) task: Box<ReplicationTask>,
+    /// Why it cannot be applied; empty when it waits behind another.
+    pub(super) reason: String,
+}
+
+/// The run of tasks that name none.
+pub(super) fn unknown_run() -> RunKey {
+    let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([0; 16]), workflow: "".into() };
+    RunKey { workflow, run: RunId::from_bytes([0; 16]) }
 }

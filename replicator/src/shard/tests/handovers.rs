@@ -312,7 +312,7 @@ fn a_peer_that_is_held_back_is_not_near() {
 #[test]
 fn a_new_side_that_is_told_anew_has_not_everything_before_it_was() {
     let (mut world, _) = world();
-    world.clusters[A].shard.replication.limit(BacklogLimit { rows: 32, ..BacklogLimit::default() });
+    world.clusters[A].shard.sender.limit_backlog(BacklogLimit { rows: 32, ..BacklogLimit::default() });
     world.link(false);
     for _ in 0..100 {
         world.terminate(A);

@@ -15,7 +15,7 @@ use super::world::{A, B, World, command, done, go_on};
 use crate::{
     ids::RunId,
     io::{Call, Delivery, Failure, Outbound, Reply},
-    shard::couriers::MOST,
+    shard::outbound::MOST,
     workflow::limits::{Limits, RunLimits},
 };
 

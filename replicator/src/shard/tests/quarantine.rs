@@ -108,7 +108,7 @@ fn a_run_that_overtakes_what_is_kept_of_the_one_before_does_not_end_it() {
     world.peers_answer = true;
     world.poll(B);
     let namespace = world.namespace.id;
-    assert!(world.clusters[A].shard.seeds.forget(namespace), "it is not being told everything");
+    assert!(world.clusters[A].shard.receiver.forget_resync(namespace), "it is not being told everything");
     world.deliver_all();
     world.tick(10_000);
     world.deliver_all();

@@ -3,7 +3,7 @@
 use std::{format, vec, vec::Vec};
 
 use super::world::{A, B, C, World, done, go_on};
-use crate::{ids::RunId, io::Report, shard::reapplications::PATIENCE};
+use crate::{ids::RunId, io::Report, shard::failover::PATIENCE};
 
 fn parted(clusters: usize) -> (World, RunId) {
     let mut world = World::new(clusters);
@@ -29,7 +29,7 @@ fn inputs_keep_their_order() {
 #[test]
 fn inputs_wait_for_who_tells_everything_and_not_for_ever() {
     let (mut world, run) = parted(2);
-    world.clusters[B].shard.reapplications.limit(PATIENCE);
+    world.clusters[B].shard.failover.limit_reapplications(PATIENCE);
     world.signal(A, "one");
     world.signal(B, "two");
     world.deliver_all();

@@ -5,7 +5,7 @@ use std::vec::Vec;
 use super::world::{A, B, C, World, activity, go_on, name, stream, topology};
 use crate::{
     io::{Report, StreamEvent, StreamRole},
-    shard::reapplications::PATIENCE,
+    shard::failover::PATIENCE,
     stream::BacklogLimit,
     task::Category,
 };
@@ -15,7 +15,7 @@ pub(super) fn wired(count: usize) -> World {
     let mut world = World::new(count);
     world.is_wired = true;
     for cluster in 0..count {
-        world.clusters[cluster].shard.reapplications.limit(PATIENCE);
+        world.clusters[cluster].shard.failover.limit_reapplications(PATIENCE);
         reconnect(&mut world, cluster);
     }
     exchange(&mut world);
@@ -80,7 +80,7 @@ pub(super) fn between(world: &mut World, one: usize, other: usize) {
 /// How many tasks clusters keep for a disconnected peer.
 pub(super) fn keep(world: &mut World, rows: u64) {
     for cluster in &mut world.clusters {
-        cluster.shard.replication.limit(BacklogLimit { rows, ..BacklogLimit::default() });
+        cluster.shard.sender.limit_backlog(BacklogLimit { rows, ..BacklogLimit::default() });
     }
 }
 

@@ -156,7 +156,7 @@ impl World {
         let namespace = self.namespace.clone();
         // Only clusters with open streams send each other everything.
         if !self.is_wired {
-            self.clusters[index].shard.reapplications.limit(Duration::ZERO);
+            self.clusters[index].shard.failover.limit_reapplications(Duration::ZERO);
         }
         self.clusters[index].shard.handle_namespace(self.now, namespace);
         self.open_streams(index);
@@ -165,7 +165,11 @@ impl World {
     pub(super) fn open_streams(&mut self, index: usize) {
         for peer in (0..self.count()).filter(|peer| *peer != index) {
             // Acknowledgements say it, and not all of them are delivered.
-            self.clusters[index].shard.announced.note(stream(peer, StreamRole::Source).cluster, Feature::ALL.into());
+            self.clusters[index]
+                .shard
+                .sender
+                .announced_mut()
+                .note(stream(peer, StreamRole::Source).cluster, Feature::ALL.into());
             for role in [StreamRole::Source, StreamRole::Target] {
                 self.clusters[index].shard.handle_stream(self.now, stream(peer, role), StreamEvent::Opened);
             }
@@ -623,7 +627,11 @@ impl World {
     pub(super) fn try_poll(&mut self, cluster: usize) -> Option<StartedWorkflowTask> {
         let stored = self.current(cluster)?;
         // A speculative task is only in memory.
-        let run = self.clusters[cluster].shard.slots.get(&workflow()).and_then(|slot| slot.runs.get(&stored.run.run));
+        let run = self.clusters[cluster]
+            .shard
+            .workflows
+            .get(&workflow())
+            .and_then(|slot| slot.runs().find(|run| run.state.run == stored.run));
         let run = run.filter(|run| !run.unwritten.is_empty()).map_or(stored, |run| run.state.clone());
         let scheduled = run.workflow_task.pending.as_ref()?.scheduled;
         let poll = api::PollWorkflowTaskQueueRequest {

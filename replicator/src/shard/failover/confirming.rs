@@ -1,0 +1,189 @@
+//! Answers that wait until another cluster has what they promise.
+//!
+//! A namespace may have a *partner*: a cluster that must have every write before a caller is told of it. Then an answer
+//! waits until the partner has acknowledged everything that was written before. Events that are buffered behind a started
+//! workflow task are not sent to peers yet, so an answer waits until they are written, too.
+
+use alloc::{collections::BTreeSet, format, vec::Vec};
+use core::time::Duration;
+
+use super::confirmations::{Partner, Waiting};
+use crate::{
+    defects::{Defect, planted},
+    ids::{NamespaceId, TaskId, WorkflowKey},
+    io::{Failure, Output, RequestId},
+    namespace::Namespace,
+    shard::{Shard, status::Confirmation, workflows::Slot},
+    time::Timestamp,
+    version::ClusterName,
+};
+
+impl Shard {
+    /// Who confirms the writes of a namespace from now on.
+    pub(in crate::shard) fn note_partner(&mut self, namespace: &Namespace) {
+        let id = namespace.id;
+        let is_active = namespace.is_active_in(self.topology.current());
+        if is_active {
+            self.failover.confirmations.deposed.remove(&id);
+        }
+        match namespace.partner.as_ref().filter(|_| is_active) {
+            Some(name) if self.failover.confirmations.partners.get(&id).is_some_and(|known| known.name == *name) => {}
+            Some(name) => {
+                let partner = Partner { name: name.clone(), before: None };
+                self.failover.confirmations.partners.insert(id, partner);
+            }
+            None if self.failover.confirmations.partners.remove(&id).is_none() => {}
+            None => {
+                if !is_active {
+                    self.failover.confirmations.deposed.insert(id);
+                }
+                for waiting in self.failover.confirmations.take(id) {
+                    match is_active {
+                        true => self.storage.say(Output::Reply(waiting.request, waiting.reply)),
+                        // The other side may not have it.
+                        false => self.refuse_unconfirmed(waiting.request, TAKEN_OVER),
+                    }
+                }
+            }
+        }
+    }
+
+    /// An output is about to leave. Answers it unless it has to wait.
+    pub(in crate::shard) fn hold_unconfirmed(&mut self, output: Output) -> Option<Output> {
+        let Output::Reply(request, reply) = output else { return Some(output) };
+        let Some(workflow) = self.failover.confirmations.asked.remove(&request) else {
+            return Some(Output::Reply(request, reply));
+        };
+        let namespace = workflow.namespace;
+        if reply.is_ok() && self.failover.confirmations.deposed.contains(&namespace) {
+            self.refuse_unconfirmed(request, TAKEN_OVER);
+            return None;
+        }
+        let has_partner = self.failover.confirmations.partners.contains_key(&namespace);
+        if reply.is_err() || !has_partner || planted(Defect::PartnerIsNotWaitedFor) {
+            return Some(Output::Reply(request, reply));
+        }
+        let until = self.failover.confirmations.now + PATIENCE;
+        self.failover.confirmations.due.insert((until, request));
+        let waiting = Waiting { request, until, reply };
+        // What was buffered may just be written. Whether that succeeds is not known yet.
+        let is_writing = self.workflows.get(&workflow).is_some_and(Slot::is_writing);
+        match is_writing || self.has_buffered(&workflow) {
+            true => self.failover.confirmations.buffered.entry(workflow).or_default().push(waiting),
+            false => self.wait_for_partner(namespace, waiting),
+        }
+        self.look_at_confirmations();
+        None
+    }
+
+    /// A workflow was written: nothing may be left in its buffer.
+    pub(in crate::shard) fn look_at_buffer(&mut self, workflow: &WorkflowKey) {
+        let partner = self.failover.confirmations.partners.get(&workflow.namespace);
+        let is_older =
+            partner.and_then(|partner| partner.before.as_ref()).is_some_and(|(_, old)| old.contains(workflow));
+        if !is_older && !self.failover.confirmations.waits_at(workflow) || self.has_buffered(workflow) {
+            return;
+        }
+        let end = self.storage.drawn_end();
+        if let Some(partner) = self.failover.confirmations.partners.get_mut(&workflow.namespace)
+            && let Some((mark, old)) = &mut partner.before
+            && old.remove(workflow)
+        {
+            *mark = end;
+        }
+        for waiting in self.failover.confirmations.buffered.remove(workflow).into_iter().flatten() {
+            self.wait_for_partner(workflow.namespace, waiting);
+        }
+    }
+
+    /// A turn has written nothing. Answers may have waited for a write before it that failed.
+    pub(in crate::shard) fn look_at_buffer_again(&mut self, now: Timestamp, workflow: &WorkflowKey) {
+        if self.failover.confirmations.waits_at(workflow) {
+            self.look_at_buffer(workflow);
+            self.look_at_confirmations();
+            self.pump_soon(now);
+        }
+    }
+
+    fn wait_for_partner(&mut self, namespace: NamespaceId, waiting: Waiting) {
+        let mark = self.storage.drawn_end();
+        self.failover.confirmations.sent.entry(namespace).or_default().push_back((mark, waiting));
+    }
+
+    /// Whether a run of a workflow has events that are not sent to peers yet.
+    fn has_buffered(&self, workflow: &WorkflowKey) -> bool {
+        match self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some()) {
+            Some(slot) => slot.runs().any(|run| !run.state.local.buffered.is_empty()),
+            None => self.queues.with_a_worker(workflow.namespace).any(|run| run.workflow == *workflow),
+        }
+    }
+
+    /// Let out the answers of which the partner has everything.
+    pub(super) fn look_at_confirmations(&mut self) {
+        if self.failover.confirmations.sent.is_empty() {
+            return;
+        }
+        let mut confirmed = Vec::new();
+        for (namespace, queue) in &self.failover.confirmations.sent {
+            let Some(partner) = self.failover.confirmations.partners.get(namespace) else { continue };
+            let is_there = |(mark, _): &&(TaskId, Waiting)| self.has_applied(&partner.name, *namespace, *mark);
+            let count = queue.iter().take_while(is_there).count();
+            if count > 0 {
+                confirmed.push((*namespace, count));
+            }
+        }
+        for (namespace, count) in confirmed {
+            let queue = self.failover.confirmations.sent.entry(namespace).or_default();
+            for (_, waiting) in queue.drain(..count).collect::<Vec<_>>() {
+                self.failover.confirmations.due.remove(&(waiting.until, waiting.request));
+                self.storage.say(Output::Reply(waiting.request, waiting.reply));
+            }
+        }
+        self.failover.confirmations.sent.retain(|_, queue| !queue.is_empty());
+    }
+
+    /// How the writes of a namespace are confirmed. `None`: it is not known yet.
+    pub fn confirmation(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<Confirmation> {
+        if !self.queues_read {
+            return None;
+        }
+        let end = self.storage.drawn_end();
+        if let Some(partner) = self.failover.confirmations.partners.get(&namespace)
+            && partner.before.is_none()
+        {
+            let keys: BTreeSet<_> = self.queues.with_a_worker(namespace).map(|run| run.workflow.clone()).collect();
+            let buffered = keys.into_iter().filter(|key| self.has_buffered(key)).collect();
+            if let Some(partner) = self.failover.confirmations.partners.get_mut(&namespace) {
+                partner.before = Some((end, buffered));
+            }
+        }
+        let looked = self.failover.confirmations.looked.insert(namespace, end);
+        let has = |name: &ClusterName, mark: TaskId| self.has_applied(name, namespace, mark);
+        let peers = self.namespaces.get(&namespace).into_iter().flat_map(|record| &record.clusters);
+        let near = peers.filter(|name| looked.is_some_and(|mark| has(name, mark))).cloned().collect();
+        let partner = self.failover.confirmations.partners.get(&namespace);
+        let before = partner.and_then(|partner| Some((&partner.name, partner.before.as_ref()?)));
+        let first = self.failover.confirmations.sent.get(&namespace).and_then(|queue| queue.front());
+        Some(Confirmation {
+            partner: partner.map(|partner| partner.name.clone()),
+            is_complete: before.is_some_and(|(name, (mark, old))| old.is_empty() && has(name, *mark)),
+            waits: first.map_or(Duration::ZERO, |(_, waiting)| PATIENCE.saturating_sub(waiting.until.since(now))),
+            near,
+        })
+    }
+
+    /// Tell callers to try again whose answers were not confirmed in time. If they do, what they wanted counts once.
+    pub(in crate::shard) fn end_overdue_confirmations(&mut self, now: Timestamp) {
+        for request in self.failover.confirmations.take_due(now) {
+            self.refuse_unconfirmed(request, "the other cluster that has to confirm it does not answer");
+        }
+    }
+
+    fn refuse_unconfirmed(&mut self, request: RequestId, why: &str) {
+        self.storage.refuse(request, Failure::Unavailable(format!("it is written here, but {why}; try again")));
+    }
+}
+
+const TAKEN_OVER: &str = "another cluster took over meanwhile";
+/// How long an answer waits for a partner. Callers usually wait at least as long.
+const PATIENCE: Duration = Duration::from_secs(5);

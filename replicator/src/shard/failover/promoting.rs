@@ -1,0 +1,192 @@
+//! A namespace moves between clusters.
+//!
+//! A forced failover does not depend on the old active cluster. But when that cluster can be reached, a short wait
+//! avoids a conflict. It learns of the failover, writes the events that were buffered behind started workflow tasks,
+//! and then says on every stream that the namespace is settled: it writes no more for it. Until then, and until a full
+//! resend of the namespace from there is complete, the new active cluster holds its decisions. It does so only for a short
+//! time, and not at all when no stream is open.
+
+use alloc::{collections::BTreeSet, vec::Vec};
+use core::time::Duration;
+
+use super::gates::Gate;
+use crate::{
+    defects::{Defect, planted},
+    ids::NamespaceId,
+    io::{Failure, Output, Report, StreamKey, StreamRole},
+    namespace::Namespace,
+    shard::Shard,
+    stream::Target,
+    time::Timestamp,
+    version::{ClusterName, FailoverVersion},
+};
+
+impl Shard {
+    /// The active cluster or the version of a namespace may have changed.
+    pub(in crate::shard) fn note_active(&mut self, now: Timestamp, before: Option<&Namespace>, namespace: &Namespace) {
+        let id = namespace.id;
+        let me = self.topology.current().clone();
+        let was_active = before.is_some_and(|before| before.is_active_in(&me));
+        match (before, was_active, namespace.is_active_in(&me)) {
+            (None, _, is_active) => {
+                self.recover_if_unknown(now, id);
+                if !is_active && self.is_ready() {
+                    self.leave(now, namespace);
+                }
+                self.offer_all(now, id);
+                self.go_on_with_known(now, id);
+            }
+            (Some(before), false, true) => self.promote(now, namespace, &before.active),
+            (Some(_), true, false) => self.demote(now, namespace),
+            // Runs whose last event had a higher version than the namespace could not be written to. Now they may be.
+            (Some(before), true, true) if before.failover_version < namespace.failover_version => {
+                self.offer_all(now, id);
+            }
+            // The new active cluster waits to hear that this one writes no more.
+            (Some(before), false, false) if before.failover_version < namespace.failover_version && self.is_ready() => {
+                self.leave(now, namespace);
+            }
+            (Some(_), false, false) | (Some(_), true, true) => {}
+        }
+    }
+
+    /// Open the gates whose time is over.
+    pub(in crate::shard) fn open_overdue_gates(&mut self, now: Timestamp) {
+        for id in self.failover.gates.overdue(now) {
+            self.open_gate(now, id);
+        }
+    }
+
+    /// A peer has said on one stream that it writes no more for a namespace.
+    pub(in crate::shard) fn on_settled(
+        &mut self,
+        now: Timestamp,
+        stream: StreamKey,
+        id: NamespaceId,
+        version: FailoverVersion,
+    ) {
+        // It knows of a newer failover. The cluster that caused it may not be there to send it.
+        if self.namespaces.get(&id).is_some_and(|known| version > known.failover_version) {
+            self.storage.say(Output::RefreshNamespace { namespace: id, from: stream.cluster });
+        }
+        if !self.lacks_resend(stream, id) && self.failover.gates.on_settled(stream, id, version) {
+            self.open_gate(now, id);
+        }
+    }
+
+    /// A full resend of a namespace is complete on one stream.
+    pub(in crate::shard) fn on_resent(&mut self, now: Timestamp, stream: StreamKey, id: NamespaceId) {
+        let Some(version) = self.namespaces.get(&id).map(|namespace| namespace.failover_version) else { return };
+        if self.receiver.target(stream).is_some_and(|target| target.has_settled(id, version)) {
+            self.on_settled(now, stream, id, version);
+        }
+    }
+
+    fn lacks_resend(&self, stream: StreamKey, id: NamespaceId) -> bool {
+        self.receiver.seeds().wanted_of(id).any(|wanted| wanted == stream)
+    }
+
+    /// A stream is gone: nothing more will come on it.
+    pub(in crate::shard) fn on_stream_gone(&mut self, now: Timestamp, stream: StreamKey) {
+        for id in self.failover.gates.on_stream_gone(stream) {
+            self.open_gate(now, id);
+        }
+    }
+
+    /// Tell peers which namespaces are settled: they are active elsewhere, and no write for them is under way here.
+    pub(in crate::shard) fn settle(&mut self) {
+        // Before its queues are read, a shard does not know which runs have buffered events.
+        if !self.is_ready() {
+            return;
+        }
+        let settled: Vec<_> =
+            self.failover.gates.settling().filter(|(id, _)| self.workflows.is_quiet_in(*id)).collect();
+        // Not `readable_end`: what was written for these may wait behind a lower id of another namespace.
+        let end = self.storage.drawn_end();
+        for (id, version) in settled {
+            self.failover.gates.settle(id);
+            self.sender.announce_settled(end, id, version);
+        }
+    }
+
+    /// The other clusters of a namespace, except the active one, that have not yet said that they write no more, or
+    /// whose last events are not here yet. Each sends only what it wrote itself.
+    #[must_use]
+    pub fn unheard(&self, id: NamespaceId) -> BTreeSet<ClusterName> {
+        let Some(namespace) = self.namespaces.get(&id) else { return BTreeSet::new() };
+        let is_heard = |peer: &ClusterName| {
+            let Some(cluster) = self.topology.id_of(peer) else { return false };
+            let mut shards = self.topology.joined(self.id, cluster).peekable();
+            // How many shards a peer has is known as soon as it is connected.
+            shards.peek().is_some()
+                && shards.all(|shard| {
+                    let target = self.receiver.target(StreamKey { cluster, shard, role: StreamRole::Target });
+                    target.is_some_and(|target| target.has_settled(id, namespace.failover_version))
+                })
+        };
+        let others = namespace.members().filter(|name| *name != self.topology.current() && **name != namespace.active);
+        others.filter(|peer| !is_heard(peer)).cloned().collect()
+    }
+
+    fn promote(&mut self, now: Timestamp, namespace: &Namespace, from: &ClusterName) {
+        let peer = self.topology.id_of(from);
+        let streams = self.receiver.targets().filter(|target| target.is_open && Some(target.key.cluster) == peer);
+        let has_settled = |target: &&Target| target.has_settled(namespace.id, namespace.failover_version);
+        let waiting = streams.filter(|target| !has_settled(target) || self.lacks_resend(target.key, namespace.id));
+        let waiting: BTreeSet<StreamKey> = waiting.map(|target| target.key).collect();
+        let gate = Gate { version: namespace.failover_version, waiting, until: now + SETTLE_TIME };
+        let is_free = gate.waiting.is_empty() || planted(Defect::NobodyIsWaitedFor);
+        self.failover.gates.close(namespace.id, gate);
+        if is_free {
+            self.open_gate(now, namespace.id);
+        }
+    }
+
+    fn open_gate(&mut self, now: Timestamp, id: NamespaceId) {
+        let Some(gate) = self.failover.gates.open(id) else { return };
+        self.report(Report::Promoted { namespace: id, version: gate.version, unheard: gate.waiting.len() });
+        if !planted(Defect::PromotionOffersNothing) {
+            self.offer_all(now, id);
+        }
+        self.advance_all(now, id);
+    }
+
+    fn demote(&mut self, now: Timestamp, namespace: &Namespace) {
+        let was_held = self.failover.gates.open(namespace.id).is_some();
+        // A shard that is not ready does this as soon as it is.
+        if self.is_ready() {
+            self.leave(now, namespace);
+        }
+        if was_held {
+            self.advance_all(now, namespace.id);
+        }
+    }
+
+    /// A namespace is active elsewhere: write the events that are buffered behind its started workflow tasks, and then
+    /// tell peers that it is settled. The failover may have come while nobody had the shard, or while a run was not in
+    /// memory. Such a run is found by the timeout of its workflow task.
+    pub(in crate::shard) fn leave(&mut self, now: Timestamp, namespace: &Namespace) {
+        self.failover.gates.begin_to_settle(namespace.id, namespace.failover_version);
+        self.send_callers_on(namespace);
+        self.sender.withdraw_settled(namespace.id);
+        self.write_buffered(now, namespace.id);
+        self.settle();
+    }
+
+    /// Updates and queries are answered where the namespace is active. So those who wait for one here are told to ask there.
+    fn send_callers_on(&mut self, namespace: &Namespace) {
+        let here = self.topology.current().as_str();
+        for request in self.workflows.take_callers_in(namespace.id) {
+            let failure = Failure::NotActive {
+                namespace: namespace.name.clone(),
+                current: here.into(),
+                active: namespace.active.as_str().into(),
+            };
+            self.storage.refuse(request, failure);
+        }
+    }
+}
+
+/// How long a promoted namespace waits for the old active cluster, at most. A round trip between distant regions and a
+/// group commit fit into it, and people do not notice it.
+const SETTLE_TIME: Duration = Duration::from_millis(250);

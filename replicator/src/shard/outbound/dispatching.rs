@@ -1,0 +1,73 @@
+//! Routes the answers to outbound work, and its retries, to the runs that asked.
+
+use alloc::boxed::Box;
+
+use crate::{
+    ids::NamespaceId,
+    io::{Answer, CallId, Delivery, OutboundId},
+    shard::{Shard, work::Work},
+    task::TaskKey,
+    time::Timestamp,
+};
+
+impl Shard {
+    /// Another workflow has answered a call. `None`: nobody knows what became of it, or it has to come later.
+    pub fn handle_called(&mut self, now: Timestamp, id: CallId, answer: Option<Answer>) {
+        match answer {
+            Some(answer) => self.park(now, id.run.workflow.clone(), Work::Called(id, answer)),
+            None => self.outbound.calls.rest(now, id),
+        }
+        if let Some(run) = self.outbound.calls.next_crowded() {
+            self.park(now, run.workflow.clone(), Work::Call(run));
+        }
+    }
+
+    /// A request to a Nexus handler or to the receiver of a callback is over.
+    pub fn handle_delivery(&mut self, now: Timestamp, id: OutboundId, delivery: Delivery) {
+        if let Some(run) = self.outbound.nexus.on_answered(&id) {
+            self.park(now, run.workflow.clone(), Work::Call(run));
+        }
+        self.park(now, id.run.workflow.clone(), Work::Delivered(id, Box::new(delivery)));
+    }
+
+    /// The answer to [`crate::io::Output::Archive`]. A run that was not archived is asked for again.
+    pub fn handle_archived(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey, is_archived: bool) {
+        if !self.outbound.archiving.end(now, namespace, key, is_archived) {
+            return;
+        }
+        if let Some(task) = self.queues.timer(key).filter(|_| is_archived).cloned() {
+            self.park(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
+        }
+        self.archive_more(namespace);
+    }
+
+    /// How many runs of each namespace are due for the archives and not there yet, and since when the oldest is.
+    pub fn unarchived(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
+        self.outbound.archiving.backlog()
+    }
+
+    /// A timer for archival is due.
+    pub(in crate::shard) fn archive(&mut self, namespace: NamespaceId, key: TaskKey) {
+        self.outbound.archiving.add(namespace, key);
+        self.archive_more(namespace);
+    }
+
+    /// Go on with the work whose backoff is over.
+    pub(in crate::shard) fn retry_outbound(&mut self, now: Timestamp) {
+        for run in self.outbound.calls.take_rested(now) {
+            self.park(now, run.workflow.clone(), Work::Call(run));
+        }
+        for run in self.outbound.nexus.take_due(now) {
+            self.park(now, run.workflow.clone(), Work::Call(run));
+        }
+        for namespace in self.outbound.archiving.take_due(now) {
+            self.archive_more(namespace);
+        }
+    }
+
+    fn archive_more(&mut self, namespace: NamespaceId) {
+        for attempt in self.outbound.archiving.begin(namespace, &self.queues) {
+            self.storage.say(attempt);
+        }
+    }
+}

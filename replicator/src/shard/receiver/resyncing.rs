@@ -1,0 +1,142 @@
+//! Full resends from peers: how this cluster gets what the streams no longer have, when it joins late or was
+//! disconnected for too long. `sender/resyncing.rs` is the other side.
+
+use alloc::{collections::BTreeSet, vec::Vec};
+
+use crate::{
+    ids::{NamespaceId, TaskId},
+    io::{Report, StreamKey, StreamRole},
+    namespace::Namespace,
+    shard::{Shard, timers::Timer},
+    stream::{seeds::Progress, target::Target},
+    time::Timestamp,
+};
+
+impl Shard {
+    /// Ask for a full resend of each namespace that this shard never had completely. Its record shows which.
+    pub(in crate::shard) fn want_seeds(&mut self, now: Timestamp) {
+        if !self.is_record_read {
+            return;
+        }
+        self.forget_who_left(now);
+        self.ask_to_recover(now);
+        let me = self.topology.current().clone();
+        for namespace in self.namespaces.values() {
+            if namespace.is_replicated() && namespace.is_on(&me) {
+                if self.receiver.seeds.is_known(namespace.id) || self.failover.is_recovering(namespace.id) {
+                    continue;
+                }
+                for stream in self.senders(namespace) {
+                    self.receiver.seeds.want(stream, namespace.id);
+                }
+            } else if self.receiver.seeds.forget(namespace.id) {
+                self.timers.set(Timer::Record, now);
+            }
+        }
+        if self.receiver.targets.values().any(|target| target.is_open && self.receiver.seeds.owes_question(target.key))
+        {
+            self.timers.set_if_unset(Timer::Ack, now);
+        }
+    }
+
+    /// The streams on which a full resend of a namespace is to come: those from every other cluster that has it. The
+    /// active cluster alone is not enough: it may lack something that another one wrote before, and that is sent to
+    /// nobody again. None while no such stream is open.
+    fn senders(&self, namespace: &Namespace) -> BTreeSet<StreamKey> {
+        let ids = namespace.members().filter_map(|name| self.topology.id_of(name));
+        let senders: BTreeSet<_> = ids.filter(|id| *id != self.topology.current_id()).collect();
+        let open =
+            self.receiver.targets.values().filter(|target| target.is_open && senders.contains(&target.key.cluster));
+        let mut streams: BTreeSet<StreamKey> = open.map(|target| target.key).collect();
+        if streams.is_empty() {
+            return streams;
+        }
+        // Clusters that are not connected yet have to send theirs, too.
+        for sender in &senders {
+            let key = |shard| StreamKey { cluster: *sender, shard, role: StreamRole::Target };
+            streams.extend(self.topology.joined(self.id, *sender).map(key));
+        }
+        streams
+    }
+
+    /// A peer has deleted tasks that it had not sent here: ask it for a full resend. Its watermark counts once that
+    /// request is stored.
+    pub(super) fn on_gap(&mut self, now: Timestamp, key: StreamKey, high: TaskId) {
+        let Some(peer) = self.topology.name_of(key.cluster) else { return };
+        let me = self.topology.current();
+        let shared = self
+            .namespaces
+            .values()
+            .filter(|namespace| namespace.is_replicated() && namespace.is_on(me) && namespace.is_on(peer));
+        for namespace in shared.map(|namespace| namespace.id).collect::<Vec<_>>() {
+            self.receiver.seeds.want_too(key, namespace);
+        }
+        self.receiver.gaps.push((key, high));
+        self.timers.set(Timer::Record, now);
+        self.report(Report::Gap { from: key.cluster, is_new: !self.receiver.acknowledged.has_any(key) });
+        self.want_seeds(now);
+    }
+
+    /// A peer says that this cluster had left a namespace, and has it again. If this is news, ask the peer for a full
+    /// resend: what was written meanwhile was not sent here.
+    pub(in crate::shard) fn on_rejoined(&mut self, now: Timestamp, key: StreamKey, id: NamespaceId) {
+        let me = self.topology.current();
+        // It knows that it left, and asks when it learns that it is back.
+        let knows = self.namespaces.get(&id).is_some_and(|namespace| !namespace.is_on(me));
+        if knows || self.receiver.seeds.wanted_of(id).any(|stream| stream == key) {
+            return;
+        }
+        self.receiver.seeds.want_too(key, id);
+        self.timers.set(Timer::Record, now);
+        self.timers.set_if_unset(Timer::Ack, now);
+    }
+
+    /// Pages of a full resend are durable here.
+    pub(super) fn on_pages_received(&mut self, now: Timestamp, key: StreamKey, pages: Vec<Progress>) {
+        for progress in pages {
+            let namespace = progress.namespace;
+            let is_complete = progress.is_complete;
+            if self.receiver.seeds.on_told(key, progress) {
+                self.timers.set(Timer::Record, now);
+                if is_complete {
+                    self.on_resent(now, key, namespace);
+                    // An acknowledgement tells the peer that nothing more is wanted. A page without tasks causes none.
+                    self.receiver.targets.entry(key).and_modify(Target::repeat_ack);
+                    self.timers.set_if_unset(Timer::Ack, now);
+                }
+            }
+            if !self.receiver.seeds.is_wanted(namespace) && self.failover.on_resent(namespace) {
+                self.timers.set(Timer::Reapply, now);
+            }
+        }
+        self.end_recoveries(now);
+    }
+
+    /// Whether this shard has had all of a namespace.
+    #[must_use]
+    pub fn is_seeded(&self, namespace: NamespaceId) -> bool {
+        self.receiver.seeds.is_seeded(namespace) && !self.failover.is_recovering(namespace)
+    }
+
+    /// Whether a connected cluster is sending this shard a full resend of a namespace.
+    pub(in crate::shard) fn is_being_seeded(&self, namespace: NamespaceId) -> bool {
+        let is_there = |stream| self.receiver.targets.get(&stream).is_some_and(|target| target.is_open);
+        self.receiver.seeds.wanted_of(namespace).any(is_there)
+    }
+
+    /// The full resends that this shard waits for: namespace and stream.
+    pub fn seeding(&self) -> impl Iterator<Item = (NamespaceId, StreamKey)> + '_ {
+        self.receiver.seeds.wanted()
+    }
+
+    /// Stop waiting for clusters that have left a namespace or are not known any more.
+    fn forget_who_left(&mut self, now: Timestamp) {
+        let is_there = |namespace: NamespaceId, cluster| {
+            let known = self.namespaces.get(&namespace);
+            self.topology.name_of(cluster).is_some_and(|name| known.is_none_or(|known| known.is_on(name)))
+        };
+        if self.receiver.seeds.retain(is_there) {
+            self.timers.set(Timer::Record, now);
+        }
+    }
+}

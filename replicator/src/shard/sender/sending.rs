@@ -1,0 +1,316 @@
+//! What is sent on a stream, and what an acknowledgement changes.
+
+use alloc::{
+    boxed::Box,
+    string::{String, ToString},
+    vec::Vec,
+};
+
+use proto::{
+    meridian::replication::v1::{Settled, StreamExtension},
+    temporal::server::api::replication::v1 as wire,
+};
+
+use crate::{
+    defects::{Defect, planted},
+    ids::{NamespaceId, TaskId},
+    io::{BacklogTask, Frame, Load, LoadId, Loaded, Output, Report, StreamEvent, StreamKey},
+    shard::{
+        Shard,
+        storage::Wanted,
+        timers::{RECORD_AFTER, RETRY, Timer},
+    },
+    stream::{Source, lanes, outgoing, source::WINDOW},
+    time::Timestamp,
+    version::{FailoverVersion, Feature},
+};
+
+impl Shard {
+    /// Something happened to a stream on which we send.
+    pub(in crate::shard) fn on_source_event(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
+        match event {
+            StreamEvent::Opened => self.open_source(now, key),
+            StreamEvent::Closed => {
+                if let Some(source) = self.sender.sources.get_mut(&key) {
+                    source.close(self.storage.drawn_end());
+                    self.timers.set_if_unset(Timer::Record, now + RECORD_AFTER);
+                }
+            }
+            StreamEvent::Frame(frame) => {
+                if let Frame::Ack(state) = *frame {
+                    self.on_ack(now, key, state);
+                }
+            }
+        }
+    }
+
+    fn open_source(&mut self, now: Timestamp, key: StreamKey) {
+        let end = self.storage.drawn_end();
+        let elsewhere: Vec<(NamespaceId, FailoverVersion)> = self
+            .namespaces
+            .values()
+            // Also those that this cluster is out of: it may be back before the next failover.
+            .filter(|namespace| !namespace.is_active_in(self.topology.current()))
+            .filter(|namespace| !self.failover.is_settling(namespace.id))
+            .map(|namespace| (namespace.id, namespace.failover_version))
+            .collect();
+        // A peer that never connected gets everything from the beginning: none of the tasks that it may need was
+        // deleted.
+        let source = self.sender.sources.entry(key).or_insert_with(|| Source::new(key, TaskId(0)));
+        source.open(now);
+        source.owes_settled = elsewhere.into_iter().map(|(id, version)| (end, id, version)).collect();
+        // The peer asks again for the full resends that it needs.
+        self.sender.seeders.forget(key);
+        self.remind_of_rejoined();
+        self.pump(key);
+        self.look_at_handovers();
+    }
+
+    fn on_ack(&mut self, now: Timestamp, key: StreamKey, state: wire::SyncReplicationState) {
+        let Some(source) = self.sender.sources.get_mut(&key) else { return };
+        let extension = state.meridian;
+        let done = extension.as_ref().map(|ours| ours.done_tasks);
+        let held = TaskId(extension.as_ref().map_or(0, |ours| ours.held_task_id));
+        if core::mem::replace(&mut source.held, held) != held {
+            self.timers.set(Timer::Record, now);
+        }
+        source.held_of = extension.as_ref().map(|ours| {
+            let namespaces = ours.held_namespace_ids.iter();
+            namespaces.filter_map(|namespace| NamespaceId::parse(namespace).ok()).collect()
+        });
+        // A cluster of Temporal says nothing, and knows all of them.
+        let features = extension.as_ref().map_or(Feature::ALL.into(), |ours| Feature::of_numbers(&ours.features));
+        if source.features.as_ref() != Some(&features) {
+            source.features = Some(features);
+            self.timers.set(Timer::Record, now);
+            self.sender.note_features();
+        }
+        let Some(source) = self.sender.sources.get_mut(&key) else { return };
+        if source.on_ack(now, TaskId(state.inclusive_low_watermark), done) {
+            self.timers.set_if_unset(Timer::Record, now + RECORD_AFTER);
+            if let Some(least) = self.replicated(now) {
+                self.sender.queue.release(least);
+            }
+        }
+        if let Some(extension) = extension {
+            self.on_wanted(now, key, extension.wanted);
+            self.note_resent(now, key);
+        }
+        self.pump(key);
+        self.look_at_handovers();
+    }
+
+    /// Send every peer what is readable: at once after a silence, else at the next moment of a beat that all shards
+    /// share, so that many writes go together. While a failover or handover waits for a peer, they are sent at once.
+    pub(in crate::shard) fn pump_soon(&mut self, now: Timestamp) {
+        let beat = Timestamp(now.0 - now.0.rem_euclid(BEAT));
+        let owes_settled = self.sender.sources.values().any(|source| source.is_open && !source.owes_settled.is_empty());
+        let is_urgent = owes_settled || self.failover.is_urgent();
+        if beat == self.sender.pumped && !is_urgent {
+            self.timers.set_if_unset(Timer::Send, Timestamp(beat.0 + BEAT));
+        } else {
+            self.sender.pumped = beat;
+            self.timers.clear(Timer::Send);
+            self.pump_all();
+        }
+    }
+
+    /// Send every peer what is readable.
+    pub(in crate::shard) fn pump_all(&mut self) {
+        let open: Vec<StreamKey> =
+            self.sender.sources.values().filter(|source| source.is_open).map(|s| s.key).collect();
+        for key in open {
+            self.pump(key);
+        }
+        self.look_at_handovers();
+    }
+
+    fn pump(&mut self, key: StreamKey) {
+        if !self.is_ready() {
+            return;
+        }
+        let end = self.storage.readable_end();
+        loop {
+            let floor = self.sender.queue.floor();
+            let Some(source) = self.sender.sources.get_mut(&key) else { return };
+            if !source.has_window() {
+                return;
+            }
+            if source.has_gap(floor) {
+                // Writes with lower ids may still be under way.
+                if end <= floor {
+                    return;
+                }
+                self.send_gap(key, end);
+                continue;
+            }
+            self.look_on(key, end);
+            if !self.send_frame(key, end) {
+                break;
+            }
+        }
+        self.report_settled(key);
+        self.walk_on(key);
+    }
+
+    /// Put readable rows that were not looked at into lanes, as far as these have room, and then those that did not fit
+    /// before. Rows that are not in memory are read.
+    fn look_on(&mut self, key: StreamKey, end: TaskId) {
+        while let Some(source) = self.sender.sources.get(&key).filter(|source| !source.is_reading()) {
+            let (after, again) = match source.lanes.starving() {
+                Some((lane, after)) => (after, Some(lane)),
+                None if source.lanes.scanned().next() < end && source.lanes.has_room() => {
+                    (source.lanes.scanned(), None)
+                }
+                None => return,
+            };
+            let Some(rows) = self.sender.queue.after(after, end) else {
+                let id = self.storage.read(Wanted::Backlog(key), Load::Backlog { after, limit: FRAME_TASKS });
+                if let Some(source) = self.sender.sources.get_mut(&key) {
+                    source.begin_read(id, end, again);
+                }
+                return;
+            };
+            let rows: Vec<BacklogTask> = rows.take(LOOK).cloned().collect();
+            let is_all = rows.len() < LOOK;
+            self.look_at(key, rows, is_all.then_some(end), again);
+        }
+    }
+
+    /// Put rows into lanes: those that follow what was looked at, or those that a lane wants again. With `end`, these
+    /// are all rows below it.
+    fn look_at(&mut self, key: StreamKey, rows: Vec<BacklogTask>, end: Option<TaskId>, again: Option<lanes::Key>) {
+        let Some(last) = end.map(|end| TaskId(end.0 - 1)).or(rows.last().map(|row| row.task.key.id)) else { return };
+        let rows: Vec<BacklogTask> = rows.into_iter().filter(|row| self.concerns(key, row)).collect();
+        let Some(source) = self.sender.sources.get_mut(&key) else { return };
+        match again {
+            Some(lane) => source.lanes.refill(lane, rows, last),
+            None => {
+                let in_turns = source.takes_turns();
+                rows.into_iter().for_each(|row| source.lanes.add(row, in_turns));
+                source.lanes.skip_to(last);
+            }
+        }
+        source.on_sent([]);
+    }
+
+    /// Tasks that the peer lacks were deleted: tell it so, and go on with what is written from now on.
+    fn send_gap(&mut self, key: StreamKey, end: TaskId) {
+        let Some(source) = self.sender.sources.get_mut(&key) else { return };
+        let is_new = source.acked == TaskId(0);
+        source.skip_gap(TaskId(end.0 - 1));
+        let messages = wire::WorkflowReplicationMessages {
+            exclusive_high_watermark: end.0,
+            meridian: Some(StreamExtension { gap: true, ..StreamExtension::default() }),
+            ..wire::WorkflowReplicationMessages::default()
+        };
+        self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+        self.report(Report::GapTold { to: key.cluster, is_new });
+    }
+
+    /// Tell a peer which namespaces it has again.
+    pub(super) fn send_rejoined(&mut self, key: StreamKey, rejoined: Vec<String>) {
+        let Some(source) = self.sender.sources.get(&key) else { return };
+        let messages = wire::WorkflowReplicationMessages {
+            exclusive_high_watermark: source.sent.0 + 1,
+            meridian: Some(StreamExtension { rejoined_namespace_ids: rejoined, ..StreamExtension::default() }),
+            ..wire::WorkflowReplicationMessages::default()
+        };
+        self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+    }
+
+    /// Send the next frame: of each namespace in turn, as much as fits. Answers whether there was anything.
+    fn send_frame(&mut self, key: StreamKey, end: TaskId) -> bool {
+        let Some(source) = self.sender.sources.get_mut(&key) else { return false };
+        let (mut tasks, mut bytes, mut count) = (Vec::new(), 0, 0);
+        while bytes < FRAME_BYTES && count < FRAME_TASKS {
+            let Some(row) = source.lanes.take_next() else { break };
+            bytes += row.events.iter().map(bytes::Bytes::len).sum::<usize>();
+            count += 1;
+            tasks.extend(outgoing::to_wire(&row, self.tombstones.instead(&row.task.run, key.cluster)));
+        }
+        let sizes = tasks.iter().map(|task| (TaskId(task.source_task_id), prost::Message::encoded_len(task)));
+        source.on_sent(sizes);
+        if tasks.is_empty() {
+            return count > 0;
+        }
+        let messages = wire::WorkflowReplicationMessages {
+            exclusive_high_watermark: (source.sent.0 + 1).min(end.0),
+            replication_tasks: tasks,
+            meridian: self.life.map(|life| StreamExtension {
+                life: bytes::Bytes::copy_from_slice(life.as_bytes()),
+                ..StreamExtension::default()
+            }),
+            ..wire::WorkflowReplicationMessages::default()
+        };
+        self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+        true
+    }
+
+    /// Whether a row is about a workflow of the peer's shard, in a namespace that the peer has. Rows of an unknown
+    /// namespace are sent: better twice than never.
+    pub(super) fn concerns(&self, key: StreamKey, row: &BacklogTask) -> bool {
+        let workflow = &row.task.run.workflow;
+        if !row.task.is_for(key.cluster) {
+            return false;
+        }
+        let namespace = self.namespaces.get(&workflow.namespace);
+        let name = self.topology.name_of(key.cluster);
+        namespace.zip(name).is_none_or(|(namespace, name)| namespace.is_on(name))
+            && self.topology.is_way_of(workflow, key.cluster, key.cluster, key.shard)
+    }
+
+    /// Tell a peer which namespaces are settled here, and which pages of its full resends are complete, once everything
+    /// that was written before was sent.
+    fn report_settled(&mut self, key: StreamKey) {
+        let Some(source) = self.sender.sources.get_mut(&key) else { return };
+        let sent = source.sent;
+        let is_due = |watermark: TaskId| watermark.0 <= sent.0 + 1;
+        let (due, later) = source.owes_settled.drain(..).partition(|(watermark, _, _)| is_due(*watermark));
+        source.owes_settled = later;
+        let due: Vec<(TaskId, NamespaceId, FailoverVersion)> = due;
+        let seeded = self.sender.seeders.take_told(key, sent);
+        if due.is_empty() && seeded.is_empty() {
+            return;
+        }
+        let settled = due.into_iter().map(|(_, namespace, version)| Settled {
+            namespace_id: namespace.to_string(),
+            failover_version: version.0,
+        });
+        let extension = StreamExtension { settled: settled.collect(), seeded, ..StreamExtension::default() };
+        let messages = wire::WorkflowReplicationMessages {
+            exclusive_high_watermark: sent.0 + 1,
+            meridian: Some(extension),
+            ..wire::WorkflowReplicationMessages::default()
+        };
+        self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+    }
+
+    /// Older tasks were read for a peer.
+    pub(in crate::shard) fn on_backlog_loaded(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
+        let Some(source) = self.sender.sources.get_mut(&key) else { return };
+        let Some((end, again)) = source.end_read(id) else { return };
+        let end = if planted(Defect::BacklogIsTrustedTooFar) { self.storage.readable_end() } else { end };
+        let Loaded::Backlog(mut rows) = loaded else {
+            self.timers.set_if_unset(Timer::Send, now + RETRY);
+            return;
+        };
+        let is_all = rows.len() < FRAME_TASKS;
+        rows.retain(|row| row.task.key.id < end);
+        self.look_at(key, rows, is_all.then_some(end), again);
+        self.pump(key);
+        self.look_at_handovers();
+    }
+}
+
+/// Tasks per frame and per read of older ones.
+const FRAME_TASKS: usize = 128;
+/// Tasks that are looked at together, when they are in memory.
+const LOOK: usize = 512;
+/// A frame is closed when its events reach this, well below what a message may hold.
+const FRAME_BYTES: usize = 1 << 20;
+/// Nanoseconds between the moments at which replication tasks are sent. Sending one write costs about as much as
+/// sending ten, and the way to a peer takes about that long anyway.
+const BEAT: i64 = 40_000_000;
+
+const _: () = assert!(FRAME_TASKS <= WINDOW, "a frame fits the window");

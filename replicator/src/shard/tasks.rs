@@ -1,0 +1,60 @@
+//! Routes transfer and timer tasks to their workflows.
+
+use alloc::boxed::Box;
+
+use super::{Shard, work::Work};
+use crate::{
+    defects::{Defect, planted},
+    ids::NamespaceId,
+    task::{HistoryTask, TaskKind, TimerTask, TransferTask},
+    time::Timestamp,
+};
+
+impl Shard {
+    /// Give due timers to their workflows. Those of namespaces that are active elsewhere wait until these are active
+    /// here.
+    pub(super) fn fire_timers(&mut self, now: Timestamp) {
+        while let Some(task) = self.queues.pop_due(now) {
+            if task.kind == TaskKind::Timer(TimerTask::Archive) {
+                self.archive(task.run.workflow.namespace, task.key);
+            } else if self.is_active(task.run.workflow.namespace) || is_local(&task.kind) {
+                self.park(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
+            }
+        }
+    }
+
+    /// Look at every waiting task of a namespace again. Those for workers are offered to matching, and timers that came
+    /// due while the namespace was active elsewhere fire.
+    pub(super) fn offer_all(&mut self, now: Timestamp, id: NamespaceId) {
+        for task in self.queues.of_namespace(id) {
+            self.offer(now, task);
+        }
+        self.fire_timers(now);
+    }
+
+    /// Look at one waiting task again.
+    pub(super) fn offer(&mut self, now: Timestamp, task: HistoryTask) {
+        let namespace = task.run.workflow.namespace;
+        match task.kind {
+            TaskKind::Transfer(_) if self.is_reapplied_later(now, &task) => {}
+            TaskKind::Transfer(_) => {
+                let is_deletion = task.kind == TaskKind::Transfer(TransferTask::Delete);
+                if is_deletion || self.is_active(namespace) {
+                    self.park(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
+                }
+            }
+            TaskKind::Timer(_) if planted(Defect::MissedTimersAreForgotten) => {}
+            TaskKind::Timer(_) => self.queues.again(task.key),
+            TaskKind::Replication(_)
+            | TaskKind::Quarantined(_)
+            | TaskKind::Diverged
+            | TaskKind::Tombstone(_)
+            | TaskKind::Visibility(_) => {}
+        }
+    }
+}
+
+/// Whether every cluster does the task by itself, active or not.
+fn is_local(kind: &TaskKind) -> bool {
+    matches!(kind, TaskKind::Timer(TimerTask::Retention))
+}

@@ -1,0 +1,161 @@
+//! Tombstones of removed runs, so that late tasks of peers do not bring the runs back.
+//!
+//! Each run that a caller deleted leaves a tombstone. So does each run that retention removed, while another cluster may still
+//! have it open (`sender/memberships.rs` says which), while peers' tasks of its workflow wait here, or while a connected cluster sends
+//! a full resend. So does a run to which several clusters wrote.
+//!
+//! A tombstone says how far the run had come. A peer's task that goes no further is late, and is dropped. One that
+//! goes further was written by a cluster that did not know of the deletion: then the whole run is fetched again, from its
+//! first event. Only a run that had closed by itself stays removed, even if a peer has more of it, and only if that peer
+//! may not know of the end.
+//!
+//! A tombstone stays for as long as the run would have been kept, and until every cluster that may have a copy has
+//! received the removal. It has a queue of its own.
+
+mod expiring;
+
+use alloc::{
+    boxed::Box,
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
+use core::ops::Bound;
+
+use crate::{
+    ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
+    ndc::RunClock,
+    stream::{Incoming, seeds::Place},
+    task::{HistoryTask, Removal, TaskKey, TaskKind, Tombstone},
+    time::Timestamp,
+    version::{FailoverVersion, VersionHistoryItem},
+};
+
+/// The tombstones of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct Tombstones {
+    by_run: BTreeMap<WorkflowKey, BTreeMap<RunId, (TaskKey, Box<Tombstone>)>>,
+    due: BTreeMap<TaskKey, RunKey>,
+    /// Those that are being removed, and those that are due and wait for a cluster to receive the removal.
+    leaving: BTreeSet<TaskKey>,
+    /// When to look again at those that wait.
+    again: Option<Timestamp>,
+}
+
+impl Tombstones {
+    /// A tombstone was written or read. Of several for one run, the one that covers more counts.
+    pub(crate) fn add(&mut self, task: &HistoryTask) {
+        let TaskKind::Tombstone(tombstone) = &task.kind else { return };
+        let runs = self.by_run.entry(task.run.workflow.clone()).or_default();
+        let known = runs.get(&task.run.run);
+        if known.is_none_or(|(_, known)| !known.removal.is_over && tombstone.removal.covers(known.removal.last())) {
+            runs.insert(task.run.run, (task.key, tombstone.clone()));
+        }
+        self.due.insert(task.key, task.run.clone());
+    }
+
+    /// A tombstone is gone from the store.
+    pub(crate) fn remove(&mut self, key: TaskKey) {
+        self.leaving.remove(&key);
+        let Some(run) = self.due.remove(&key) else { return };
+        let Some(runs) = self.by_run.get_mut(&run.workflow) else { return };
+        if runs.get(&run.run).is_some_and(|(known, _)| *known == key) {
+            runs.remove(&run.run);
+        }
+        if runs.is_empty() {
+            self.by_run.remove(&run.workflow);
+        }
+    }
+
+    /// The highest version that removed runs of a workflow had.
+    pub(crate) fn highest(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
+        self.by_run.get(key)?.values().map(|(_, tombstone)| tombstone.removal.last().version).max()
+    }
+
+    /// How far the newest run of a workflow had come that a caller deleted while it was current.
+    pub(crate) fn deleted(&self, key: &WorkflowKey) -> Option<RunClock> {
+        self.by_run.get(key)?.values().filter_map(|(_, tombstone)| RunClock::of_deleted(&tombstone.removal)).max()
+    }
+
+    /// Whether a peer's task repeats a deletion that is known here, and adds that the run was the current one.
+    pub(crate) fn learns_from(&self, incoming: &Incoming) -> bool {
+        let Some(told) = incoming.removal() else { return false };
+        self.removal(&incoming.run).is_some_and(|known| {
+            !known.is_over && known.last() == told.last() && known.current_task_id < told.current_task_id
+        })
+    }
+
+    /// Whether a task of a run is late: the run had come at least as far when it was removed.
+    pub(crate) fn covers(&self, workflow: &WorkflowKey, run: RunId, last: VersionHistoryItem) -> bool {
+        self.of(workflow, run).is_some_and(|tombstone| tombstone.removal.covers(last))
+    }
+
+    /// Whether a run that was removed after its end was not followed by another one in the same chain.
+    pub(crate) fn was_last(&self, workflow: &WorkflowKey, run: RunId) -> bool {
+        self.of(workflow, run)
+            .is_some_and(|tombstone| tombstone.removal.is_over && tombstone.removal.successor.is_none())
+    }
+
+    /// The removal that a cluster gets instead of a run's events, which are gone.
+    pub(crate) fn instead(&self, run: &RunKey, cluster: ClusterId) -> Option<&Removal> {
+        let tombstone = self.of(&run.workflow, run.run)?;
+        tombstone.awaits.contains(&cluster).then_some(&tombstone.removal)
+    }
+
+    /// What is known of a removed run.
+    pub(crate) fn removal(&self, run: &RunKey) -> Option<&Removal> {
+        self.of(&run.workflow, run.run).map(|tombstone| &tombstone.removal)
+    }
+
+    /// The run that goes on after one, past those that were removed here.
+    pub(crate) fn follower(&self, workflow: &WorkflowKey, run: RunId) -> RunId {
+        let next = |run: &RunId| self.of(workflow, *run)?.removal.successor;
+        core::iter::successors(Some(run), next).take(LONGEST_CHAIN).last().unwrap_or(run)
+    }
+
+    fn of(&self, workflow: &WorkflowKey, run: RunId) -> Option<&Tombstone> {
+        self.by_run.get(workflow)?.get(&run).map(|(_, tombstone)| &**tombstone)
+    }
+
+    /// Removed runs of a namespace after a place, in their order.
+    pub(crate) fn of_namespace(
+        &self,
+        namespace: NamespaceId,
+        after: Option<&Place>,
+    ) -> impl Iterator<Item = (RunKey, &Removal)> {
+        let first = after.map_or(WorkflowId::from(""), |(workflow, _)| workflow.clone());
+        let first = WorkflowKey { namespace, workflow: first };
+        let is_behind = move |workflow: &WorkflowKey, run: RunId| {
+            after.is_none_or(|(last, last_run)| (&workflow.workflow, run) > (last, *last_run))
+        };
+        let workflows = self.by_run.range((Bound::Included(first), Bound::Unbounded));
+        let workflows = workflows.take_while(move |(workflow, _)| workflow.namespace == namespace);
+        workflows.flat_map(move |(workflow, runs)| {
+            let runs = runs.iter().filter(move |(run, _)| is_behind(workflow, **run));
+            runs.map(|(run, (_, stone))| (RunKey { workflow: workflow.clone(), run: *run }, &stone.removal))
+        })
+    }
+
+    /// When the next one is due, or those that wait are looked at again.
+    pub(crate) fn next_due(&self) -> Option<Timestamp> {
+        let next = self.due.keys().find(|key| !self.leaving.contains(key)).map(|key| key.fire_time);
+        next.into_iter().chain(self.again).min()
+    }
+
+    /// Those that are due. They are not answered again, unless `keep_tombstones` puts them back.
+    fn take_due(&mut self, now: Timestamp) -> Vec<TaskKey> {
+        let due = self.due.keys().take_while(|key| key.fire_time <= now).filter(|key| !self.leaving.contains(key));
+        let due: Vec<TaskKey> = due.take(AT_ONCE).copied().collect();
+        self.leaving.extend(&due);
+        due
+    }
+
+    /// Forget everything, because the store is about to be read again.
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+/// How many removed runs in a row are passed over. Peers say which run followed another, and might name a circle.
+const LONGEST_CHAIN: usize = 1000;
+/// How many are removed with one write.
+const AT_ONCE: usize = 256;

@@ -1,0 +1,439 @@
+//! What each kind of work does to the draft of a turn, and what the turn collects beside the draft.
+
+use alloc::{
+    boxed::Box,
+    collections::{BTreeMap, VecDeque},
+    string::String,
+    vec::Vec,
+};
+
+use super::{
+    admission::{Admission, Earlier, Facts, admit},
+    slot::Fetch,
+};
+use crate::{
+    defects::{Defect, planted},
+    ids::{ClusterId, RunId, RunKey, TaskId},
+    io::{BacklogTask, CallId, Dispatch, OutboundId, Output, Reply, Report, RequestId, Response, StreamKey},
+    ndc::{
+        RunClock, placement,
+        reapplication::{self, Reapplied},
+    },
+    shard::{
+        quarantine::Quarantine,
+        receiver::Receiver,
+        tombstones::Tombstones,
+        work::{Arrival, How, Work},
+    },
+    stream::{
+        receive::{self, Conflict, Received},
+        survivor,
+        whole_run::{self, Seed},
+    },
+    task::{Category, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
+    version::{Gap, VersionHistoryItem},
+    workflow::{
+        dispatch,
+        draft::{Draft, Need},
+        due::{self, Fired},
+        errand, failover, nexus,
+        request::{self, Handled},
+    },
+};
+
+/// What a draft does.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Mode {
+    /// Nothing yet.
+    #[default]
+    Open,
+    /// It decides.
+    Own,
+    /// It follows a peer.
+    Following,
+}
+
+/// What stops a turn.
+pub(super) enum Stop {
+    /// This turn has to be written before the work.
+    AfterWrite(Work),
+    /// Something has to be read before the work.
+    Needs(Work, Need),
+    /// Missing events have to be fetched first: those between the two ends of the gap.
+    Missing(Box<Arrival>, Gap),
+    /// The end of another run of the workflow has to be fetched first: what follows the event.
+    Unheard(Box<Arrival>, RunId, VersionHistoryItem),
+    /// A peer's task broke the draft: decide everything else again without it.
+    Refused(Box<Arrival>, String),
+}
+
+/// A run that is to be removed.
+pub(super) struct Deletion {
+    pub(super) run: RunId,
+    /// The task that removes it, unless the run knows it.
+    pub(super) done: Option<(Category, TaskKey)>,
+    /// The run, as it was; `None`: as it is.
+    pub(super) removal: Option<Removal>,
+    /// Why.
+    pub(super) why: Why,
+}
+
+/// Why a run is removed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Why {
+    /// A caller asked for it, here.
+    Deleted,
+    /// A peer sent the deletion.
+    Peer(ClusterId),
+    /// Its retention is over. It had closed when this id was drawn.
+    Retention(TaskId),
+    /// Its namespace was removed. No peer can bring it back.
+    Removed,
+}
+
+/// The parts that know what came before a peer's task.
+pub(super) struct Inbound<'a> {
+    pub(super) receiver: &'a Receiver,
+    pub(super) quarantine: &'a Quarantine,
+    pub(super) tombstones: &'a Tombstones,
+}
+
+/// What a turn produces beside the draft.
+#[derive(Default)]
+pub(super) struct Turn {
+    /// Answers to the requests that were decided.
+    pub(super) replies: Vec<(RequestId, Reply)>,
+    /// Offers to matching.
+    pub(super) dispatches: Vec<Dispatch>,
+    /// Peers' tasks that were applied or need nothing: they are acknowledged afterwards.
+    pub(super) applied: Vec<(StreamKey, TaskId)>,
+    /// Happenings.
+    pub(super) reports: Vec<Report>,
+    /// What was decided, to be decided again if the write fails. Requests are not among it.
+    pub(super) works: Vec<Work>,
+    /// Timers that fired: they leave their queue with what they led to.
+    pub(super) fired: Vec<TaskKey>,
+    /// Runs to be removed.
+    pub(super) deleted: Vec<Deletion>,
+    /// Whether the draft decides or follows peers; it never does both. So what a peer wrote is not sent on to others,
+    /// and when a peer's task breaks the draft, no reply is lost with it.
+    mode: Mode,
+    /// Tasks that leave quarantine.
+    pub(super) released: Vec<TaskKey>,
+    /// Peers' tasks whose run has tasks in quarantine: they go there, too.
+    pub(super) behind: Vec<Arrival>,
+    /// Replication tasks that send events again, with those events.
+    pub(super) seeds: Vec<BacklogTask>,
+    /// Runs for full resends that are written with this, or need no tasks.
+    pub(super) seeded: Vec<(StreamKey, RunKey)>,
+    /// Calls of the workflow's runs that were answered.
+    pub(super) called: Vec<CallId>,
+    /// The same of requests to Nexus handlers and to the receivers of callbacks.
+    pub(super) delivered: Vec<OutboundId>,
+    /// Calls and requests of both kinds that begin.
+    pub(super) calls: Vec<Output>,
+    /// What stops the turn.
+    pub(super) stop: Option<Stop>,
+}
+
+impl Turn {
+    /// Decide parked work in its order, until something has to be read or written first.
+    pub(super) fn decide_parked(
+        &mut self,
+        draft: &mut Draft<'_>,
+        parked: &mut VecDeque<Work>,
+        fetching: &mut BTreeMap<RunId, Fetch>,
+        inbound: &Inbound<'_>,
+        passes: fn(&Work) -> bool,
+    ) {
+        while let Some(mut work) = parked.pop_front() {
+            if let Work::Incoming(arrival) = &mut work {
+                arrival.incoming.pass_removed(|run| inbound.tombstones.follower(draft.key, run));
+            }
+            let is_here = |run: &RunId| draft.runs.contains_key(run) || draft.absent.contains(run);
+            if !work.runs().iter().all(is_here) || !passes(&work) || ids_run_low(draft) {
+                return parked.push_front(work);
+            }
+            match work {
+                Work::Incoming(arrival) => self.receive(draft, arrival, fetching, inbound),
+                work => self.decide(draft, work),
+            }
+            // The rest of the work is decided after the removal was written.
+            if self.stop.is_some() || !self.deleted.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Carry out what [`admit`] says of a peer's task.
+    fn receive(
+        &mut self,
+        draft: &mut Draft<'_>,
+        mut arrival: Box<Arrival>,
+        fetching: &mut BTreeMap<RunId, Fetch>,
+        inbound: &Inbound<'_>,
+    ) {
+        let facts = Facts {
+            was_skipped: inbound.quarantine.was_let_go(&arrival.how),
+            is_repeated: inbound.receiver.is_repeated(&arrival),
+            is_loaded: draft.runs.contains_key(&arrival.incoming.run.run),
+            tombstones: inbound.tombstones,
+            earlier: &|run| match fetch_for(fetching, run) {
+                Some(fetched) => Some(Earlier::Fetch(fetched)),
+                None => inbound.quarantine.holds(run).then_some(Earlier::Quarantine),
+            },
+        };
+        match admit(&mut arrival, &facts) {
+            Admission::Apply => self.decide(draft, Work::Incoming(arrival)),
+            Admission::Skipped => {}
+            Admission::Wait(Earlier::Fetch(run)) => {
+                fetching.get_mut(&run).expect("the fetch is under way").waiting.push_back(*arrival);
+            }
+            Admission::Wait(Earlier::Quarantine) => self.behind.push(*arrival),
+            Admission::Late => {
+                let (incoming, is_own) = (&arrival.incoming, self.mode == Mode::Own);
+                // Another run that followed it goes on, whether that was here or at the peer.
+                let was_last = inbound.tombstones.was_last(draft.key, incoming.run.run);
+                if was_last && (is_own || receive::outlives(draft, incoming))
+                    || incoming.successor().is_some_and(|next| is_own || receive::follow(draft, next).is_some())
+                {
+                    self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival)));
+                } else {
+                    self.finish_incoming(arrival);
+                }
+            }
+        }
+    }
+
+    /// Decide one piece of work, or note what has to be done first.
+    fn decide(&mut self, draft: &mut Draft<'_>, work: Work) {
+        let mode = if matches!(work, Work::Incoming(_)) { Mode::Following } else { Mode::Own };
+        if self.mode != Mode::Open && self.mode != mode {
+            self.stop = Some(Stop::AfterWrite(work));
+            return;
+        }
+        match work {
+            Work::Request(id, request) => {
+                self.mode = mode;
+                if let Some(run) = request::quietly_deleted(draft, &request) {
+                    self.deleted.push(Deletion { run, done: None, removal: None, why: Why::Removed });
+                    self.replies.push((id, Ok(Response::Done)));
+                    return;
+                }
+                match request::handle(draft, id, &request) {
+                    Ok(Handled::Answered(response)) => self.replies.push((id, Ok(response))),
+                    Ok(Handled::Later) => {}
+                    Ok(Handled::Needs(need)) => self.stop = Some(Stop::Needs(Work::Request(id, request), need)),
+                    Ok(Handled::AfterWrite) => self.stop = Some(Stop::AfterWrite(Work::Request(id, request))),
+                    Err(failure) => self.replies.push((id, Err(failure))),
+                }
+            }
+            Work::Task(task) => {
+                self.mode = mode;
+                self.decide_task(draft, task);
+            }
+            Work::Incoming(arrival) => self.decide_incoming(draft, arrival),
+            Work::Moved(run) => {
+                self.mode = mode;
+                decide_moved(draft, run.run);
+                self.works.push(Work::Moved(run));
+            }
+            Work::Called(id, answer) => {
+                self.mode = mode;
+                errand::conclude(draft, id.run.run, id.event, id.is_left, answer);
+                self.called.push(id.clone());
+                self.works.push(Work::Called(id, answer));
+            }
+            Work::Delivered(id, delivery) => {
+                self.mode = mode;
+                nexus::conclude(draft, &id, delivery.as_ref().clone());
+                self.delivered.push(id.clone());
+                self.works.push(Work::Delivered(id, delivery));
+            }
+            // What it wants is looked at after every turn.
+            Work::Call(_) | Work::Look => {}
+            Work::Seed(run, to) => {
+                placement::end_forgotten(draft, run.run);
+                self.seed(draft, run, to, mode);
+            }
+        }
+    }
+
+    /// Write the tasks that send all of a run to a peer.
+    fn seed(&mut self, draft: &mut Draft<'_>, run: RunKey, to: StreamKey, mode: Mode) {
+        match whole_run::seed(draft, run.run, to.cluster) {
+            Seed::Tasks(tasks) => {
+                self.mode = mode;
+                self.seeds.extend(tasks);
+                self.seeded.push((to, run.clone()));
+                self.works.push(Work::Seed(run, to));
+            }
+            Seed::Later => {
+                self.mode = mode;
+                self.stop = Some(Stop::AfterWrite(Work::Seed(run, to)));
+            }
+            Seed::Needs(stretch) => self.stop = Some(Stop::Needs(Work::Seed(run, to), Need::Stretch(stretch))),
+        }
+    }
+
+    fn decide_task(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
+        // Each cluster removes runs by its own clock, when their retention is over.
+        let is_local = matches!(
+            task.kind,
+            TaskKind::Timer(TimerTask::Retention | TimerTask::Archive) | TaskKind::Transfer(TransferTask::Delete)
+        );
+        let may_decide = draft.require_active_for(task.run.run).is_ok() && !draft.namespace.is_removed();
+        if !may_decide && !is_local {
+            return;
+        }
+        match task.kind {
+            TaskKind::Transfer(TransferTask::Delete) => {
+                let run = draft.runs.get(&task.run.run).filter(|run| run.state.local.is_deleted);
+                let done = Some((Category::Transfer, task.key)).filter(|_| run.is_none());
+                if run.is_some() || !draft.runs.contains_key(&task.run.run) {
+                    self.deleted.push(Deletion { run: task.run.run, done, removal: None, why: Why::Deleted });
+                }
+                self.works.push(Work::Task(task));
+            }
+            TaskKind::Transfer(TransferTask::Reapply) => self.reapply(draft, task),
+            TaskKind::Transfer(_) => {
+                let run = draft.runs.get(&task.run.run);
+                self.dispatches.extend(run.and_then(|run| dispatch::dispatch(&run.state, &task)));
+                // If the write of this turn fails, the task has to be offered again.
+                self.works.push(Work::Task(task));
+            }
+            TaskKind::Timer(_) => {
+                match due::fire(draft, &task) {
+                    Fired::Delete => self.deleted.push(Deletion {
+                        run: task.run.run,
+                        done: Some((Category::Timer, task.key)),
+                        removal: None,
+                        why: Why::Retention(task.key.id),
+                    }),
+                    Fired::Changed | Fired::Stale => self.fired.push(task.key),
+                }
+                self.works.push(Work::Task(task));
+            }
+            TaskKind::Replication(_)
+            | TaskKind::Quarantined(_)
+            | TaskKind::Diverged
+            | TaskKind::Tombstone(_)
+            | TaskKind::Visibility(_) => {}
+        }
+    }
+
+    fn reapply(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
+        match reapplication::pay(draft, task.run.run) {
+            Reapplied::Nothing => {
+                let run = draft.runs.get_mut(&task.run.run);
+                if let Some(run) = run.filter(|run| run.state.local.outstanding.reapply == Some(task.key)) {
+                    run.changes.changed = true;
+                }
+            }
+            Reapplied::NotActive => {}
+            Reapplied::Needs(need) => self.stop = Some(Stop::Needs(Work::Task(task), need)),
+            Reapplied::AfterWrite => self.stop = Some(Stop::AfterWrite(Work::Task(task))),
+            Reapplied::Done { into, given, known, lost } => {
+                let from = task.run.clone();
+                self.reports.push(Report::Reapplied { from, into, given, known, lost });
+                self.works.push(Work::Task(task));
+            }
+        }
+    }
+
+    fn decide_incoming(&mut self, draft: &mut Draft<'_>, arrival: Box<Arrival>) {
+        if draft.namespace.is_removed() && !planted(Defect::RemovedNamespaceTakesTasks) {
+            return self.finish_incoming(arrival);
+        }
+        let from = arrival.stream.cluster;
+        match receive::receive(draft, &arrival.incoming) {
+            Received::Applied { digest_differs, conflict, lost } => {
+                self.mode = Mode::Following;
+                let run = || arrival.incoming.run.clone();
+                // Tasks that leave quarantine may be applied in another order than they came, and the state of an
+                // activity may still be missing.
+                if digest_differs && !matches!(arrival.how, How::Quarantined(_)) {
+                    self.reports.push(Report::DigestDiffers { run: run(), from });
+                }
+                if let Some(Conflict { won, lost }) = conflict {
+                    self.reports.push(Report::Conflict { run: run(), won, lost });
+                }
+                if lost.events > 0 {
+                    self.reports.push(Report::Lost { run: run(), events: lost.events, bytes: lost.bytes });
+                }
+                if let How::Streamed(_) = arrival.how {
+                    self.reports.push(Report::Applied { from, written: arrival.incoming.written });
+                }
+                self.finish_incoming(arrival);
+            }
+            Received::Duplicate => self.finish_incoming(arrival),
+            Received::Deleted(removal) => {
+                self.mode = Mode::Following;
+                draft.deleted = draft.deleted.max(RunClock::of_deleted(&removal));
+                let run = arrival.incoming.run.run;
+                self.deleted.push(Deletion { run, done: None, removal: Some(removal), why: Why::Peer(from) });
+                if let How::Streamed(_) = arrival.how {
+                    self.reports.push(Report::Applied { from, written: arrival.incoming.written });
+                }
+                self.finish_incoming(arrival);
+            }
+            Received::Survives(last) => self.send_back(draft, arrival, last),
+            Received::Missing { after, before } => self.stop = Some(Stop::Missing(arrival, (after, before))),
+            Received::Unheard { run, after } => self.stop = Some(Stop::Unheard(arrival, run, after)),
+            Received::Needs(stretch) => {
+                self.stop = Some(Stop::Needs(Work::Incoming(arrival), Need::Stretch(stretch)));
+            }
+            Received::Later => self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival))),
+            Received::Refused(reason) => self.stop = Some(Stop::Refused(arrival, reason)),
+        }
+    }
+
+    /// A peer's deletion is acknowledged with the write that sends its run back.
+    fn send_back(&mut self, draft: &mut Draft<'_>, arrival: Box<Arrival>, last: VersionHistoryItem) {
+        match survivor::send_back(draft, arrival.incoming.run.run, last) {
+            Seed::Tasks(tasks) => {
+                self.mode = Mode::Following;
+                self.seeds.extend(tasks);
+                self.finish_incoming(arrival);
+            }
+            Seed::Later => self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival))),
+            Seed::Needs(stretch) => self.stop = Some(Stop::Needs(Work::Incoming(arrival), Need::Stretch(stretch))),
+        }
+    }
+
+    fn finish_incoming(&mut self, arrival: Box<Arrival>) {
+        self.applied.extend(arrival.acknowledges());
+        if let How::Quarantined(key) = arrival.how {
+            self.released.push(key);
+        }
+        // A duplicate may repeat what this very turn applied. If the write fails, it has to be decided again.
+        self.works.push(Work::Incoming(arrival));
+    }
+}
+
+/// The namespace became active elsewhere while a workflow task was started. Write the events that were buffered behind
+/// that task under the version that the namespace had then, so that the new active cluster gets them. If the run has
+/// events of a later version since, the buffered ones stay, and this cluster writes them when it is active again.
+fn decide_moved(draft: &mut Draft<'_>, run: RunId) {
+    let stays = draft.require_active().is_ok() && draft.namespace.replication_state.pause().is_none();
+    let Some(mut transition) = draft.transition(run).filter(|_| !stays) else { return };
+    let Some(buffered_under) = failover::version_of_buffered(&transition.run.state) else { return };
+    if buffered_under < transition.run.state.last_write_version() {
+        return;
+    }
+    if transition.run.state.execution.is_zombie() {
+        return placement::end_forgotten(draft, run);
+    }
+    transition.version = buffered_under;
+    failover::demote(&mut transition);
+}
+
+/// The run of the fetch behind which a run's tasks wait.
+fn fetch_for(fetching: &BTreeMap<RunId, Fetch>, run: &RunKey) -> Option<RunId> {
+    let holds = |fetch: &Fetch| fetch.waiting.iter().any(|arrival| arrival.incoming.run == *run);
+    fetching.iter().find(|(fetched, fetch)| **fetched == run.run || holds(fetch)).map(|(fetched, _)| *fetched)
+}
+
+fn ids_run_low(draft: &Draft<'_>) -> bool {
+    draft.task_ids.left() < 1 << 15
+}

@@ -1,0 +1,180 @@
+//! Reads the runs and the history that a workflow needs for its next work.
+
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
+
+use super::slot::{Phase, Slot};
+use crate::{
+    ids::{RunKey, WorkflowKey},
+    io::{Failure, Load, LoadId, Loaded, StoredRun},
+    shard::{
+        Shard,
+        storage::Wanted,
+        timers::{REAPPLY_AFTER, Timer},
+        work::Work,
+    },
+    time::Timestamp,
+    workflow::{
+        MutableState,
+        draft::{Changes, Run},
+        execution::Phase as RunPhase,
+        updates_in_memory::UpdatesInMemory,
+        weight::Stored,
+    },
+};
+
+impl Shard {
+    /// Ask for what a slot needs.
+    pub(super) fn load_slot(&mut self, key: &WorkflowKey, load: Load) {
+        let id = self.storage.read(Wanted::Slot(key.clone()), load);
+        if let Some(slot) = self.workflows.get_mut(key) {
+            slot.phase = Phase::Loading(id);
+        }
+    }
+
+    /// What a slot asked for was read.
+    pub(in crate::shard) fn on_slot_loaded(&mut self, now: Timestamp, id: LoadId, key: &WorkflowKey, loaded: Loaded) {
+        let Some(slot) = self.workflows.get_mut(key).filter(|slot| slot.phase == Phase::Loading(id)) else { return };
+        let problem = match loaded {
+            Loaded::Current(stored) => match stored.map(decode).transpose() {
+                Ok(run) => {
+                    slot.current = run.as_ref().map(|run| run.state.run.run);
+                    slot.runs.extend(run.map(|run| (run.state.run.run, Box::new(run))));
+                    None
+                }
+                Err(problem) => return self.on_slot_damaged(now, key, &problem),
+            },
+            Loaded::NoRuns => {
+                slot.absent.extend(slot.parked.iter().flat_map(Work::runs));
+                None
+            }
+            Loaded::Run(Some(stored)) => match decode(stored) {
+                // What was read earlier is out of date: another host has had the shard since.
+                Ok(run)
+                    if run.state.execution.phase == RunPhase::Running && slot.current != Some(run.state.run.run) =>
+                {
+                    Some(alloc::format!("run {} runs and is not the current one", run.state.run.run))
+                }
+                Ok(run) => {
+                    slot.runs.insert(run.state.run.run, Box::new(run));
+                    None
+                }
+                Err(problem) => return self.on_slot_damaged(now, key, &problem),
+            },
+            Loaded::Run(None) => {
+                slot.absent.extend(slot.missing_run());
+                None
+            }
+            Loaded::Branch { batches, next } => match slot.read_on(&batches, next) {
+                Ok(None) => None,
+                Ok(Some(load)) => return self.load_slot(key, load),
+                Err(problem) => return self.on_stretch_unreadable(now, key, problem),
+            },
+            Loaded::Failed(problem) if slot.reading.is_some() => return self.on_stretch_unreadable(now, key, problem),
+            Loaded::Failed(problem) => Some(problem),
+            Loaded::Shard { .. }
+            | Loaded::Tasks(_)
+            | Loaded::Runs(_)
+            | Loaded::Backlog(_)
+            | Loaded::PeerHistory(_)
+            | Loaded::PeerNotFound => Some("an answer to another question".into()),
+        };
+        match problem {
+            None => {
+                slot.phase = Phase::Ready;
+                self.advance(now, key);
+            }
+            Some(problem) => self.on_slot_unreadable(now, key, &problem),
+        }
+    }
+
+    /// A stretch of history cannot be read. Only the work that needs it waits.
+    fn on_stretch_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: String) {
+        let Some(slot) = self.workflows.get_mut(key) else { return };
+        slot.phase = Phase::Ready;
+        slot.reading = None;
+        match slot.parked.pop_front() {
+            Some(Work::Incoming(arrival)) => {
+                let reason = alloc::format!("the branch that it belongs to cannot be read: {problem}");
+                self.give_up(now, *arrival, reason);
+            }
+            Some(Work::Request(id, _)) => {
+                let failure = Failure::Unavailable(alloc::format!("the history could not be read: {problem}"));
+                self.storage.refuse(id, failure);
+            }
+            Some(Work::Seed(run, to)) => self.on_seed_unreadable(now, run, to, problem),
+            // It is still in its queue.
+            Some(Work::Task(_)) => self.timers.set_if_unset(Timer::Reapply, now + REAPPLY_AFTER),
+            other => slot.parked.extend(other),
+        }
+        self.advance(now, key);
+    }
+
+    /// What is stored of the workflow is damaged, and trying again does not help. Tasks that peers sent of it go to
+    /// quarantine, so that nothing else waits for them.
+    fn on_slot_damaged(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
+        let Some(slot) = self.workflows.get_mut(key) else { return };
+        let (arrivals, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_incoming);
+        slot.parked = rest;
+        for work in Vec::<Work>::from(arrivals) {
+            match work {
+                Work::Incoming(arrival) => {
+                    let reason = alloc::format!("what is stored of its workflow cannot be read: {problem}");
+                    self.give_up(now, *arrival, reason);
+                }
+                Work::Seed(run, to) => self.on_seed_unreadable(now, run, to, problem.into()),
+                Work::Request(..)
+                | Work::Task(_)
+                | Work::Moved(..)
+                | Work::Called(..)
+                | Work::Delivered(..)
+                | Work::Call(_)
+                | Work::Look => {}
+            }
+        }
+        self.on_slot_unreadable(now, key, problem);
+    }
+
+    /// Callers are told to try again; the rest is tried again without them.
+    fn on_slot_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
+        let Some(slot) = self.workflows.get_mut(key) else { return };
+        slot.unload();
+        let (requests, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_request);
+        slot.parked = rest;
+        self.queue_unwritten(key);
+        for work in Vec::<Work>::from(requests) {
+            if let Work::Request(id, _) = work {
+                let failure = Failure::Unavailable(alloc::format!("the workflow could not be read: {problem}"));
+                self.storage.refuse(id, failure);
+            }
+        }
+        if self.workflows.get(key).is_some_and(Slot::is_idle) {
+            return self.workflows.remove(key);
+        }
+        self.workflows.weigh(key);
+        if self.workflows.get(key).is_some_and(|slot| !slot.parked.is_empty()) {
+            self.try_again(now, key);
+        }
+    }
+}
+
+fn is_request(work: &Work) -> bool {
+    matches!(work, Work::Request(..))
+}
+
+fn is_incoming(work: &Work) -> bool {
+    matches!(work, Work::Incoming(_) | Work::Seed(..))
+}
+
+fn decode(stored: StoredRun) -> Result<Run, alloc::string::String> {
+    let key: RunKey = stored.run.clone();
+    let rows = Stored::of(&stored.state, &stored.items);
+    let state = MutableState::decode(stored).map_err(|error| alloc::format!("run {}: {error}", key.run))?;
+    Ok(Run {
+        state,
+        changes: Changes::default(),
+        stored: rows,
+        queries: BTreeMap::new(),
+        updates: UpdatesInMemory::default(),
+        unwritten: Vec::new(),
+    })
+}

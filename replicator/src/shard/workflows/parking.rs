@@ -1,0 +1,95 @@
+//! How work reaches its workflow, is retried, and how workflows leave the cache.
+
+use alloc::collections::BTreeSet;
+
+use super::slot::Slot;
+use crate::{
+    defects::{Defect, planted},
+    ids::{NamespaceId, RunKey, WorkflowKey},
+    shard::{Shard, timers::RETRY, work::Work},
+    time::Timestamp,
+};
+
+impl Shard {
+    /// Let `work` wait at its slot, and decide if the slot is ready.
+    pub(in crate::shard) fn park(&mut self, now: Timestamp, key: WorkflowKey, work: Work) {
+        self.workflows.at(&key).parked.push_back(work);
+        self.advance(now, &key);
+    }
+
+    /// Let `work` wait at its slot, whose turn comes anyhow.
+    pub(in crate::shard) fn park_quietly(&mut self, key: &WorkflowKey, work: Work) {
+        self.workflows.at(key).parked.push_back(work);
+    }
+
+    /// Every workflow of the namespace may go on.
+    pub(in crate::shard) fn advance_all(&mut self, now: Timestamp, id: NamespaceId) {
+        for key in self.workflows.parked_in(id) {
+            self.advance(now, &key);
+        }
+    }
+
+    /// Write the events that are buffered behind started workflow tasks: until then they are not sent to peers. A run
+    /// that is not in memory is found by the timeout of its workflow task.
+    pub(in crate::shard) fn write_buffered(&mut self, now: Timestamp, id: NamespaceId) {
+        if planted(Defect::KeptBackIsForgotten) {
+            return;
+        }
+        let mut kept_back: BTreeSet<RunKey> = BTreeSet::new();
+        for (_, slot) in self.workflows.of_namespace(id) {
+            let runs = slot.runs.values().filter(|run| !run.state.local.buffered.is_empty());
+            kept_back.extend(runs.map(|run| run.state.run.clone()));
+        }
+        // While a write is under way, the run is as it will be if that succeeds.
+        let is_known = |run: &&RunKey| {
+            self.workflows.get(&run.workflow).is_some_and(|slot| !slot.is_writing() && slot.runs.contains_key(&run.run))
+        };
+        kept_back.extend(self.queues.with_a_worker(id).filter(|run| !is_known(run)).cloned());
+        for run in kept_back {
+            self.park(now, run.workflow.clone(), Work::Moved(run));
+        }
+    }
+
+    /// Try again in a while what waits at a workflow, even if more arrives meanwhile.
+    pub(in crate::shard) fn try_again(&mut self, now: Timestamp, key: &WorkflowKey) {
+        if let Some(slot) = self.workflows.get_mut(key).filter(|slot| !slot.rests) {
+            slot.rests = true;
+            self.workflows.retries.insert((now + RETRY, key.clone()));
+        }
+    }
+
+    /// Retry the workflows whose backoff is over.
+    pub(in crate::shard) fn retry_workflows(&mut self, now: Timestamp) {
+        while let Some((_, key)) = self.workflows.retries.first().filter(|(due, _)| *due <= now).cloned() {
+            self.workflows.retries.pop_first();
+            if let Some(slot) = self.workflows.get_mut(&key) {
+                slot.rests = false;
+            }
+            self.advance(now, &key);
+        }
+    }
+
+    /// Make room, with so few looks that every turn and every write can afford it.
+    pub(in crate::shard) fn evict_some(&mut self) {
+        self.evict(LOOKS);
+    }
+
+    /// Make room. At most `looks` workflows are looked at.
+    pub(in crate::shard) fn evict(&mut self, looks: usize) {
+        for key in self.workflows.evict(looks, |key, slot| self.failover.needs_in_memory(key, slot)) {
+            self.queue_unwritten(&key);
+        }
+    }
+
+    /// Make the queues follow the tasks that a workflow has in memory alone. During a write they stay as they are.
+    pub(in crate::shard) fn queue_unwritten(&mut self, key: &WorkflowKey) {
+        let slot = self.workflows.get(key);
+        if !slot.is_some_and(Slot::is_writing) {
+            let runs = slot.into_iter().flat_map(|slot| slot.runs.values());
+            self.queues.set_unwritten(key, runs.flat_map(|run| &run.unwritten).cloned().collect());
+        }
+    }
+}
+
+/// More than one, so that a slot that cannot be dropped does not hold up the rest.
+const LOOKS: usize = 8;
