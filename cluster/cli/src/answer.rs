@@ -10,12 +10,12 @@ use system::Failed;
 
 use super::text;
 
-/// What is printed to standard output.
+/// Format of standard output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs: one JSON document.
+    /// A single JSON document.
     Json,
 }
 

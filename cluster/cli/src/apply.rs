@@ -11,16 +11,16 @@ use serde::Serialize;
 
 use super::{Answer, Failed, Output, answer::write_note, connection::Address, policy::name, text::Text};
 
-/// Say of the namespaces in a file when they move by themselves. Others keep their policies.
+/// Apply failover policies from a file. Namespaces that the file does not name keep their policies.
 #[derive(Debug, clap::Args)]
 pub struct Apply {
-    /// The file.
+    /// Policy file, in YAML.
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
-    /// Only say what would change.
+    /// Show what would change, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Why, for the journal.
+    /// Reason to record in the quorum's journal.
     #[arg(long, default_value = "")]
     reason: String,
     #[command(flatten)]

@@ -12,13 +12,13 @@ use tonic::{
 
 use super::{Failed, encryption::Encryption, spoken::trouble_at};
 
-/// Where to find a server.
+/// Options for connecting to a server.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Address {
-    /// Where a cluster answers gRPC, as host:port.
+    /// The cluster's gRPC address, as host:port.
     #[arg(long, env = VARIABLE, default_value = "127.0.0.1:7233", value_name = "HOST:PORT")]
     pub(crate) address: String,
-    /// The token that shows who calls, for servers that ask for one.
+    /// Authentication token, for servers that require one.
     #[arg(long, env = "TEMPORAL_API_KEY", hide_env_values = true, value_name = "TOKEN")]
     pub(crate) api_key: Option<String>,
     #[command(flatten)]

@@ -10,28 +10,28 @@ use serde::Serialize;
 
 use super::{Answer, Failed, Output, connection::Address, table::Table, text::Text};
 
-/// Show which events of a run were kept, put into the winner again, or discarded, as the cluster that is asked knows it.
+/// Show which events of a run were kept, reapplied to the winning branch, or discarded, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
 pub struct WorkflowDivergence {
     /// Namespace of the workflow.
     #[arg(short, long, env = "TEMPORAL_NAMESPACE", default_value = "default")]
     namespace: String,
-    /// Its id.
+    /// Workflow ID.
     #[arg(short, long, value_name = "ID")]
     workflow_id: String,
-    /// The run; the current one if none is given.
+    /// Run ID. Defaults to the current run.
     #[arg(short, long, value_name = "ID")]
     run_id: Option<String>,
     #[command(flatten)]
     address: Address,
 }
 
-/// Show every run of a namespace of which two clusters wrote different branches, and what became of them.
+/// List every run in a namespace whose history diverged between two clusters, and how each conflict was resolved.
 #[derive(Debug, clap::Args)]
 pub struct Report {
-    /// The namespace.
+    /// Namespace to report on.
     namespace: String,
-    /// Only what lost to this failover version.
+    /// Show only branches that lost to this failover version.
     #[arg(long, value_name = "VERSION")]
     won_by: Option<i64>,
     #[command(flatten)]

@@ -8,25 +8,25 @@ use tls::{Client, Reason};
 
 use super::{Failed, spoken::Trouble};
 
-/// How a server is reached by TLS.
+/// TLS options for connecting to a server.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Encryption {
-    /// Reach the server by TLS. Any of the following asks for it as well.
+    /// Connect over TLS. Implied by any of the other TLS options.
     #[arg(long, env = "TEMPORAL_TLS", value_parser = FalseyValueParser::new())]
     tls: bool,
-    /// A certificate to show the server.
+    /// Client certificate to present to the server, for mTLS.
     #[arg(long, env = "TEMPORAL_TLS_CLIENT_CERT_PATH", value_name = "FILE", requires = "tls_key_path")]
     tls_cert_path: Option<PathBuf>,
-    /// Its key.
+    /// Private key of the client certificate.
     #[arg(long, env = "TEMPORAL_TLS_CLIENT_KEY_PATH", value_name = "FILE", requires = "tls_cert_path")]
     tls_key_path: Option<PathBuf>,
-    /// Who vouches for the server; without it, whomever this machine trusts.
+    /// CA certificate to verify the server with. Defaults to the system's trust store.
     #[arg(long, env = "TEMPORAL_TLS_SERVER_CA_CERT_PATH", value_name = "FILE")]
     tls_ca_path: Option<PathBuf>,
-    /// The name in the server's certificate, if it is not the one in the address.
+    /// Name to expect in the server's certificate, if it differs from the host in the address.
     #[arg(long, env = "TEMPORAL_TLS_SERVER_NAME", value_name = "NAME")]
     tls_server_name: Option<String>,
-    /// Accept whatever name the server's certificate has. Without a CA accept any certificate.
+    /// Do not verify the name in the server's certificate. If no CA is given, accept any certificate.
     #[arg(long, env = "TEMPORAL_TLS_DISABLE_HOST_VERIFICATION", value_parser = FalseyValueParser::new())]
     tls_disable_host_verification: bool,
 }

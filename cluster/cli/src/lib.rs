@@ -41,43 +41,43 @@ pub use self::{
     text::Text,
 };
 
-/// The commands that call a running server.
+/// Commands that call a running server.
 #[derive(Debug, clap::Subcommand)]
 pub enum Remote {
-    /// Look after lists that are apart from the store.
+    /// Manage visibility stores that are separate from the main database.
     #[command(subcommand)]
     Visibility(visibility::Visibility),
-    /// Look at the processes of a cluster, or have one give what it has to the others.
+    /// Inspect the processes of a cluster, or drain one.
     #[command(subcommand)]
     Cluster(members::Processes),
-    /// Show clusters, namespaces and how far peers are behind.
+    /// Show clusters, namespaces and replication lag.
     Status(status::Status),
-    /// Make another cluster the active one of a namespace.
+    /// Fail a namespace over to another cluster.
     Failover(failover::Failover),
-    /// Show or say when a namespace moves by itself.
+    /// Show or set a namespace's failover policy.
     Policy(policy::SetPolicy),
-    /// Say of the namespaces in a file when they move by themselves.
+    /// Apply failover policies from a file.
     Apply(apply::Apply),
-    /// Practise failovers, and keep evidence.
+    /// Run disaster recovery drills and record evidence.
     #[command(subcommand)]
     Drill(drill::Drill),
-    /// Look after the quorum that decides where namespaces are.
+    /// Manage the quorum that decides automatic failovers.
     #[command(subcommand)]
     Quorum(quorum::Members),
-    /// Look after replication.
+    /// Inspect and repair replication.
     #[command(subcommand)]
     Replication(replication::Replication),
-    /// Look at workflows.
+    /// Inspect workflows.
     #[command(subcommand)]
     Workflow(Workflow),
 }
 
-/// The commands about workflows.
+/// Commands for inspecting workflows.
 #[derive(Debug, clap::Subcommand)]
 pub enum Workflow {
-    /// Show the branches of a run and who wrote them.
+    /// Show the history branches of a run and which cluster wrote each.
     Tree(workflow_tree::WorkflowTree),
-    /// Show what became of events of branches that lost.
+    /// Show the outcome of events on losing branches.
     Divergence(divergence::WorkflowDivergence),
 }
 

@@ -11,30 +11,30 @@ use system::wall_clock;
 
 use super::{Answer, Failed, Output, connection::Address, table::Table, text::Text};
 
-/// The commands about the processes of one cluster.
+/// Commands for the processes of one cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Processes {
-    /// Show which processes there are, as the one that is asked sees it.
+    /// List the cluster's processes, as seen by the queried process.
     Members(Asked),
-    /// Show whose each shard is, as the one that is asked sees it.
+    /// Show the owner of each shard, as seen by the queried process.
     Shards(Asked),
-    /// Have a process give what it has to the others, before it is stopped. It lives on, and passes on what it is asked.
+    /// Move a process's work to the other processes before stopping it. It keeps running and forwards requests.
     Drain(Named),
-    /// Have a process that drains take its part again.
+    /// Return a draining process to service.
     Resume(Named),
 }
 
-/// Who is asked.
+/// Selects the process to query.
 #[derive(Debug, clap::Args)]
 pub struct Asked {
     #[command(flatten)]
     address: Address,
 }
 
-/// Who is asked about whom.
+/// Selects the process to query and the process to act on.
 #[derive(Debug, clap::Args)]
 pub struct Named {
-    /// The process: its address as `cluster members` shows it, the name of its host where that is the only one, or its id.
+    /// Process to act on: its address as shown by `cluster members`, its host name if that is unique, or its ID.
     process: String,
     #[command(flatten)]
     address: Address,

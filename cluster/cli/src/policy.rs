@@ -10,69 +10,72 @@ use serde::Serialize;
 
 use super::{Answer, Failed, Output, answer::write_note, connection::Address, quorum, table::Table, text::Text, time};
 
-/// Show when namespaces move by themselves, or say it of one. Options that are not given stay as they are.
+/// Show failover policies, or set the policy of one namespace. Omitted options keep their current values.
 #[derive(Debug, clap::Args)]
 pub struct SetPolicy {
-    /// The namespace.
+    /// Namespace whose policy to show or set.
     #[arg(required_if_eq_any = [("mode", "manual"), ("mode", "recommend"), ("mode", "automatic")])]
     namespace: Option<String>,
-    /// Who moves it: operators, operators who are told when they should, or the quorum.
+    /// Who initiates failovers: operators, operators acting on a recommendation, or the quorum.
     #[arg(long, value_enum)]
     mode: Option<Who>,
-    /// Clusters that may have it, the most wanted first. For a new policy: the active one, then the others.
+    /// Clusters that may be active, in order of preference. For a new policy: the active cluster, then the others.
     #[arg(long, value_delimiter = ',', value_name = "CLUSTERS", requires = "mode")]
     order: Vec<String>,
-    /// How soon trouble counts. `fast` moves within five seconds, and sometimes without need. For a new policy: [default: normal]
+    /// Failure detection speed. `fast` fails over within five seconds, sometimes unnecessarily. For a new policy:
+    /// [default: normal]
     #[arg(long, value_enum, requires = "mode")]
     detection: Option<Detection>,
-    /// How long it stays in a cluster that still serves, whatever another one offers. For a new policy: [default: 5m]
+    /// Minimum time before the namespace leaves a cluster that is still serving, such as a slow one. For a new policy:
+    /// [default: 5m]
     #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "mode")]
     minimum_stay: Option<Duration>,
-    /// Let it go back to the first cluster of the order when that is well again.
+    /// Fail back automatically to the first cluster in the order once it is healthy again.
     #[arg(long, requires = "mode")]
     returns: bool,
-    /// Let it stay where it is when that cluster is well again.
+    /// Disable automatic failback.
     #[arg(long, requires = "mode", conflicts_with = "returns")]
     no_returns: bool,
-    /// Who has a write when its caller is told of it: the cluster that took it, or another one, too. If none confirms it,
-    /// `remote` goes on alone, and the journal says so; `remote-or-wait` waits. For a new policy: [default: local]
+    /// Where a write must be durable before it is acknowledged: in the active cluster only, or also in a synchronous
+    /// replica. If no replica confirms writes, `remote` continues without one and records that in the journal;
+    /// `remote-or-wait` waits. For a new policy: [default: local]
     #[arg(long, value_enum, requires = "mode")]
     durability: Option<Durability>,
-    /// Why, for the journal.
+    /// Reason to record in the quorum's journal.
     #[arg(long, default_value = "", requires = "mode")]
     reason: String,
     #[command(flatten)]
     address: Address,
 }
 
-/// Who moves a namespace.
+/// Who initiates the failovers of a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Who {
-    /// Operators.
+    /// Operators initiate failovers.
     Manual,
-    /// Operators, who are told when they should.
+    /// Operators initiate failovers, and the quorum recommends when.
     Recommend,
-    /// The quorum.
+    /// The quorum initiates failovers.
     Automatic,
 }
 
-/// How soon trouble counts.
+/// Failure detection speed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Detection {
-    /// After five seconds.
+    /// Detect a failure after five seconds.
     Normal,
-    /// Within two.
+    /// Detect a failure within two seconds.
     Fast,
 }
 
-/// Who has a write when its caller is told of it.
+/// Where a write must be durable before it is acknowledged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Durability {
-    /// The cluster that took it.
+    /// In the active cluster only.
     Local,
-    /// Another one, too, as long as one confirms it.
+    /// Also in a synchronous replica, as long as one is available.
     Remote,
-    /// Another one, too.
+    /// Also in a synchronous replica, even if writes must wait for one.
     RemoteOrWait,
 }
 

@@ -14,20 +14,20 @@ use super::{
     quarantine_answer::{Done, Listing, Outcome, Task},
 };
 
-/// Tasks of peers that could not be applied are kept; everything told of their run waits behind them.
+/// Replication tasks that could not be applied are quarantined. Later tasks for the same run wait behind them.
 #[derive(Debug, clap::Subcommand)]
 pub enum Quarantine {
-    /// Show what is kept, why, since when, and how often it was tried.
+    /// List quarantined tasks with the reason, the time of quarantine and the number of attempts.
     List(List),
-    /// Show tasks with the events that they bring.
+    /// Show tasks and the events that they carry.
     Show(Act),
-    /// Try tasks again now.
+    /// Retry tasks now.
     Retry(Act),
-    /// Let tasks go without applying them. What they bring is lost unless the peer is asked for it again.
+    /// Discard tasks without applying them. Their events are lost unless they are requested from the peer again.
     Skip(Act),
 }
 
-/// What is listed.
+/// Options for listing quarantined tasks.
 #[derive(Debug, clap::Args)]
 pub struct List {
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub struct List {
     address: Address,
 }
 
-/// Conditions that all have to hold.
+/// Filters. A task must match all of them.
 #[derive(Clone, Debug, Default, clap::Args)]
 struct Filter {
     /// Only tasks of this namespace.
@@ -48,29 +48,29 @@ struct Filter {
     /// Only tasks of this run.
     #[arg(short, long, visible_alias = "run", value_name = "ID")]
     run_id: Option<String>,
-    /// Only tasks that this cluster told.
+    /// Only tasks received from this cluster.
     #[arg(short, long)]
     cluster: Option<String>,
 }
 
-/// Tasks, and what is done to them.
+/// Selects the tasks to act on.
 #[derive(Debug, clap::Args)]
 pub struct Act {
-    /// The tasks, as a listing names them: SHARD-TASK.
+    /// Tasks to act on, as shown in a listing: SHARD-TASK.
     #[arg(long = "task", value_name = "SHARD-TASK", value_parser = parse)]
     named: Vec<TaskName>,
-    /// The same.
+    /// Tasks to act on, as positional arguments.
     #[arg(value_name = "SHARD-TASK", value_parser = parse)]
     tasks: Vec<TaskName>,
-    /// The tasks of a listing in JSON; `-` is standard input.
+    /// Read the tasks from a JSON listing; `-` is standard input.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     #[command(flatten)]
     filter: Filter,
-    /// Only say what would be done.
+    /// Show what would be done, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Act on all that the conditions match now. Without it they only show which tasks those are.
+    /// Act on all tasks that currently match the filters. Without this flag, filters only show the matching tasks.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -18,59 +18,59 @@ use super::{
     time::seconds,
 };
 
-/// The commands about the quorum.
+/// Commands for managing the quorum.
 #[derive(Debug, clap::Subcommand)]
 pub enum Members {
-    /// Show its members, and whether it can decide.
+    /// Show the members, and whether a majority is available.
     Status(At),
-    /// Take in a connected cluster or a witness. The first one founds the quorum, together with the cluster that is asked.
+    /// Add a connected cluster or a witness. The first addition creates the quorum, together with the queried cluster.
     Add(Add),
-    /// Let a member go.
+    /// Remove a member.
     Remove(Remove),
-    /// Let nothing move by itself, for maintenance. No cluster needs a majority then to answer.
+    /// Pause automatic failover for maintenance. While it is paused, clusters serve requests without a majority.
     Pause(Pause),
-    /// Let namespaces move by themselves again.
+    /// Resume automatic failover.
     Resume(Pause),
-    /// Show what was decided.
+    /// Show the journal of the quorum's decisions.
     Journal(At),
 }
 
-/// Which cluster is asked.
+/// Selects the cluster to query.
 #[derive(Debug, clap::Args)]
 pub struct At {
     #[command(flatten)]
     address: Address,
 }
 
-/// Who joins.
+/// The member to add.
 #[derive(Debug, clap::Args)]
 pub struct Add {
-    /// A connected cluster.
+    /// Name of a connected cluster.
     #[arg(required_unless_present = "witness", conflicts_with = "witness")]
     cluster: Option<String>,
-    /// Where a witness is.
+    /// Address of a witness.
     #[arg(long, value_name = "HOST:PORT")]
     witness: Option<String>,
     #[command(flatten)]
     address: Address,
 }
 
-/// Who leaves.
+/// The member to remove.
 #[derive(Debug, clap::Args)]
 pub struct Remove {
-    /// The member.
+    /// Name of the member.
     name: String,
     #[command(flatten)]
     address: Address,
 }
 
-/// What is paused.
+/// Scope of a pause or resume.
 #[derive(Debug, clap::Args)]
 pub struct Pause {
-    /// Only this namespace.
+    /// Apply to this namespace only.
     #[arg(short, long)]
     namespace: Option<String>,
-    /// Why, for the journal.
+    /// Reason to record in the quorum's journal.
     #[arg(long, default_value = "")]
     reason: String,
     #[command(flatten)]

@@ -2,17 +2,17 @@
 
 use super::{Failed, Output, divergence::Report, quarantine::Quarantine, returned::Returned, verify::Verify};
 
-/// The commands about replication.
+/// Commands for inspecting and repairing replication.
 #[derive(Debug, clap::Subcommand)]
 pub enum Replication {
-    /// Look at tasks of peers that could not be applied, and decide about them.
+    /// Inspect, retry or skip replication tasks that could not be applied.
     #[command(subcommand)]
     Quarantine(Quarantine),
-    /// Show what two clusters wrote at the same time, and what became of it.
+    /// Show conflicting writes by two clusters, and how they were resolved.
     Report(Report),
-    /// Find open runs that may have been over already, and close them.
+    /// Find open runs that may be stale copies of closed runs, and terminate them.
     Returned(Returned),
-    /// Compare what two clusters hold.
+    /// Compare the data of two clusters.
     Verify(Verify),
 }
 

@@ -29,26 +29,26 @@ use super::{
     time,
 };
 
-/// Find open runs that may have been over already, and close them if that is wanted.
+/// Find open runs that may be stale copies of closed runs, and optionally terminate them.
 ///
-/// Earlier releases forgot which runs they had removed, so a cluster that had been away could bring an old open copy back.
-/// In such a run nothing happened for longer than runs are kept, although something was due. A healthy run looks the same
-/// after a long outage without a failover, after a long time without workers, or when an activity takes that long: judge
-/// each run before you close it.
+/// Earlier releases kept no record of removed runs, so a cluster that had been disconnected could bring back a stale
+/// open copy. Such a run has been idle for longer than the retention period, although work was due. A healthy run looks
+/// the same after a long outage without a failover, after a long time without workers, or when an activity takes that
+/// long, so review each run before you close it.
 #[derive(Debug, clap::Args)]
 pub struct Returned {
-    /// The namespace.
+    /// Namespace to search.
     namespace: String,
-    /// For how long nothing happened. Default: as long as the namespace keeps runs that are over.
+    /// Minimum time that a run has been idle. Defaults to the namespace's retention period.
     #[arg(long, value_name = "TIME", value_parser = parse)]
     gap: Option<Duration>,
-    /// Look at this workflow alone.
+    /// Check only this workflow.
     #[arg(short, long, value_name = "ID")]
     workflow_id: Option<String>,
-    /// Terminate the runs that are found. Shows them before, and asks.
+    /// Terminate the runs that are found. Lists them first and asks for confirmation.
     #[arg(long)]
     close: bool,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long, requires = "close")]
     yes: bool,
     #[command(flatten)]

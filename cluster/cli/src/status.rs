@@ -28,7 +28,7 @@ use tonic::{Code, Response};
 
 use super::{Answer, Failed, Output, connection::Address, quorum::Group, table::Table, text::Text, time::seconds};
 
-/// Show clusters, namespaces and how far peers are behind, as the cluster that is asked knows them.
+/// Show clusters, namespaces and replication lag, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
 pub struct Status {
     #[command(flatten)]

@@ -11,17 +11,17 @@ use serde::Serialize;
 
 use super::{Answer, Failed, Output, connection::Address, text::Text, time};
 
-/// Compare what two clusters hold of a namespace: the content of every run, and not only whether it is there.
+/// Compare a namespace in two clusters, checking the content of every run as well as its presence.
 ///
-/// What is still on its way is waited for. Exits with 1 when there is a difference.
+/// Waits for replication that is in flight. Exits with 1 if the clusters differ.
 #[derive(Debug, clap::Args)]
 pub struct Verify {
-    /// The namespace.
+    /// Namespace to compare.
     namespace: String,
-    /// The cluster to compare with; the only other one of the namespace if none is given.
+    /// Cluster to compare with. Defaults to the namespace's other cluster, if there is only one.
     #[arg(long, value_name = "CLUSTER")]
     to: Option<String>,
-    /// How long to wait for what is still on its way.
+    /// Maximum time to wait for replication that is in flight.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
     patience: Duration,
     #[command(flatten)]

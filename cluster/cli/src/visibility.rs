@@ -13,21 +13,21 @@ use serde::Serialize;
 
 use super::{Answer, Failed, Output, connection::Address, text::Text};
 
-/// The commands about visibility stores.
+/// Commands for managing visibility stores.
 #[derive(Debug, clap::Subcommand)]
 pub enum Visibility {
-    /// Write every run of the store to the indexes again, and remove from them what the store does not have. The servers
-    /// do the work, and go on if this command is interrupted.
+    /// Reindex every run in the database, and remove index entries for runs that it does not have. The rebuild runs on
+    /// the servers and continues if this command is interrupted.
     Rebuild(Rebuild),
 }
 
-/// What is rebuilt.
+/// Options for a rebuild.
 #[derive(Debug, clap::Args)]
 pub struct Rebuild {
-    /// The name of a datastore. Without it, both visibility stores are rebuilt.
+    /// Name of the datastore to rebuild. By default, both visibility stores are rebuilt.
     #[arg(long, value_name = "NAME")]
     index: Option<String>,
-    /// Begin nothing, and wait for the last rebuild.
+    /// Wait for the latest rebuild instead of starting a new one.
     #[arg(long, conflicts_with = "index")]
     attach: bool,
     #[command(flatten)]

@@ -24,16 +24,16 @@ use super::{
     tree::{Item, Tree, VersionHistory},
 };
 
-/// Show the branches of a run and who wrote them, as the cluster that is asked knows them.
+/// Show the history branches of a run and which cluster wrote each, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
 pub struct WorkflowTree {
     /// Namespace of the workflow.
     #[arg(short, long, env = "TEMPORAL_NAMESPACE", default_value = "default")]
     namespace: String,
-    /// Its id.
+    /// Workflow ID.
     #[arg(short, long, value_name = "ID")]
     workflow_id: String,
-    /// The run; the current one if none is given.
+    /// Run ID. Defaults to the current run.
     #[arg(short, long, value_name = "ID")]
     run_id: Option<String>,
     #[command(flatten)]

@@ -7,10 +7,10 @@ use system::Failed;
 
 use super::Cli;
 
-/// Print what a shell needs to complete commands and options.
+/// Print a shell completion script.
 #[derive(Debug, clap::Args)]
 pub struct Completions {
-    /// The shell.
+    /// Shell to generate completions for.
     shell: Shell,
 }
 

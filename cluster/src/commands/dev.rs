@@ -17,36 +17,36 @@ use crate::{
     logs, process,
 };
 
-/// Run connected clusters in this process, to develop with, on 127.0.0.1.
+/// Run connected development clusters in this process, on 127.0.0.1.
 #[derive(Debug, clap::Args)]
 pub struct Dev {
-    /// How many; they are named a, b, c and so on.
+    /// Number of clusters. They are named a, b, c and so on.
     #[arg(long, default_value_t = 2, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     clusters: u8,
-    /// gRPC port of the first cluster; those of the next are 100 higher each.
+    /// gRPC port of the first cluster. Each further cluster adds 100.
     #[arg(long, default_value_t = 7233, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
-    /// Keep everything in this folder, in one file for each cluster; without it everything is in memory.
+    /// Store data in this directory, in one file per cluster. By default, data is kept in memory.
     #[arg(long, value_name = "DIR")]
     db_dir: Option<PathBuf>,
-    /// Run without a console. There is none yet.
+    /// Accepted, but has no effect.
     #[arg(long)]
     headless: bool,
-    /// The least severe entries of the log that are written, to standard error.
+    /// Minimum severity of the log entries written to standard error.
     #[arg(long, value_enum, default_value_t = LogLevel::Warn, value_name = "LEVEL")]
     log_level: LogLevel,
 }
 
-/// How severe an entry of the log is.
+/// Severity of a log entry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum LogLevel {
-    /// Something is broken.
+    /// Failures.
     Error,
-    /// Something may break.
+    /// Conditions that may lead to a failure.
     Warn,
-    /// Something changed.
+    /// State changes.
     Info,
-    /// Everything.
+    /// All entries.
     Debug,
 }
 

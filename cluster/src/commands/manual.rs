@@ -10,7 +10,7 @@ use super::Cli;
 /// Write a manual page for each command.
 #[derive(Debug, clap::Args)]
 pub struct Manual {
-    /// An existing folder for the pages.
+    /// Existing directory to write the pages to.
     folder: PathBuf,
 }
 

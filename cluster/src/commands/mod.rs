@@ -15,14 +15,14 @@ mod variables;
 
 use cli::Output;
 
-/// Runs durable workflows in several clusters and moves them between clusters.
+/// Runs durable workflows, replicates them across clusters and fails them over.
 #[derive(Debug, clap::Parser)]
 #[command(name = "meridian", version, propagate_version = true)]
 pub struct Cli {
-    /// What is printed to standard output.
+    /// Format of standard output.
     #[arg(short, long, global = true, value_enum, default_value_t = Output::Text)]
     pub output: Output,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -30,24 +30,24 @@ pub struct Cli {
 /// The commands.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Run connected clusters in this process, to develop with.
+    /// Run connected development clusters in this process.
     Dev(dev::Dev),
-    /// Run one cluster, or a part of it, from a configuration file.
+    /// Run a cluster, or some of its services, from a configuration file.
     Server(server::Server),
-    /// Run a member of a quorum that has no cluster.
+    /// Run a witness: a quorum member without a cluster.
     Witness(witness::Witness),
-    /// Check a configuration file and start nothing.
+    /// Validate a configuration file without starting a server.
     ValidateConfig(validate_config::ValidateConfig),
-    /// Prepare a database or an index, and say that a store was brought back from a backup.
+    /// Set up or update the schema of a database or index, or mark a database as restored from a backup.
     #[command(subcommand)]
     Schema(schema::Schema),
-    /// Copy a cluster's database to another one, or back it up.
+    /// Copy or back up a cluster's database.
     #[command(subcommand)]
     Store(stores::Stores),
-    /// Those that call a running server.
+    /// Commands that call a running server.
     #[command(flatten)]
     Remote(Box<cli::Remote>),
-    /// Print what a shell needs to complete commands and options.
+    /// Print a shell completion script.
     Completions(completions::Completions),
     /// Write a manual page for each command.
     #[command(hide = true)]

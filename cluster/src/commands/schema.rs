@@ -14,26 +14,26 @@ use super::{
     stores,
 };
 
-/// The commands about the store of a cluster.
+/// Commands for preparing a cluster's database.
 #[derive(Debug, clap::Subcommand)]
 pub enum Schema {
-    /// Those about its tables.
+    /// Commands that manage the tables.
     #[command(flatten)]
     Tables(Tables),
-    /// Say that the database was brought back from a backup. No server may run on it meanwhile. When one starts, it asks all
-    /// other clusters what the backup does not have before it decides anything.
+    /// Mark the database as restored from a backup. No server may be running on it. When a server starts, it fetches
+    /// what the backup lacks from all other clusters before it makes any decisions.
     Restored(Restored),
 }
 
-/// A database that was restored.
+/// Options for marking a database as restored.
 #[derive(Debug, clap::Args)]
 pub struct Restored {
     #[command(flatten)]
     database: Database,
-    /// A cluster that was joined after the backup was made, and so has to be asked, too. May be repeated.
+    /// Address of a cluster that was connected after the backup was taken, and must also be contacted. May be repeated.
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     peer: Vec<String>,
-    /// Do not wait any more for the clusters that an earlier --peer named.
+    /// Stop waiting for the clusters named by an earlier --peer.
     #[arg(long, conflicts_with = "peer")]
     forget_peers: bool,
 }
@@ -42,31 +42,32 @@ fn address(text: &str) -> Result<String, &'static str> {
     metadata::peer::is_address(text).then(|| text.to_owned()).ok_or("host:port is required")
 }
 
-/// Those about the tables of a database server. A SQLite file is prepared by whoever opens it.
+/// Commands that manage the tables on a database server. A SQLite file is set up automatically when it is opened.
 #[derive(Debug, clap::Subcommand)]
 pub enum Tables {
-    /// Make the tables in an empty database.
+    /// Create the tables in an empty database.
     Setup {
-        /// Which one.
+        /// The database to set up.
         #[command(flatten)]
         database: Database,
-        /// How many copies Cassandra or a search engine keeps. With it, a keyspace that is missing is made.
+        /// Number of copies that Cassandra or a search engine keeps. If given, a missing keyspace is created.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         replicas: Option<u32>,
     },
-    /// Bring the tables to the version of this program. No server may run on them meanwhile.
+    /// Migrate the schema to the version of this program. No server may be running on the database.
     Update(Database),
-    /// Say which version the tables have.
+    /// Show the schema version.
     Version(Database),
 }
 
-/// Which database.
+/// Selects a database.
 #[derive(Debug, clap::Args)]
 pub struct Database {
-    /// Where it is: postgres://USER:PASSWORD@HOST:PORT/DATABASE, with ?sslmode=verify-full&sslrootcert=FILE for TLS and
-    /// ?host=/FOLDER for a socket; or mysql://USER:PASSWORD@HOST:PORT/DATABASE, with ?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE
-    /// and ?socket=/FILE; or cassandra://USER:PASSWORD@HOST,HOST/KEYSPACE, with ?datacenter=NAME&caFile=FILE; or
-    /// https://USER:PASSWORD@HOST:PORT/INDEX. `restored` takes the path of a SQLite file as well.
+    /// Database URL: postgres://USER:PASSWORD@HOST:PORT/DATABASE, with ?sslmode=verify-full&sslrootcert=FILE for TLS
+    /// and ?host=/FOLDER for a socket; or mysql://USER:PASSWORD@HOST:PORT/DATABASE, with
+    /// ?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE and ?socket=/FILE; or cassandra://USER:PASSWORD@HOST,HOST/KEYSPACE, with
+    /// ?datacenter=NAME&caFile=FILE; or https://USER:PASSWORD@HOST:PORT/INDEX. `restored` also accepts the path of a
+    /// SQLite file.
     #[arg(long, env = "MERIDIAN_STORE", hide_env_values = true, value_name = "URL")]
     store: StoreUrl,
 }

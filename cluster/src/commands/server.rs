@@ -9,24 +9,24 @@ use tracing::warn;
 
 use crate::{listen::Listeners, logs, process};
 
-/// Run one cluster, or a part of it, from a configuration file.
+/// Run a cluster, or some of its services, from a configuration file.
 #[derive(Debug, clap::Args)]
 pub struct Server {
-    /// The file, in the layout of Temporal's static configuration.
+    /// Configuration file, in the format of Temporal's static configuration.
     #[arg(long, env = "TEMPORAL_SERVER_CONFIG_FILE_PATH", value_name = "FILE")]
     config: PathBuf,
     #[command(flatten)]
     services: Chosen,
-    /// Do not warn that every caller may do everything.
+    /// Suppress the warning that authorization is disabled.
     #[arg(long)]
     allow_no_auth: bool,
 }
 
-/// What a process runs.
+/// The services that a process runs.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Chosen {
-    /// Services that this process runs, one of several that find each other through their database: frontend, history,
-    /// matching, worker. Without this it is the whole cluster.
+    /// Services to run in this process: frontend, history, matching, worker. The processes of a cluster discover each
+    /// other through their database. By default, this process runs the whole cluster.
     #[arg(long, alias = "service", value_delimiter = ',', value_parser = service, value_name = "SERVICES")]
     services: Vec<Service>,
 }

@@ -22,22 +22,22 @@ use tracing::Span;
 use super::store_url::{Named, StoreUrl};
 use crate::Ports;
 
-/// The commands about a store as a whole.
+/// Commands that operate on a whole database.
 #[derive(Debug, clap::Subcommand)]
 pub enum Stores {
-    /// Copy everything to an empty database of any kind. No server may run on either meanwhile.
+    /// Copy all data to an empty database of any supported type. No server may be running on either database.
     Copy(Ends),
-    /// Write what a database holds at this moment to a new SQLite file. Servers may go on meanwhile.
+    /// Write a point-in-time snapshot of a database to a new SQLite file. Servers may keep running.
     Backup(Ends),
 }
 
-/// From where to where.
+/// Source and target databases.
 #[derive(Debug, clap::Args)]
 pub struct Ends {
-    /// A URL as for `meridian schema`, or the path of a SQLite file.
+    /// Source database: a URL as for `meridian schema`, or the path of a SQLite file.
     #[arg(long, env = "MERIDIAN_STORE", hide_env_values = true, value_name = "URL")]
     from: StoreUrl,
-    /// The same. `meridian schema setup` prepares the database of a server.
+    /// Target database, in the same form. Prepare a database on a server with `meridian schema setup` first.
     #[arg(long, env = "MERIDIAN_TARGET_STORE", hide_env_values = true, value_name = "URL")]
     to: StoreUrl,
 }

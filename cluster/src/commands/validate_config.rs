@@ -13,10 +13,10 @@ use system::Failed;
 use super::server::Chosen;
 use crate::{dynamic::DynamicConfig, entrance, security::Security};
 
-/// Check a configuration file and start nothing.
+/// Validate a configuration file without starting a server.
 #[derive(Debug, clap::Args)]
 pub struct ValidateConfig {
-    /// The file.
+    /// Configuration file to validate.
     file: PathBuf,
     #[command(flatten)]
     services: Chosen,

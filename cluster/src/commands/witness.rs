@@ -10,10 +10,10 @@ use tokio::net::TcpListener;
 
 use crate::logs;
 
-/// Run a member of a quorum that has no cluster, so that two clusters and a small third place make three members.
+/// Run a witness: a quorum member without a cluster. Two clusters and a witness at a third site make three members.
 #[derive(Debug, clap::Args)]
 pub struct Witness {
-    /// The file that says what it is called, where it listens and where it remembers.
+    /// Configuration file with the witness's name, listen address and state file.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 }

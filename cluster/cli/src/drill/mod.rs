@@ -23,41 +23,41 @@ use serde::Serialize;
 use self::{evidence::Evidence, run::Run};
 use super::{Answer, Failed, Output, answer::write_note, connection::Address, table::Table, text::Text, time};
 
-/// The commands about drills.
+/// Commands for disaster recovery drills.
 #[derive(Debug, clap::Subcommand)]
 pub enum Drill {
-    /// Move namespaces to another cluster and back, and keep evidence. Exits with 1 if a drill does not pass.
+    /// Fail namespaces over to another cluster and back, and record evidence. Exits with 1 if a drill fails.
     Run(Box<Run>),
-    /// End a drill that is under way. What has moved goes back.
+    /// Abort a running drill and fail back any namespaces that it has moved.
     Abort(One),
-    /// Show the latest drills.
+    /// List recent drills.
     List(List),
-    /// Show what a drill left.
+    /// Show the evidence that a drill recorded.
     Show(Show),
 }
 
-/// One drill.
+/// Selects one drill.
 #[derive(Debug, clap::Args)]
 pub struct One {
-    /// Its id, as `meridian drill list` shows it.
+    /// Drill ID, as shown by `meridian drill list`.
     id: String,
     #[command(flatten)]
     address: Address,
 }
 
-/// Where to ask.
+/// Options for listing drills.
 #[derive(Debug, clap::Args)]
 pub struct List {
     #[command(flatten)]
     address: Address,
 }
 
-/// What to show, and how.
+/// Options for showing a drill.
 #[derive(Debug, clap::Args)]
 pub struct Show {
     #[command(flatten)]
     one: One,
-    /// Write a page that needs nothing else, for auditors.
+    /// Write the evidence as a self-contained HTML page, for auditors.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }

@@ -28,44 +28,44 @@ use crate::{
     time::{self, moment, seconds},
 };
 
-/// What to practise, and when.
+/// Scope and schedule of a drill.
 #[derive(Debug, clap::Args)]
 pub struct Run {
-    /// The namespaces.
+    /// Namespaces to fail over.
     #[arg(required = true)]
     namespaces: Vec<String>,
-    /// The cluster to which they move.
+    /// Cluster to fail over to.
     #[arg(long, value_name = "CLUSTER")]
     pub(super) to: String,
-    /// Move them there without asking the cluster that is active. They always come back gracefully.
+    /// Use a forced failover, which does not coordinate with the active cluster. Failback is always graceful.
     #[arg(long)]
     pub(super) forced: bool,
-    /// Move them in so many groups, one after the other.
+    /// Number of groups to split the namespaces into. Groups fail over one after another.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     waves: u16,
-    /// How long they stay there.
+    /// Time that the namespaces stay in the target cluster before failback.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
     pub(super) stay: Duration,
-    /// How long writes may wait at most.
+    /// Maximum time that writes may be paused.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
     pub(super) max_pause: Duration,
-    /// A task queue whose workers have to take a task after each failover. May be repeated. They get a workflow of type
-    /// `meridian-drill`, which need not be known to them.
+    /// Task queue whose workers must pick up a task after each failover. May be repeated. The task belongs to a
+    /// workflow of type `meridian-drill`, which the workers do not need to register.
     #[arg(long, value_name = "TASK-QUEUE")]
     pub(super) workers: Vec<String>,
-    /// Begin a drill again and again, so long after the last one began.
+    /// Repeat the drill at this interval, measured from the start of the previous drill.
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     every: Option<Duration>,
-    /// End after so many drills.
+    /// Stop after this many drills.
     #[arg(long, requires = "every")]
     times: Option<usize>,
-    /// Begin only then, in UTC: `02:00-04:00`, or `Sat,Sun/02:00-04:00`. Waits until it is time.
+    /// Start drills only within this UTC window: `02:00-04:00`, or `Sat,Sun/02:00-04:00`. Waits for the window to open.
     #[arg(long, value_name = "HOURS", value_parser = Window::parse)]
     window: Option<Window>,
-    /// Why, for the evidence.
+    /// Reason to record in the evidence.
     #[arg(long, default_value = "")]
     reason: String,
-    /// Who allowed it, for the evidence. Default: whoever carries it out.
+    /// Approver to record in the evidence. Defaults to the user who runs the drill.
     #[arg(long, value_name = "NAME")]
     approved_by: Option<String>,
     #[command(flatten)]

@@ -27,38 +27,40 @@ use super::{
     time::{self, seconds},
 };
 
-/// Make another cluster the active one of a namespace, losing nothing: writes wait a moment until the new side has
-/// everything. Any of its clusters can be asked. Ctrl-C leaves the namespace where it is.
+/// Fail a namespace over to another cluster without data loss: writes pause briefly until the target has caught up. The
+/// command can be sent to any cluster of the namespace. Ctrl-C cancels the failover.
 #[derive(Debug, clap::Args)]
 pub struct Failover {
-    /// The namespace to move.
+    /// Namespace to fail over.
     namespace: String,
-    /// The cluster that is to be active.
+    /// Cluster to make active.
     #[arg(long, value_name = "CLUSTER", required_unless_present = "abort")]
     to: Option<String>,
-    /// Only say whether it is safe, and what a forced failover would lose. Exit code 3: not safe now.
+    /// Only report whether a failover is safe, and what a forced failover would lose. Exits with 3 if it is not safe
+    /// now.
     #[arg(long, conflicts_with_all = ["force", "abort"])]
     plan: bool,
-    /// Move at once, without asking the cluster that is active. Says before what would be lost, and asks.
+    /// Fail over immediately, without coordinating with the active cluster. First shows the unreplicated data that
+    /// would be lost, and asks for confirmation.
     #[arg(long, conflicts_with = "abort")]
     force: bool,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long, requires = "force")]
     yes: bool,
-    /// Move a namespace about which a quorum decides although most of its members are gone. Only the cluster that is to be
-    /// active can be asked. It waits until no lease runs any more.
+    /// Fail over a quorum-managed namespace although a majority of the members is lost. Must be sent to the target
+    /// cluster. Waits until all leases have expired.
     #[arg(long, requires = "force")]
     without_quorum: bool,
-    /// Leave a namespace that is being handed over where it is.
+    /// Abort a graceful failover that is in progress. The namespace stays in its current cluster.
     #[arg(long, conflicts_with = "to")]
     abort: bool,
-    /// How long writes may wait at most. If that is not enough, the namespace stays where it is.
+    /// Maximum time that writes may be paused. If it is exceeded, the namespace stays in its current cluster.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
     max_pause: Duration,
-    /// How long the new side may take to come near, while everything is served.
+    /// Maximum time for the target to reduce its replication lag before writes are paused.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
     catch_up: Duration,
-    /// A third cluster that is gone: the new side need not have heard out what it wrote. May be repeated.
+    /// A third cluster that is lost: do not wait for the target to receive all of its writes. May be repeated.
     #[arg(long, value_name = "CLUSTER", conflicts_with_all = ["force", "abort", "plan"])]
     without: Vec<String>,
     #[command(flatten)]
