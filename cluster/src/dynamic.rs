@@ -10,7 +10,7 @@ use config::{Change, Config, Dynamic, DynamicFile, Notice, Problem, Retried, Set
 use frontend::{Allowed, Limits};
 use history::History;
 use matching::Matching;
-use replicator::workflow::limits::{self, HistoryLimit, RetryDefaults, RunLimits};
+use replicator::workflow::transaction::limits::{self, HistoryLimit, RetryDefaults, RunLimits};
 use system::Failed;
 use tokio::time::sleep;
 use tracing::{error, info, warn};

@@ -16,7 +16,7 @@ use std::{
 
 use frontend::{Allowed, Entrance, Limits};
 use membership::Socket;
-use replicator::{time::Timestamp, workflow::limits};
+use replicator::{time::Timestamp, workflow::transaction::limits};
 use rustix::time::{ClockId, clock_gettime};
 pub(crate) use system::dial::secured;
 pub use system::dial::{Connector, LARGEST_HEADERS, endpoint};

@@ -23,7 +23,7 @@ use replicator::{
     task::TaskKey,
     time::Timestamp,
     version::{ClusterName, VersionHistoryItem},
-    workflow::limits::Limits,
+    workflow::transaction::limits::Limits,
 };
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;

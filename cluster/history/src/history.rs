@@ -21,7 +21,7 @@ use replicator::{
     stream::BacklogLimit,
     time::Timestamp,
     version::ClusterName,
-    workflow::limits::Limits,
+    workflow::transaction::limits::Limits,
 };
 use store::{HistoryError, Spawner, Store};
 use tokio::sync::oneshot;

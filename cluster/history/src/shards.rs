@@ -13,7 +13,7 @@ use replicator::{
     io::{Failure, Reply, Request},
     namespace::Namespace,
     shard::Shard,
-    workflow::limits::Limits,
+    workflow::transaction::limits::Limits,
 };
 use tokio::{
     sync::{mpsc, oneshot},

@@ -17,7 +17,7 @@ use replicator::{
     ids::{EventId, NamespaceId, RunId, RunKey, ShardId, WorkflowId, WorkflowKey, shard_of},
     io::{Call, Load, Loaded, Request as Ask, Response as Answer, RunView},
     version::VersionHistories,
-    workflow::summary::Summary,
+    workflow::comparison::summary::Summary,
 };
 use store::ScannedRun;
 use tonic::Status;

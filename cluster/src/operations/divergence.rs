@@ -21,7 +21,7 @@ use replicator::{
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
     version::{VersionHistories, VersionHistoryItem},
-    workflow::reapplied::is_input,
+    workflow::conflicts::reapplied::is_input,
 };
 use tonic::{Request, Response, Status, async_trait};
 

@@ -12,4 +12,4 @@ pub mod resolution;
 
 pub use preparation::Preparation;
 
-pub use crate::workflow::clock::RunClock;
+pub use crate::workflow::conflicts::clock::RunClock;

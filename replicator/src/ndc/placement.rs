@@ -12,10 +12,10 @@ use crate::{
     version::{FailoverVersion, Topology, VersionHistoryItem},
     workflow::{
         MutableState,
-        draft::{Draft, Run, Transition},
-        execution::Phase,
-        reapplied,
+        conflicts::reapplied,
         request::terminate,
+        state::execution::Phase,
+        transaction::draft::{Draft, Run, Transition},
     },
 };
 

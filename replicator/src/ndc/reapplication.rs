@@ -3,7 +3,7 @@
 //! When a branch loses, every cluster notes in the same transaction that its inputs are owed, and adds a task. The
 //! active cluster carries out the task at once. A standby keeps it, and carries it out if it is promoted first. So no
 //! cluster depends on another one for this. The events of the current run show which inputs were applied before
-//! (`workflow/reapplied.rs`).
+//! (`workflow/conflicts/reapplied.rs`).
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
@@ -22,12 +22,14 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         EventMeta, MutableState,
-        draft::{Draft, Need, Transition},
-        execution::Phase,
-        failover,
-        reapplied::{again, is_input},
+        chains::reset,
+        conflicts::{
+            failover,
+            reapplied::{again, is_input},
+        },
         request::{self, terminate},
-        reset,
+        state::execution::Phase,
+        transaction::draft::{Draft, Need, Transition},
     },
 };
 

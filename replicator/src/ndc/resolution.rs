@@ -13,7 +13,7 @@ use crate::{
     history::{HistoryBatch, Stretch, Stretches, event},
     ids::EventId,
     version::{VersionHistory, VersionHistoryItem},
-    workflow::{draft::Run, reapplied::is_input},
+    workflow::{conflicts::reapplied::is_input, transaction::draft::Run},
 };
 
 /// What is to be done with the batches of a task about a run that is here.

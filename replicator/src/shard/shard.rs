@@ -32,7 +32,7 @@ use crate::{
     stream::BacklogLimit,
     time::Timestamp,
     version::Topology,
-    workflow::limits::Limits,
+    workflow::transaction::limits::Limits,
 };
 
 /// A fixed partition of workflows, and the endpoint of replication streams: one state machine.

@@ -17,9 +17,11 @@ use crate::{
     task::Removal,
     version::{Base, FailoverVersion, VersionHistory, VersionHistoryItem, histories::BranchHistory},
     workflow::{
-        draft::{Draft, Run},
-        execution::Phase,
-        failover, reset, sync_activity,
+        activities::sync_activity,
+        chains::reset,
+        conflicts::failover,
+        state::execution::Phase,
+        transaction::draft::{Draft, Run},
     },
 };
 

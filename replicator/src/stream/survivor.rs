@@ -12,7 +12,7 @@ use crate::{
     io::BacklogTask,
     task::Removal,
     version::VersionHistoryItem,
-    workflow::{MutableState, draft::Draft},
+    workflow::{MutableState, transaction::draft::Draft},
 };
 
 /// Whether a deletion that the run has survived had removed this event, too.

@@ -14,8 +14,8 @@ use crate::{
     version::{VersionHistoryItem, histories::BranchHistory},
     workflow::{
         MutableState,
-        draft::{Draft, TaskIds},
-        sync_activity,
+        activities::sync_activity,
+        transaction::draft::{Draft, TaskIds},
     },
 };
 

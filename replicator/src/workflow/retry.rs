@@ -12,7 +12,7 @@ use proto::temporal::api::{
     failure::v1::{Failure, failure::FailureInfo},
 };
 
-use super::limits::RetryDefaults;
+use super::transaction::limits::RetryDefaults;
 use crate::time::{Timestamp, duration, proto_duration};
 
 /// What is known when an attempt has failed.

@@ -34,11 +34,11 @@ use proto::{
 
 use super::{
     EventMeta, MutableState,
-    digest::{self, Digest},
-    draft::{Draft, Transition},
-    errand::execution,
+    chains::succession::{self, Successor},
+    comparison::digest::{self, Digest},
+    external::errand::execution,
     request,
-    succession::{self, Successor},
+    transaction::draft::{Draft, Transition},
 };
 use crate::{
     history::event::{Attributes, HistoryEvent},

@@ -22,8 +22,8 @@ use proto::{
 };
 
 use super::{
-    MutableState, activity::Activity, describe::pending_activity, draft::Transition, request::json_string,
-    schedules::payload,
+    MutableState, activities::activity::Activity, request::json_string, schedules::payload,
+    transaction::draft::Transition, views::describe::pending_activity,
 };
 use crate::{
     activity,

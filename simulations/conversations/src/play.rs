@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use replicator::workflow::summary::Summary;
+use replicator::workflow::comparison::summary::Summary;
 use simulations::{
     checkers::{Finding, Violation},
     coverage::Coverage,

@@ -14,7 +14,7 @@ use replicator::{
     ids::{RunKey, ShardId},
     io::{Load, Loaded},
     task::{Category, HistoryTask, TaskKind, TransferTask},
-    workflow::{MutableState, execution::Phase},
+    workflow::{MutableState, state::execution::Phase},
 };
 use tokio::time::sleep;
 use tonic::{Request, metadata::MetadataValue};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicator::{
     ids::{EventId, RunKey, WorkflowKey},
     io::Report,
-    workflow::{MutableState, execution::Phase, summary::Summary},
+    workflow::{MutableState, comparison::summary::Summary, state::execution::Phase},
 };
 
 use super::{

@@ -9,7 +9,7 @@ use proto::temporal::api::{
 use replicator::{
     ids::RunId,
     time::Timestamp,
-    workflow::{MutableState, execution::Start},
+    workflow::{MutableState, state::execution::Start},
 };
 
 use super::{

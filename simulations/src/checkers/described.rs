@@ -9,7 +9,7 @@ use proto::temporal::api::{
 use replicator::{
     namespace::Namespace,
     time::{Timestamp, proto_duration},
-    workflow::{MutableState, activity::Activity, describe::describe},
+    workflow::{MutableState, activities::activity::Activity, views::describe::describe},
 };
 
 use super::{

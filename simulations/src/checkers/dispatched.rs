@@ -2,7 +2,7 @@
 
 use replicator::{
     io::{Dispatch, DispatchQueue},
-    workflow::{MutableState, execution::Phase},
+    workflow::{MutableState, state::execution::Phase},
 };
 
 use super::{Checker, Finding, Seen};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicator::{
     ids::{RunId, RunKey, WorkflowKey},
     io::RunChange,
-    workflow::execution::Phase,
+    workflow::state::execution::Phase,
 };
 
 use super::{Checker, Finding, Seen};

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicator::{
     ids::{RunKey, WorkflowKey},
     version::{VersionHistories, VersionHistoryItem},
-    workflow::execution::Phase,
+    workflow::state::execution::Phase,
 };
 
 use super::{Checker, Finding, Seen};

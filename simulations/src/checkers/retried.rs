@@ -9,7 +9,7 @@ use proto::temporal::api::{
     enums::v1::{RetryState, TimeoutType},
     failure::v1::{Failure, TimeoutFailureInfo, failure::FailureInfo},
 };
-use replicator::{time::Timestamp, workflow::activity::Activity};
+use replicator::{time::Timestamp, workflow::activities::activity::Activity};
 
 use super::{
     Checker, Finding, Seen,

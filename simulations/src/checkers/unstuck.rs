@@ -4,7 +4,7 @@
 use replicator::{
     task::TaskKey,
     time::{Timestamp, duration},
-    workflow::{MutableState, activity::Activity, execution::Phase},
+    workflow::{MutableState, activities::activity::Activity, state::execution::Phase},
 };
 
 use super::{

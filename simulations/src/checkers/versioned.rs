@@ -9,7 +9,7 @@ use proto::temporal::api::{
 use replicator::{
     namespace::Namespace,
     routing::{Affinity, Version},
-    workflow::{MutableState, describe::describe},
+    workflow::{MutableState, views::describe::describe},
 };
 
 use super::{

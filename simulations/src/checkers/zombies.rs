@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use replicator::{
     ids::RunKey,
     task::{Category, HistoryTask, ReplicationTask, TaskKind, TransferTask},
-    workflow::execution::Phase,
+    workflow::state::execution::Phase,
 };
 
 use super::{Checker, Finding, Seen};

@@ -3,7 +3,7 @@
 use replicator::{
     ids::{EventId, RunKey},
     version::VersionHistoryItem,
-    workflow::{MutableState, execution::Phase},
+    workflow::{MutableState, state::execution::Phase},
 };
 
 use super::World;

@@ -46,7 +46,7 @@ use replicator::{
     task::TaskKey,
     time::Timestamp,
     version::{FailoverVersion, Topology, VersionHistoryItem},
-    workflow::{MutableState, execution::Phase},
+    workflow::{MutableState, state::execution::Phase},
 };
 
 use crate::{

@@ -5,7 +5,7 @@ use proto::temporal::api::{enums::v1::EventType, failure::v1::failure::FailureIn
 use replicator::{
     io::Transaction,
     task::Category,
-    workflow::{MutableState, activity::Activity, execution::Phase},
+    workflow::{MutableState, activities::activity::Activity, state::execution::Phase},
 };
 
 use super::{Stand, Standing};

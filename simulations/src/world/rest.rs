@@ -10,7 +10,7 @@ use replicator::{
     task::{HistoryTask, TaskKind, TransferTask},
     workflow::{
         MutableState,
-        ties::{Child, What},
+        external::ties::{Child, What},
     },
 };
 

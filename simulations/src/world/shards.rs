@@ -13,7 +13,7 @@ use replicator::{
     stream::BacklogLimit,
     time::Timestamp,
     version::FailoverVersion,
-    workflow::limits::{Limits, RunLimits},
+    workflow::transaction::limits::{Limits, RunLimits},
 };
 
 use super::{

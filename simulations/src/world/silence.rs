@@ -13,7 +13,7 @@ use replicator::{
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::FailoverVersion,
-    workflow::reapplied,
+    workflow::conflicts::reapplied,
 };
 
 use super::{World, shards::NodeId};

@@ -17,7 +17,7 @@ use crate::{
     io::{CallId, Output},
     namespace::Namespace,
     time::Timestamp,
-    workflow::{MutableState, errand},
+    workflow::{MutableState, external::errand},
 };
 
 /// The calls of a shard.

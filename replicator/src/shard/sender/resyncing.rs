@@ -20,7 +20,7 @@ use crate::{
     stream::seeds::{Place, Progress, Question},
     task::{HistoryTask, Quarantined, Removal, ReplicationTask, TaskKey, TaskKind},
     time::Timestamp,
-    workflow::draft::TaskIds,
+    workflow::transaction::draft::TaskIds,
 };
 
 impl Shard {

@@ -13,7 +13,7 @@ use crate::{
     io::{Failure, Load, LoadId, Output, RequestId, StreamKey, Transaction, TransactionId},
     shard::in_flight::InFlight,
     task::Category,
-    workflow::draft::TaskIds,
+    workflow::transaction::draft::TaskIds,
 };
 
 /// A shard's side of its store.

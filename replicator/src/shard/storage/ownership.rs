@@ -1,6 +1,6 @@
 //! Whether the shard is ours, and the sequence of ids that ownership brings.
 
-use crate::{ids::RangeId, io::LoadId, workflow::draft::TaskIds};
+use crate::{ids::RangeId, io::LoadId, workflow::transaction::draft::TaskIds};
 
 /// Whether the shard is ours.
 #[derive(Debug)]

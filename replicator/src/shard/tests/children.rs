@@ -17,7 +17,7 @@ use super::world::{A, B, World, command, done, go_on, workflow};
 use crate::{
     ids::{RunKey, WorkflowKey},
     io::{Answer, Call, Request, Response},
-    workflow::{MutableState, errand},
+    workflow::{MutableState, external::errand},
 };
 
 fn child_key() -> WorkflowKey {
@@ -309,6 +309,6 @@ fn a_child_is_described_with_the_namespace_of_its_parent() {
     world.tick(100);
     let mut child = current(&world, A, &child_key()).expect("the child is there");
     std::sync::Arc::make_mut(&mut child.execution.start).attributes.parent_workflow_namespace_id = "another".into();
-    let described = crate::workflow::describe::describe(&child, &world.namespace, world.now);
+    let described = crate::workflow::views::describe::describe(&child, &world.namespace, world.now);
     assert_eq!(described.workflow_execution_info.expect("it has one").parent_namespace_id, "another");
 }

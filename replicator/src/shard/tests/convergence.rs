@@ -9,7 +9,7 @@ use proptest::{prelude::*, test_runner::RngSeed};
 use super::world::{World, activity, done, go_on, timer};
 use crate::{
     io::{Call, Report},
-    workflow::execution::Phase,
+    workflow::state::execution::Phase,
 };
 
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use crate::{
     ids::{EventId, RunId},
     task::{HistoryTask, TaskKind, TransferTask},
     version::FailoverVersion,
-    workflow::dispatch::dispatch,
+    workflow::tasks::dispatch::dispatch,
 };
 
 /// Step 0: the namespace is active in `b`; `b` and `c` hold 1@1 2@1 3@2.

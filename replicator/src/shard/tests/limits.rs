@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, string::ToString, sync::Arc};
 use super::world::{A, B, World};
 use crate::{
     io::{Failure, Report},
-    workflow::limits::{HistoryLimit, Limits, RunLimits},
+    workflow::transaction::limits::{HistoryLimit, Limits, RunLimits},
 };
 
 /// A cluster that follows accepts what it would not allow itself. When it decides, the next change terminates the run.

@@ -16,7 +16,7 @@ use crate::{
     ids::RunId,
     io::{Call, Delivery, Failure, Outbound, Reply},
     shard::outbound::MOST,
-    workflow::limits::{Limits, RunLimits},
+    workflow::transaction::limits::{Limits, RunLimits},
 };
 
 fn operation(endpoint: &str) -> Command {

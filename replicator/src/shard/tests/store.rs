@@ -13,7 +13,7 @@ use crate::{
     ids::{BranchId, EventId, Life, RangeId, RecordVersion, RunId, RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, CommitOutcome, ItemKey, Load, Loaded, RunChange, StoredRun, Transaction},
     task::{Category, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
-    workflow::{MutableState, execution::Phase},
+    workflow::{MutableState, state::execution::Phase},
 };
 
 /// What one shard of one cluster stored.

@@ -6,7 +6,7 @@ use super::world::{A, B, World, activity, timer};
 use crate::{
     ids::EventId,
     task::{TaskKind, TimerTask},
-    workflow::dispatch::dispatch,
+    workflow::tasks::dispatch::dispatch,
 };
 
 /// Timers of `cluster`, as `UserTimer` and the like, in order.

@@ -19,7 +19,7 @@ use super::world::{A, B, World, done, workflow};
 use crate::{
     ids::RunId,
     io::{Call, Failure, Reply, Request, RequestId, Response, StartedWorkflowTask, UpdateStage},
-    workflow::updates_in_memory::id_of,
+    workflow::messages::updates_in_memory::id_of,
 };
 
 fn wait(stage: Stage) -> Option<WaitPolicy> {

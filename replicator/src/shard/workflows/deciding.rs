@@ -33,11 +33,15 @@ use crate::{
     task::{Category, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
     version::{Gap, VersionHistoryItem},
     workflow::{
-        dispatch,
-        draft::{Draft, Need},
-        due::{self, Fired},
-        errand, failover, nexus,
+        conflicts::failover,
+        external::errand,
+        nexus,
         request::{self, Handled},
+        tasks::{
+            dispatch,
+            due::{self, Fired},
+        },
+        transaction::draft::{Draft, Need},
     },
 };
 

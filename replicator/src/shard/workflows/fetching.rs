@@ -26,7 +26,7 @@ use crate::{
     },
     time::Timestamp,
     version::{Gap, VersionHistoryItem},
-    workflow::reapplied::is_input,
+    workflow::conflicts::reapplied::is_input,
 };
 
 impl Shard {

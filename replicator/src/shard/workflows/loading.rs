@@ -15,10 +15,9 @@ use crate::{
     time::Timestamp,
     workflow::{
         MutableState,
-        draft::{Changes, Run},
-        execution::Phase as RunPhase,
-        updates_in_memory::UpdatesInMemory,
-        weight::Stored,
+        messages::updates_in_memory::UpdatesInMemory,
+        state::{execution::Phase as RunPhase, weight::Stored},
+        transaction::draft::{Changes, Run},
     },
 };
 

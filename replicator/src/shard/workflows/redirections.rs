@@ -6,7 +6,7 @@ use crate::{
     ids::RunId,
     io::Dispatch,
     routing::Directions,
-    workflow::{dispatch, draft::Run},
+    workflow::{tasks::dispatch, transaction::draft::Run},
 };
 
 type Runs = BTreeMap<RunId, Box<Run>>;

@@ -14,7 +14,7 @@ use crate::{
     shard::{Shard, sender::Spread},
     task::{HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, Tombstone},
     time::Timestamp,
-    workflow::close::Closed,
+    workflow::transaction::close::Closed,
 };
 
 impl Shard {

@@ -16,7 +16,7 @@ use crate::{
     io::{Load, LoadId, TransactionId},
     shard::work::{Arrival, Work},
     version::Gap,
-    workflow::draft::Run,
+    workflow::transaction::draft::Run,
 };
 
 /// A workflow. Only a ready slot decides; what arrives meanwhile is parked and taken together.

@@ -22,9 +22,11 @@ use crate::{
     task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
     workflow::{
-        close::Closed,
-        dispatch,
-        draft::{Draft, Need, Run},
+        tasks::dispatch,
+        transaction::{
+            close::Closed,
+            draft::{Draft, Need, Run},
+        },
     },
 };
 

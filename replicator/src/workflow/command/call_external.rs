@@ -21,7 +21,10 @@ use crate::{
     history::event::Attributes,
     ids::RunId,
     version::Feature,
-    workflow::{EventMeta, errand::execution, ties::What},
+    workflow::{
+        EventMeta,
+        external::{errand::execution, ties::What},
+    },
 };
 
 impl Completion<'_, '_> {

@@ -18,11 +18,11 @@ use crate::{
     time::{duration, proto_duration},
     workflow::{
         EventMeta,
-        execution::Start,
-        limits::RunLimits,
+        chains::succession::{self, Successor},
         request::{Timeouts, normal_queue},
         retry,
-        succession::{self, Successor},
+        state::execution::Start,
+        transaction::limits::RunLimits,
     },
 };
 

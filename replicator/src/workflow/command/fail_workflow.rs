@@ -9,7 +9,7 @@ use proto::temporal::api::{
 use super::{Completion, Refusal, check_size};
 use crate::{
     history::event::Attributes,
-    workflow::{EventMeta, succession},
+    workflow::{EventMeta, chains::succession},
 };
 
 const BAD: Cause = Cause::BadFailWorkflowExecutionAttributes;

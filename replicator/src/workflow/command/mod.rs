@@ -31,7 +31,7 @@ use proto::temporal::api::{
     protocol::v1::Message,
 };
 
-use super::{EventMeta, draft::Transition, succession::Successor, ties::What};
+use super::{EventMeta, chains::succession::Successor, external::ties::What, transaction::draft::Transition};
 use crate::{
     ids::EventId,
     io::{Failure, Reply, RequestId},

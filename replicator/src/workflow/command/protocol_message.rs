@@ -19,8 +19,8 @@ use crate::{
     io::UpdateStage,
     version::Feature,
     workflow::{
+        messages::update::{Progress, Update},
         request::{reject_update, tell_of_update},
-        update::{Progress, Update},
     },
 };
 

@@ -22,12 +22,11 @@ use crate::{
     version::Feature,
     workflow::{
         EventMeta,
-        cron::Cron,
-        errand::type_name,
-        overrides,
+        chains::cron::Cron,
+        external::{errand::type_name, ties::What},
         request::{Timeouts, normal_queue},
         retry,
-        ties::What,
+        versions::overrides,
     },
 };
 

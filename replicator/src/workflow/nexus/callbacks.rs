@@ -33,14 +33,16 @@ use crate::{
     version::Feature,
     workflow::{
         EventMeta, MutableState,
-        apply::At,
-        draft::{Draft, Transition},
-        failover,
-        kinds::{Compared, Kind},
+        conflicts::failover,
         request::is_running,
-        stored::MalformedRun,
-        table::{Item, Table},
-        weight,
+        state::{
+            apply::At,
+            items::{Compared, Kind},
+            stored::MalformedRun,
+            table::{Item, Table},
+            weight,
+        },
+        transaction::draft::{Draft, Transition},
     },
 };
 

@@ -24,10 +24,10 @@ use crate::{
     time::Timestamp,
     workflow::{
         EventMeta,
-        draft::Transition,
-        failover,
+        conflicts::failover,
         failure::{caused_by, truncated},
         request::is_running,
+        transaction::draft::Transition,
     },
 };
 

@@ -21,12 +21,14 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         MutableState,
-        apply::{At, Reason},
-        digest::Digest,
-        kinds::{Compared, Kind},
-        stored::{self, MalformedRun},
-        table::{Item, Table},
-        weight,
+        comparison::digest::Digest,
+        state::{
+            apply::{At, Reason},
+            items::{Compared, Kind},
+            stored::{self, MalformedRun},
+            table::{Item, Table},
+            weight,
+        },
     },
 };
 

@@ -28,8 +28,9 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         MutableState,
-        draft::{Draft, Transition},
-        failover, request,
+        conflicts::failover,
+        request,
+        transaction::draft::{Draft, Transition},
     },
 };
 

@@ -26,7 +26,7 @@ use crate::{
     history::event::Attributes,
     nexus,
     time::{Timestamp, proto_duration},
-    workflow::{EventMeta, MutableState, draft::Transition, schedules::payload},
+    workflow::{EventMeta, MutableState, schedules::payload, transaction::draft::Transition},
 };
 
 impl MutableState {

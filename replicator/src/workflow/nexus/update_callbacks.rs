@@ -15,7 +15,7 @@ use super::{Callbacks, callbacks::update_of};
 use crate::{
     history::event::Attributes,
     time::Timestamp,
-    workflow::{MutableState, apply::At, updates_in_memory::id_of},
+    workflow::{MutableState, messages::updates_in_memory::id_of, state::apply::At},
 };
 
 impl MutableState {

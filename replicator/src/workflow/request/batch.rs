@@ -18,7 +18,7 @@ use crate::{
     defects::{Defect, planted},
     history::event::Attributes,
     io::{Failure, Request, Response},
-    workflow::{MutableState, draft::Draft, schedules::payload},
+    workflow::{MutableState, schedules::payload, transaction::draft::Draft},
 };
 
 pub(super) fn begin(

@@ -5,7 +5,7 @@ use proto::temporal::api::enums::v1::WorkflowTaskFailedCause;
 use super::terminate;
 use crate::{
     ids::RunId,
-    workflow::{draft::Draft, task_failure},
+    workflow::{transaction::draft::Draft, workflow_tasks::task_failure},
 };
 
 /// Fail the started workflow task when too many events wait for it, or too large ones. They are written, and the next

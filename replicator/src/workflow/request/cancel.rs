@@ -10,7 +10,7 @@ use crate::{
     history::event::Attributes,
     ids::RunId,
     io::{Failure, Request, Response},
-    workflow::{EventMeta, draft::Draft},
+    workflow::{EventMeta, transaction::draft::Draft},
 };
 
 pub(super) fn handle(

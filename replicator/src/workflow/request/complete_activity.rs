@@ -6,7 +6,7 @@ use super::find;
 use crate::{
     history::event::Attributes,
     io::{ActivityClaim, Failure, Request, Response},
-    workflow::draft::Draft,
+    workflow::transaction::draft::Draft,
 };
 
 pub(super) fn handle(

@@ -12,7 +12,7 @@ use crate::{
     io::{Failure, Request, Response},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
-    workflow::{draft::Draft, failover},
+    workflow::{conflicts::failover, transaction::draft::Draft},
 };
 
 pub(super) fn handle(

@@ -25,12 +25,12 @@ use crate::{
     time::duration,
     version::Feature,
     workflow::{
+        chains::succession,
         command::{self, Completion, Refusal},
-        draft::{Draft, Transition},
         failure,
-        mutable_state::Sticky,
-        speculative, succession, task_failure,
-        workflow_task::WorkflowTask,
+        state::mutable_state::Sticky,
+        transaction::draft::{Draft, Transition},
+        workflow_tasks::{speculative, task_failure, workflow_task::WorkflowTask},
     },
 };
 

@@ -10,7 +10,7 @@ use super::{find, terminate};
 use crate::{
     ids::RunId,
     io::{Call, Failure, Request, Response},
-    workflow::{draft::Draft, execution::Phase},
+    workflow::{state::execution::Phase, transaction::draft::Draft},
 };
 
 pub(super) fn handle(draft: &mut Draft<'_>, request: &Request) -> Result<Response, Failure> {

@@ -6,7 +6,7 @@ use super::find;
 use crate::{
     divergence::{Fate, GaveWay, Input, Outcome, View},
     io::{Failure, Request, Response},
-    workflow::draft::Draft,
+    workflow::transaction::draft::Draft,
 };
 
 pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {

@@ -26,10 +26,13 @@ use crate::{
     version::{FailoverVersion, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
-        draft::{Draft, Need, Transition},
-        errand::child_news,
-        failover, schedules,
-        ties::{Child, Tie, What},
+        conflicts::failover,
+        external::{
+            errand::child_news,
+            ties::{Child, Tie, What},
+        },
+        schedules,
+        transaction::draft::{Draft, Need, Transition},
     },
 };
 

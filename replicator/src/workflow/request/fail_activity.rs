@@ -11,9 +11,9 @@ use crate::{
     io::{ActivityClaim, Failure, Request, Response},
     time::Timestamp,
     workflow::{
-        activity::Activity,
-        draft::Draft,
+        activities::activity::Activity,
         retry::{Attempt, Decision},
+        transaction::draft::Draft,
     },
 };
 

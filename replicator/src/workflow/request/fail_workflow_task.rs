@@ -7,7 +7,7 @@ use proto::temporal::api::{enums::v1::WorkflowTaskFailedCause, workflowservice::
 use super::{find, terminate};
 use crate::{
     io::{Failure, Request, Response, TaskClaim},
-    workflow::{draft::Draft, task_failure},
+    workflow::{transaction::draft::Draft, workflow_tasks::task_failure},
 };
 
 pub(super) fn handle(

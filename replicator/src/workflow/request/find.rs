@@ -10,10 +10,10 @@ use crate::{
     io::{ActivityClaim, Failure, Request, TaskClaim},
     workflow::{
         MutableState,
-        activity::Activity,
-        draft::{Draft, Transition},
-        execution::Phase,
-        workflow_task::WorkflowTask,
+        activities::activity::Activity,
+        state::execution::Phase,
+        transaction::draft::{Draft, Transition},
+        workflow_tasks::workflow_task::WorkflowTask,
     },
 };
 

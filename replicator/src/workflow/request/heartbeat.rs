@@ -5,7 +5,7 @@ use proto::temporal::api::common::v1::Payloads;
 use super::find;
 use crate::{
     io::{ActivityClaim, Failure, Request, Response},
-    workflow::draft::Draft,
+    workflow::transaction::draft::Draft,
 };
 
 pub(super) fn handle(

@@ -8,8 +8,8 @@ use crate::{
     ids::{EventId, RunId},
     io::{Call, Failure, Measure, Report},
     workflow::{
-        draft::{Draft, Run},
-        kinds::AnyKind,
+        state::items::AnyKind,
+        transaction::draft::{Draft, Run},
     },
 };
 

@@ -63,9 +63,9 @@ pub(super) use updates::{
 use alloc::boxed::Box;
 
 use super::{
-    describe,
-    draft::{Draft, Need},
-    failover,
+    conflicts::failover,
+    transaction::draft::{Draft, Need},
+    views::describe,
 };
 use crate::{
     ids::RunId,

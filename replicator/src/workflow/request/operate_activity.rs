@@ -20,12 +20,14 @@ use crate::{
     time::duration,
     version::Feature,
     workflow::{
-        activity::Activity,
-        activity_control::{Anew, Pause, options_of},
+        activities::{
+            activity::Activity,
+            activity_control::{Anew, Pause, options_of},
+        },
         command::normalized_activity,
-        draft::{Draft, Transition},
-        options::change_priority,
         request::normal_queue,
+        state::options::change_priority,
+        transaction::draft::{Draft, Transition},
     },
 };
 

@@ -16,7 +16,7 @@ use crate::{
     version::Feature,
     workflow::{
         EventMeta, MutableState,
-        draft::{Draft, Transition},
+        transaction::draft::{Draft, Transition},
     },
 };
 

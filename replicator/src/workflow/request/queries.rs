@@ -20,7 +20,7 @@ use super::query;
 use crate::{
     ids::{EventId, RunId},
     io::{Failure, QueryResults, Reply, RequestId, Response},
-    workflow::draft::{BufferedQuery, Draft, Run, Transition},
+    workflow::transaction::draft::{BufferedQuery, Draft, Run, Transition},
 };
 
 /// Let a query wait for the next workflow task.

@@ -13,7 +13,7 @@ use crate::{
     ids::EventId,
     io::{DirectQuery, Failure, Request, RequestId, Response},
     time::Timestamp,
-    workflow::{MutableState, draft::Draft},
+    workflow::{MutableState, transaction::draft::Draft},
 };
 
 pub(super) fn handle(

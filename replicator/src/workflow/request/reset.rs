@@ -20,8 +20,8 @@ use crate::{
     ids::{EventId, RunId},
     io::{Failure, Request, Response},
     workflow::{
-        draft::Draft,
-        reset::{self, Order},
+        chains::reset::{self, Order},
+        transaction::draft::Draft,
     },
 };
 

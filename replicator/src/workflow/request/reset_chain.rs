@@ -9,8 +9,8 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         MutableState,
-        draft::{Draft, Need, Run},
-        reset,
+        chains::reset,
+        transaction::draft::{Draft, Need, Run},
     },
 };
 

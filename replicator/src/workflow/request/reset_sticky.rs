@@ -3,7 +3,7 @@
 use super::find;
 use crate::{
     io::{Failure, Request, Response},
-    workflow::draft::Draft,
+    workflow::transaction::draft::Draft,
 };
 
 pub(super) fn handle(draft: &mut Draft<'_>, request: &Request) -> Result<Response, Failure> {

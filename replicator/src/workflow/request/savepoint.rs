@@ -8,7 +8,7 @@ use core::mem::{swap, take};
 
 use proto::temporal::api::protocol::v1::Message;
 
-use crate::workflow::{draft::Run, update::Update};
+use crate::workflow::{messages::update::Update, transaction::draft::Run};
 
 pub(super) struct Savepoint {
     run: Box<Run>,

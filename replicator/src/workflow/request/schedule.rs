@@ -23,9 +23,9 @@ use crate::{
     search::value,
     version::Feature,
     workflow::{
-        draft::{Draft, Transition},
-        mutable_state::Payloads as Fields,
         schedules::{self, payload},
+        state::mutable_state::Payloads as Fields,
+        transaction::draft::{Draft, Transition},
     },
 };
 

@@ -14,7 +14,7 @@ use crate::{
     io::{Failure, Request, Response},
     workflow::{
         EventMeta,
-        draft::{Draft, Transition},
+        transaction::draft::{Draft, Transition},
     },
 };
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     ids::RunId,
     io::{Failure, Response},
-    workflow::draft::Draft,
+    workflow::transaction::draft::Draft,
 };
 
 pub(super) fn handle(

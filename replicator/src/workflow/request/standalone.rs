@@ -28,8 +28,8 @@ use crate::{
     version::Feature,
     workflow::{
         command::normalized_activity,
-        draft::{Draft, Transition},
         schedules::payload,
+        transaction::draft::{Draft, Transition},
     },
 };
 

@@ -20,7 +20,7 @@ use crate::{
     io::{Failure, Request, Response},
     nexus,
     version::Feature,
-    workflow::{command::normalized_operation, draft::Draft, schedules::payload},
+    workflow::{command::normalized_operation, schedules::payload, transaction::draft::Draft},
 };
 
 pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartNexusOperationExecutionRequest) -> Result<Response, Failure> {

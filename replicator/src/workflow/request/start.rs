@@ -40,7 +40,13 @@ use crate::{
     schedule,
     search::{self, Names},
     time::{Timestamp, duration, proto_duration},
-    workflow::{EventMeta, MutableState, cron::Cron, draft::Draft, limits::RunLimits, overrides, retry, versioning},
+    workflow::{
+        EventMeta, MutableState,
+        chains::cron::Cron,
+        retry,
+        transaction::{draft::Draft, limits::RunLimits},
+        versions::{overrides, versioning},
+    },
 };
 
 /// How a start deals with the workflow's current run.

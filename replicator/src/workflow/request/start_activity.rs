@@ -18,8 +18,8 @@ use crate::{
     io::{Failure, Request, Response, StartedActivity},
     routing::{Version, inherit_priority},
     workflow::{
-        activity::Activity,
-        draft::{Draft, Transition},
+        activities::activity::Activity,
+        transaction::draft::{Draft, Transition},
     },
 };
 

@@ -15,10 +15,14 @@ use crate::{
     routing::Version,
     workflow::{
         MutableState,
-        draft::{Draft, Run, Transition},
-        limits::RunLimits,
-        speculative, task_failure,
-        workflow_task::{WorkflowTask, WorkflowTaskStart},
+        transaction::{
+            draft::{Draft, Run, Transition},
+            limits::RunLimits,
+        },
+        workflow_tasks::{
+            speculative, task_failure,
+            workflow_task::{WorkflowTask, WorkflowTaskStart},
+        },
     },
 };
 

@@ -15,8 +15,8 @@ use crate::{
     io::{Failure, Request, Response},
     workflow::{
         EventMeta,
-        draft::{Draft, Transition},
-        task_failure,
+        transaction::draft::{Draft, Transition},
+        workflow_tasks::task_failure,
     },
 };
 

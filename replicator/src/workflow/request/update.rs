@@ -24,10 +24,12 @@ use crate::{
     version::Feature,
     workflow::{
         EventMeta,
-        draft::{Draft, Run},
-        limits::RunLimits,
-        speculative,
-        updates_in_memory::{Caller, id_of},
+        messages::updates_in_memory::{Caller, id_of},
+        transaction::{
+            draft::{Draft, Run},
+            limits::RunLimits,
+        },
+        workflow_tasks::speculative,
     },
 };
 

@@ -17,7 +17,9 @@ use crate::{
     ids::RunId,
     io::{Failure, Request, Response},
     routing::Version,
-    workflow::{EventMeta, MutableState, draft::Draft, options::change_priority, overrides},
+    workflow::{
+        EventMeta, MutableState, state::options::change_priority, transaction::draft::Draft, versions::overrides,
+    },
 };
 
 pub(super) fn handle(

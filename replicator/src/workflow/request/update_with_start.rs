@@ -17,7 +17,10 @@ use super::{
 use crate::{
     ids::RunId,
     io::{Failure, RequestId},
-    workflow::{draft::Draft, update::Update, updates_in_memory::id_of},
+    workflow::{
+        messages::{update::Update, updates_in_memory::id_of},
+        transaction::draft::Draft,
+    },
 };
 
 /// A refusal names the half of the request that it is about. In both cases nothing was started.

@@ -21,9 +21,11 @@ use crate::{
     io::{Failure, Reply, RequestId, Response, UpdateOutcome, UpdateStage, Updated},
     time::Timestamp,
     workflow::{
-        draft::{Draft, Run},
-        update::Progress,
-        updates_in_memory::{Caller, id_of},
+        messages::{
+            update::Progress,
+            updates_in_memory::{Caller, id_of},
+        },
+        transaction::draft::{Draft, Run},
     },
 };
 

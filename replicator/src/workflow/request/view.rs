@@ -12,7 +12,7 @@ use crate::{
     ids::EventId,
     io::{Failure, Request, Response, RunView},
     time::{Timestamp, proto_duration},
-    workflow::{MutableState, draft::Draft, workflow_task::WorkflowTask},
+    workflow::{MutableState, transaction::draft::Draft, workflow_tasks::workflow_task::WorkflowTask},
 };
 
 pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {

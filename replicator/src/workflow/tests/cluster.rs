@@ -37,10 +37,12 @@ use crate::{
     version::{Announced, FailoverVersion, Feature, Topology},
     workflow::{
         Closed, EventMeta, MutableState,
-        activity::{Activity, ActivityStart, Heartbeat},
-        draft::{Draft, Run, TaskIds, Transition},
-        limits::RunLimits,
-        workflow_task::WorkflowTaskStart,
+        activities::activity::{Activity, ActivityStart, Heartbeat},
+        transaction::{
+            draft::{Draft, Run, TaskIds, Transition},
+            limits::RunLimits,
+        },
+        workflow_tasks::workflow_task::WorkflowTaskStart,
     },
 };
 

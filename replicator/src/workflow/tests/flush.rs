@@ -3,7 +3,7 @@
 use std::string::ToString;
 
 use super::cluster::{Cluster, namespace, start, story};
-use crate::{ids::EventId, workflow::draft::Transition};
+use crate::{ids::EventId, workflow::transaction::draft::Transition};
 
 #[test]
 fn first_transaction_schedules_the_first_task() {

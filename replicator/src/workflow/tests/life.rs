@@ -15,10 +15,12 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         Closed, MutableState,
-        draft::{Run, Transition},
-        execution::Phase,
-        mutable_state::{Local, Sticky},
-        sync_activity,
+        activities::sync_activity,
+        state::{
+            execution::Phase,
+            mutable_state::{Local, Sticky},
+        },
+        transaction::draft::{Run, Transition},
     },
 };
 

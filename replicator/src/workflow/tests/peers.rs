@@ -20,7 +20,7 @@ use crate::{
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
-    workflow::{Closed, EventMeta, sync_activity},
+    workflow::{Closed, EventMeta, activities::sync_activity},
 };
 
 #[test]

@@ -10,7 +10,7 @@ use std::{
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
 
 use super::cluster::{Cluster, namespace, start};
-use crate::workflow::execution::{Close, Phase};
+use crate::workflow::state::execution::{Close, Phase};
 
 /// Rows as named tests: what may be written, and what must not.
 macro_rules! rows {

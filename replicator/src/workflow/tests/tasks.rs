@@ -5,7 +5,7 @@ use crate::{
     ids::EventId,
     task::{TaskKind, TimerTask, TransferTask},
     time::Timestamp,
-    workflow::{execution::Phase, mutable_state::Sticky},
+    workflow::state::{execution::Phase, mutable_state::Sticky},
 };
 use core::time::Duration;
 use std::{

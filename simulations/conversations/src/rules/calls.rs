@@ -10,7 +10,7 @@ use replicator::{
     ids::EventId,
     io::{Call, CallId, Load, Output, Request},
     time::Timestamp,
-    workflow::ties::Tie,
+    workflow::external::ties::Tie,
 };
 use simulations::checkers::{
     is_ordinary,

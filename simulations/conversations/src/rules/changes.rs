@@ -9,7 +9,7 @@ use replicator::{
     io::Transaction,
     namespace::NamespaceState,
     task::Category,
-    workflow::{MutableState, reapplied::LOST, workflow_task::WorkflowTask},
+    workflow::{MutableState, conflicts::reapplied::LOST, workflow_tasks::workflow_task::WorkflowTask},
 };
 use simulations::checkers::{
     is_ordinary,

@@ -9,7 +9,7 @@ use replicator::{
     divergence::Origin,
     ids::EventId,
     time::Timestamp,
-    workflow::{MutableState, workflow_task::WorkflowTask},
+    workflow::{MutableState, workflow_tasks::workflow_task::WorkflowTask},
 };
 use simulations::checkers::{
     is_ordinary,

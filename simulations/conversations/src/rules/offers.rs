@@ -9,7 +9,7 @@ use replicator::{
     ids::{EventId, RunKey},
     io::{Dispatch, DispatchQueue, Notification, Output},
     routing::Affinity,
-    workflow::{MutableState, activity::Activity, execution::Phase},
+    workflow::{MutableState, activities::activity::Activity, state::execution::Phase},
 };
 use simulations::{
     checkers::{

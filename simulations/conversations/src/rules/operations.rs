@@ -18,7 +18,7 @@ use replicator::{
     io::{Call, Delivery, Failure as Refusal, Outbound, OutboundId, Output, Purpose},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
-    workflow::{MutableState, describe::describe},
+    workflow::{MutableState, views::describe::describe},
 };
 use simulations::checkers::{
     Exchange,

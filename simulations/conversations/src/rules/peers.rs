@@ -222,7 +222,7 @@ fn callbacks(run: &MutableState) -> [usize; 3] {
         run.updates
             .table
             .get(id)
-            .is_some_and(|it| matches!(it.progress, replicator::workflow::update::Progress::Admitted { .. }))
+            .is_some_and(|it| matches!(it.progress, replicator::workflow::messages::update::Progress::Admitted { .. }))
     };
     let due = run
         .callbacks

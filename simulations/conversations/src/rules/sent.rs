@@ -18,7 +18,7 @@ use replicator::{
     io::{Frame, HandoverProgress, Output, Transaction},
     task::{HistoryStretch, HistoryTask, ReplicationTask, TaskKind, WrittenBatch},
     version::VersionHistory,
-    workflow::{MutableState, activity::Activity},
+    workflow::{MutableState, activities::activity::Activity},
 };
 use simulations::{
     checkers::verdict::{Verdict, require, same},

@@ -13,7 +13,7 @@ use proto::{
 use replicator::{
     io::{Call, Response},
     routing::Routing,
-    workflow::{MutableState, activity::Activity},
+    workflow::{MutableState, activities::activity::Activity},
 };
 use simulations::checkers::{
     is_ordinary,

@@ -12,7 +12,7 @@ use replicator::{
     ids::RunId,
     io::{Call, Failure as Refusal},
     time::Timestamp,
-    workflow::{MutableState, describe::describe},
+    workflow::{MutableState, views::describe::describe},
 };
 use simulations::checkers::{
     Exchange,

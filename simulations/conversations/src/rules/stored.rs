@@ -2,7 +2,7 @@
 
 use replicator::{
     io::Transaction,
-    workflow::{MutableState, execution::Phase, summary::Summary, ties::What},
+    workflow::{MutableState, comparison::summary::Summary, external::ties::What, state::execution::Phase},
 };
 use simulations::checkers::verdict::{Verdict, require, same};
 

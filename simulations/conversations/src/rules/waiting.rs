@@ -8,7 +8,7 @@ use std::{
 use replicator::{
     ids::WorkflowKey,
     io::{Call, DispatchQueue, Failure, Output, Request, Response, TaskClaim},
-    workflow::{MutableState, update::Progress},
+    workflow::{MutableState, messages::update::Progress},
 };
 use simulations::checkers::verdict::{Verdict, require};
 

@@ -6,7 +6,7 @@ use prost::Message;
 use proto::temporal::api::{enums::v1::WorkflowTaskFailedCause as Cause, history::v1::history_event::Attributes as E};
 use replicator::{
     io::{Call, Output, Transaction},
-    workflow::{MutableState, activity::Activity},
+    workflow::{MutableState, activities::activity::Activity},
 };
 use simulations::{
     checkers::verdict::{Verdict, require, same},

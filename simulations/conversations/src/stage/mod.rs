@@ -24,7 +24,7 @@ use replicator::{
     stream::BacklogLimit,
     time::Timestamp,
     version::{FailoverVersion, Topology, VersionHistoryItem},
-    workflow::{MutableState, limits::Limits},
+    workflow::{MutableState, transaction::limits::Limits},
 };
 use simulations::{checkers::Checkers, plan::BEGIN, store::Store, trace::name};
 

@@ -11,7 +11,7 @@ use replicator::{
     io::{Call, Dispatch, VisibilityRecord},
     routing::Affinity,
     shard::{Exposure, Standing},
-    workflow::{MutableState, reapplied::is_input, schedules, summary::Summary},
+    workflow::{MutableState, comparison::summary::Summary, conflicts::reapplied::is_input, schedules},
 };
 
 use super::Speakers;

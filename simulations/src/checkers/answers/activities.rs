@@ -5,7 +5,7 @@ use proto::temporal::api::{enums::v1::RetryState, failure::v1::Failure, history:
 use replicator::{
     io::{ActivityClaim, Call, Response, StartedActivity},
     time::Timestamp,
-    workflow::{MutableState, activity::Activity},
+    workflow::{MutableState, activities::activity::Activity},
 };
 
 use super::{Exchange, runs};

@@ -15,7 +15,7 @@ use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes}
 use replicator::{
     io::{Call, Failure, Reply},
     time::Timestamp,
-    workflow::{MutableState, execution::Phase, limits::RunLimits},
+    workflow::{MutableState, state::execution::Phase, transaction::limits::RunLimits},
 };
 
 use super::{

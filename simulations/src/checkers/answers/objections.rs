@@ -13,7 +13,7 @@ use proto::temporal::api::{
 };
 use replicator::{
     ids::{EventId, RunId},
-    workflow::{MutableState, limits::RunLimits, ties::What, update::Progress},
+    workflow::{MutableState, external::ties::What, messages::update::Progress, transaction::limits::RunLimits},
 };
 
 use super::{

@@ -11,7 +11,7 @@ use proto::temporal::api::{
 };
 use replicator::{
     io::{Call, Response},
-    workflow::{MutableState, activity::Activity},
+    workflow::{MutableState, activities::activity::Activity},
 };
 
 use super::{

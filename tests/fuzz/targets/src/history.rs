@@ -8,7 +8,7 @@ use replicator::{
     history::{Branch, HistoryBatch},
     ids::RecordVersion,
     io::{ItemKey, StoredRun},
-    workflow::{MutableState, describe::describe, draft::Run},
+    workflow::{MutableState, transaction::draft::Run, views::describe::describe},
 };
 
 use crate::{chunks::Chunks, world};

@@ -8,7 +8,7 @@ use replicator::{
     namespace::stored,
     task::{HistoryTask, TaskKey},
     time::Timestamp,
-    workflow::{MutableState, describe::describe},
+    workflow::{MutableState, views::describe::describe},
 };
 
 use crate::{chunks::Chunks, world};

@@ -12,7 +12,7 @@ use crate::{
     ids::{RunId, RunKey},
     io::Report,
     version::FailoverVersion,
-    workflow::{MutableState, execution::Phase},
+    workflow::{MutableState, state::execution::Phase},
 };
 
 impl World {

@@ -8,7 +8,7 @@ use super::{signals::cause, world::*};
 use crate::{
     io::{Call, Failure},
     version::FailoverVersion,
-    workflow::failover,
+    workflow::conflicts::failover,
 };
 
 #[test]

@@ -9,7 +9,10 @@ use crate::{
     history::event::Attributes,
     ids::RunId,
     io::{Call, Failure, Measure, Reply, Report, Request, RequestId},
-    workflow::{draft::Draft, limits::HistoryLimit, request},
+    workflow::{
+        request,
+        transaction::{draft::Draft, limits::HistoryLimit},
+    },
 };
 
 const ENDLESS: HistoryLimit = HistoryLimit { most: i64::MAX, warning: i64::MAX, suggestion: i64::MAX };

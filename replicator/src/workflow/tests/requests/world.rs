@@ -44,10 +44,10 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         Closed,
-        draft::Draft,
-        due::{self, Fired},
         request::{self, Handled},
+        tasks::due::{self, Fired},
         tests::cluster::{Cluster, namespace},
+        transaction::draft::Draft,
     },
 };
 

@@ -1,0 +1,496 @@
+//! Activities that were scheduled and have not closed.
+
+use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
+
+use bytes::Bytes;
+use prost::Message;
+use proto::{
+    meridian::persistence::v1 as wire,
+    temporal::api::{
+        common::v1::Payloads,
+        enums::v1::TimeoutType,
+        failure::v1::Failure,
+        history::v1::{
+            ActivityTaskCancelRequestedEventAttributes, ActivityTaskScheduledEventAttributes,
+            ActivityTaskStartedEventAttributes,
+        },
+    },
+};
+
+use super::activity_control::Control;
+use crate::{
+    history::event::{self, Attributes},
+    ids::EventId,
+    io::ItemKind,
+    task::TaskKey,
+    time::{Timestamp, duration},
+    version::{FailoverVersion, VersionHistoryItem},
+    workflow::{
+        MutableState,
+        comparison::digest::Digest,
+        state::{
+            apply::{At, Reason},
+            items::{Compared, Kind},
+            stored::{self, MalformedRun},
+            table::{Item, NAME, Table},
+            weight,
+        },
+    },
+};
+
+/// The run's activities.
+#[derive(Clone, Debug, Default)]
+pub struct Activities {
+    /// By scheduled event.
+    pub table: Table<EventId, Activity>,
+    /// Scheduled events by the workflow's own name for the activity.
+    pub by_id: BTreeMap<String, EventId>,
+    /// Queued tasks of activities that closed since the last transaction.
+    released: Vec<(EventId, ActivityTaskRef)>,
+    /// Whether an activity was paused, unpaused or closed while it was paused, since the last transaction. Lists show
+    /// which types are paused.
+    pub(in crate::workflow) pauses_changed: bool,
+}
+
+/// Released tasks are bookkeeping, and names follow from the table.
+impl PartialEq for Activities {
+    fn eq(&self, other: &Self) -> bool {
+        self.table == other.table
+    }
+}
+
+/// A pending activity.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Activity {
+    /// Version under which it last changed: scheduled, or an attempt started or ended.
+    pub version: FailoverVersion,
+    /// Its scheduled event.
+    pub scheduled: EventId,
+    /// First event of the batch that holds the scheduled event.
+    pub scheduled_batch: EventId,
+    /// The event's attributes: id, type, queue, input, timeouts, retry policy.
+    pub attributes: Arc<ActivityTaskScheduledEventAttributes>,
+    /// Time of the scheduled event.
+    pub first_scheduled_time: Timestamp,
+    /// When the current attempt is or was ready.
+    pub scheduled_time: Timestamp,
+    /// Current attempt; the first is 1.
+    pub attempt: i32,
+    /// The current attempt's start, if a worker has it. No event shows it until the activity closes.
+    pub started: Option<ActivityStart>,
+    /// Last heartbeat, with the progress that it reported.
+    pub heartbeat: Option<Heartbeat>,
+    /// The event that asked it to stop, if one did.
+    pub cancel_requested: Option<EventId>,
+    /// Why the last attempt failed.
+    pub last_failure: Option<Arc<Failure>>,
+    /// Who had the last attempt.
+    pub last_worker_identity: String,
+    /// When the last attempt started. Local.
+    pub last_started_time: Option<Timestamp>,
+    /// How many heartbeats came here. Local.
+    pub heartbeats: i64,
+    /// When the last attempt ended.
+    pub last_attempt_complete_time: Option<Timestamp>,
+    /// The task that waits in a queue for this attempt: its dispatch, or its retry timer. Local.
+    pub task: Option<ActivityTaskRef>,
+    /// Last event of the branch when the activity last changed without an event, here or in the cluster that sent the
+    /// change. On a branch without that event the change did not happen.
+    pub changed_at: Option<VersionHistoryItem>,
+    /// What operators did to it.
+    pub control: Control,
+    /// Whether its closing event is buffered: it is over, but no event says so yet. Local.
+    pub is_closing: bool,
+}
+
+/// A task of an activity in a queue.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ActivityTaskRef {
+    /// Whether it is the retry timer rather than the dispatch.
+    pub is_retry: bool,
+    /// Its attempt.
+    pub attempt: i32,
+    /// Version of the activity that it is about. If the activity has another one, the task is stale.
+    pub version: FailoverVersion,
+    /// Changes by operators that the activity had seen. The same holds.
+    pub changes: i32,
+    /// Its place.
+    pub key: TaskKey,
+}
+
+/// An attempt in a worker's hands.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ActivityStart {
+    /// When; part of the token.
+    pub time: Timestamp,
+    /// Names the attempt to take it.
+    pub request_id: String,
+    /// Who has it.
+    pub identity: String,
+    /// Version under which it was started; part of the token.
+    pub version: FailoverVersion,
+}
+
+/// A heartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Heartbeat {
+    /// When.
+    pub time: Timestamp,
+    /// Progress.
+    pub details: Option<Payloads>,
+}
+
+impl Activities {
+    pub(in crate::workflow) fn apply_scheduled(
+        &mut self,
+        at: At,
+        attributes: &ActivityTaskScheduledEventAttributes,
+    ) -> Result<(), Reason> {
+        if self.by_id(&attributes.activity_id).is_some_and(|namesake| !namesake.leaves_its_id()) {
+            return Err("an activity of this id is pending");
+        }
+        self.by_id.insert(attributes.activity_id.clone(), at.event);
+        self.table.insert(at.event, Activity::new(at, Arc::new(attributes.clone())));
+        Ok(())
+    }
+
+    /// The deferred start. Peers may know of it already by SyncActivity.
+    pub(in crate::workflow) fn apply_started(
+        &mut self,
+        at: At,
+        attributes: &ActivityTaskStartedEventAttributes,
+    ) -> Result<(), Reason> {
+        let activity = self.pending(attributes.scheduled_event_id)?;
+        activity.version = at.version;
+        activity.attempt = attributes.attempt.max(1);
+        activity.started = Some(ActivityStart {
+            time: at.time,
+            request_id: attributes.request_id.clone(),
+            identity: attributes.identity.clone(),
+            version: at.version,
+        });
+        Ok(())
+    }
+
+    pub(in crate::workflow) fn apply_cancel_requested(
+        &mut self,
+        at: At,
+        attributes: &ActivityTaskCancelRequestedEventAttributes,
+    ) -> Result<(), Reason> {
+        let activity = self.pending(attributes.scheduled_event_id)?;
+        // A promoted cluster may have made attempts before this event reached it.
+        activity.version = activity.version.max(at.version);
+        activity.cancel_requested = Some(at.event);
+        Ok(())
+    }
+
+    /// It completed, failed, timed out or was cancelled.
+    pub(in crate::workflow) fn apply_closed(&mut self, scheduled: i64) -> Result<(), Reason> {
+        let scheduled = EventId(scheduled);
+        let activity = self.table.remove(&scheduled).ok_or(UNKNOWN)?;
+        let id = &activity.attributes.activity_id;
+        if self.by_id.get(id) == Some(&scheduled) {
+            self.by_id.remove(id);
+        }
+        self.released.extend(activity.task.map(|task| (scheduled, task)));
+        self.pauses_changed |= activity.control.pause.is_some();
+        Ok(())
+    }
+
+    /// The run was made by a reset: its pending activities are scheduled anew.
+    pub(in crate::workflow) fn apply_reset(&mut self, at: At) {
+        let all: Vec<EventId> = self.table.keys().copied().collect();
+        for scheduled in all {
+            if let Some(activity) = self.table.get_mut(&scheduled).filter(|activity| activity.started.is_none()) {
+                let (cancel_requested, task) = (activity.cancel_requested, activity.task);
+                let scheduled_at = At { event: scheduled, batch: activity.scheduled_batch, ..at };
+                *activity =
+                    Activity { cancel_requested, task, ..Activity::new(scheduled_at, activity.attributes.clone()) };
+            }
+        }
+    }
+
+    /// The queued task of an activity is done.
+    pub(in crate::workflow) fn forget_task(&mut self, scheduled: EventId, key: TaskKey) -> bool {
+        let knows =
+            self.table.get(&scheduled).is_some_and(|activity| activity.task.is_some_and(|task| task.key == key));
+        if knows && let Some(activity) = self.table.get_mut(&scheduled) {
+            activity.task = None;
+        }
+        knows
+    }
+
+    /// Queued tasks that belong to another branch.
+    pub(in crate::workflow) fn release(&mut self, tasks: impl Iterator<Item = (EventId, ActivityTaskRef)>) {
+        self.released.extend(tasks);
+    }
+
+    /// Queued tasks whose activities are gone. Each is returned once.
+    pub(in crate::workflow) fn take_released(&mut self) -> Vec<(EventId, ActivityTaskRef)> {
+        core::mem::take(&mut self.released)
+    }
+
+    /// The pending activity with the workflow's own name.
+    #[must_use]
+    pub fn by_id(&self, id: &str) -> Option<&Activity> {
+        self.table.get(self.by_id.get(id)?)
+    }
+
+    /// Timeouts that are not after `now`, in the order in which they take effect: by time, activity, kind. An activity
+    /// whose closing event is buffered has none.
+    #[must_use]
+    pub fn due(&self, now: Timestamp) -> Vec<(Timestamp, EventId, TimeoutType)> {
+        let activities = self.table.due(now).into_iter().filter_map(|(_, key)| self.table.get(&key));
+        let timeouts =
+            activities.flat_map(|activity| activity.timeouts().map(|(time, kind)| (time, activity.scheduled, kind)));
+        let mut due: Vec<_> = timeouts.filter(|(time, ..)| *time <= now).collect();
+        due.sort();
+        due
+    }
+
+    fn pending(&mut self, scheduled: i64) -> Result<&mut Activity, Reason> {
+        self.table.get_mut(&EventId(scheduled)).ok_or(UNKNOWN)
+    }
+}
+
+impl Activity {
+    /// Whether another activity may have its id before its end is written: an earlier command cancelled it, and no worker
+    /// had it. That end comes after all commands.
+    pub(in crate::workflow) fn leaves_its_id(&self) -> bool {
+        self.started.is_none() && self.cancel_requested.is_some()
+    }
+
+    fn new(at: At, attributes: Arc<ActivityTaskScheduledEventAttributes>) -> Self {
+        Self {
+            version: at.version,
+            scheduled: at.event,
+            scheduled_batch: at.batch,
+            attributes,
+            first_scheduled_time: at.time,
+            scheduled_time: at.time,
+            attempt: 1,
+            started: None,
+            heartbeat: None,
+            cancel_requested: None,
+            last_failure: None,
+            last_worker_identity: String::new(),
+            last_started_time: None,
+            heartbeats: 0,
+            last_attempt_complete_time: None,
+            task: None,
+            changed_at: None,
+            control: Control::default(),
+            is_closing: false,
+        }
+    }
+
+    /// When each of its timeouts passes.
+    pub fn timeouts(&self) -> impl Iterator<Item = (Timestamp, TimeoutType)> {
+        let after = |time: Timestamp, timeout: &Option<prost_types::Duration>, kind| {
+            let timeout = duration(timeout.as_ref());
+            (!timeout.is_zero()).then(|| (time + timeout, kind))
+        };
+        let attributes = &self.attributes;
+        let close =
+            after(self.first_scheduled_time, &attributes.schedule_to_close_timeout, TimeoutType::ScheduleToClose);
+        let attempt = match &self.started {
+            None if self.control.pause.is_some() => [None, None],
+            None => {
+                [after(self.scheduled_time, &attributes.schedule_to_start_timeout, TimeoutType::ScheduleToStart), None]
+            }
+            Some(start) => {
+                let alive = self.heartbeat.as_ref().map_or(start.time, |heartbeat| heartbeat.time.max(start.time));
+                [
+                    after(start.time, &attributes.start_to_close_timeout, TimeoutType::StartToClose),
+                    after(alive, &attributes.heartbeat_timeout, TimeoutType::Heartbeat),
+                ]
+                // An eager attempt starts in the moment in which it is scheduled. Then the end of all attempts counts.
+                .map(|own| own.filter(|(time, _)| close.is_none_or(|(end, _)| *time != end)))
+            }
+        };
+        attempt.into_iter().chain([close]).flatten()
+    }
+}
+
+impl Kind for Activities {
+    type Key = EventId;
+    type Item = Activity;
+
+    const ROWS: ItemKind = ItemKind::Activity;
+    const COMPARED: Compared = Compared::Always;
+
+    fn of(state: &MutableState) -> &Self {
+        &state.activities
+    }
+
+    fn table(&self) -> &Table<EventId, Activity> {
+        &self.table
+    }
+
+    fn table_mut(&mut self) -> &mut Table<EventId, Activity> {
+        &mut self.table
+    }
+
+    fn key(scheduled: &EventId) -> Bytes {
+        stored::event_key(*scheduled)
+    }
+
+    fn encode(activity: &Activity) -> Bytes {
+        let value = wire::Activity {
+            version: activity.version.0,
+            scheduled_batch: activity.scheduled_batch.0,
+            attributes: Some(activity.as_scheduled()),
+            first_scheduled_time: activity.first_scheduled_time.0,
+            scheduled_time: activity.scheduled_time.0,
+            attempt: activity.attempt,
+            started: activity.started.as_ref().map(|start| wire::ActivityStart {
+                time: start.time.0,
+                request_id: start.request_id.clone(),
+                identity: start.identity.clone(),
+                version: start.version.0,
+            }),
+            heartbeat: activity
+                .heartbeat
+                .as_ref()
+                .map(|heartbeat| wire::Heartbeat { time: heartbeat.time.0, details: heartbeat.details.clone() }),
+            cancel_requested: activity.cancel_requested.map_or(0, |event| event.0),
+            last_failure: activity.last_failure.as_deref().cloned(),
+            last_worker_identity: activity.last_worker_identity.clone(),
+            last_started_time: activity.last_started_time.map(|time| time.0),
+            heartbeats: activity.heartbeats,
+            last_attempt_complete_time: activity.last_attempt_complete_time.map(|time| time.0),
+            task: activity.task.map(|task| wire::ActivityTaskRef {
+                is_retry: task.is_retry,
+                attempt: task.attempt,
+                version: task.version.0,
+                changes: task.changes,
+                key: Some(stored::key_to_wire(task.key)),
+            }),
+            told_event: activity.changed_at.map_or(0, |item| item.event_id.0),
+            told_version: activity.changed_at.map_or(0, |item| item.version.0),
+            control: activity.control_to_wire(),
+        };
+        value.encode_to_vec().into()
+    }
+
+    fn decode(key: &[u8], value: Bytes) -> Result<(EventId, Activity), MalformedRun> {
+        let scheduled = stored::event_of(key)?;
+        let activity = wire::Activity::decode(value).map_err(|_| MalformedRun("activity"))?;
+        let mut item = Activity {
+            version: FailoverVersion(activity.version),
+            scheduled,
+            scheduled_batch: EventId(activity.scheduled_batch),
+            attributes: Arc::new(activity.attributes.unwrap_or_default()),
+            first_scheduled_time: Timestamp(activity.first_scheduled_time),
+            scheduled_time: Timestamp(activity.scheduled_time),
+            attempt: activity.attempt,
+            started: activity.started.map(|start| ActivityStart {
+                time: Timestamp(start.time),
+                request_id: start.request_id,
+                identity: start.identity,
+                version: FailoverVersion(start.version),
+            }),
+            heartbeat: activity
+                .heartbeat
+                .map(|heartbeat| Heartbeat { time: Timestamp(heartbeat.time), details: heartbeat.details }),
+            cancel_requested: stored::event(activity.cancel_requested),
+            last_failure: activity.last_failure.map(Arc::new),
+            last_worker_identity: activity.last_worker_identity,
+            last_started_time: activity.last_started_time.map(Timestamp),
+            heartbeats: activity.heartbeats,
+            last_attempt_complete_time: activity.last_attempt_complete_time.map(Timestamp),
+            task: activity.task.map(|task| ActivityTaskRef {
+                is_retry: task.is_retry,
+                attempt: task.attempt,
+                version: FailoverVersion(task.version),
+                changes: task.changes,
+                key: stored::key_from_wire(task.key.unwrap_or_default()),
+            }),
+            changed_at: stored::event(activity.told_event)
+                .map(|event_id| VersionHistoryItem { event_id, version: FailoverVersion(activity.told_version) }),
+            control: Control::default(),
+            is_closing: false,
+        };
+        if let Some(control) = activity.control {
+            item.set_control(control);
+        }
+        Ok((scheduled, item))
+    }
+
+    fn restore(&mut self, scheduled: EventId, activity: Activity) {
+        self.by_id.insert(activity.attributes.activity_id.clone(), scheduled);
+        self.table.restore(scheduled, activity);
+    }
+
+    fn set_over(&mut self, event: &Attributes, is_over: bool) {
+        let activity = event::closes_activity(event).and_then(|scheduled| self.table.get_mut(&scheduled));
+        if let Some(activity) = activity {
+            activity.is_closing = is_over;
+        }
+    }
+
+    /// Its start is written with its end.
+    fn events_to_come(&self) -> usize {
+        2 * self.table.len()
+    }
+
+    fn abandon(&mut self) {
+        let all: Vec<_> = self.table.keys().map(|scheduled| scheduled.0).collect();
+        for scheduled in all {
+            self.apply_closed(scheduled).expect("a key of the table");
+        }
+    }
+}
+
+impl Item<EventId> for Activity {
+    /// What events and SyncActivity bring to every cluster. Which worker has an attempt is known only where it started.
+    fn digest(&self, key: &EventId) -> u64 {
+        let digest = Digest::new("activity")
+            .event(*key)
+            .number(self.version.0)
+            .text(&self.attributes.activity_id)
+            .time(self.first_scheduled_time)
+            .time(self.scheduled_time)
+            .number(i64::from(self.attempt))
+            .maybe(self.started.as_ref(), |digest, start| digest.time(start.time).number(start.version.0))
+            .maybe(self.heartbeat.as_ref(), |digest, heartbeat| {
+                digest.time(heartbeat.time).maybe(heartbeat.details.as_ref(), Digest::message)
+            })
+            .maybe(self.cancel_requested, Digest::event)
+            .maybe(self.last_failure.as_deref(), Digest::message)
+            .text(&self.last_worker_identity)
+            .maybe(self.last_attempt_complete_time, Digest::time);
+        // Clusters of earlier releases know no changes by operators, and compute the same without them.
+        match self.control_to_wire() {
+            Some(control) => digest.message(&control).finish(),
+            None => digest.finish(),
+        }
+    }
+
+    fn deadline(&self) -> Option<Timestamp> {
+        if self.is_closing {
+            return None;
+        }
+        self.timeouts().map(|(time, _)| time).min()
+    }
+
+    fn version(&self) -> Option<FailoverVersion> {
+        Some(self.version)
+    }
+
+    fn weight(&self, _: &EventId) -> usize {
+        let attributes = &self.attributes;
+        let details = self.heartbeat.as_ref().and_then(|heartbeat| heartbeat.details.as_ref());
+        let payloads = weight::count(attributes.input.as_ref()) + weight::count(details);
+        let payloads = payloads + weight::count_headers(attributes.header.as_ref());
+        let texts = attributes.encoded_len() + details.map_or(0, Message::encoded_len) + attributes.activity_id.len();
+        let start = self.started.as_ref().map_or(0, |start| start.request_id.len() + start.identity.len());
+        // A failure consists of many small parts.
+        let failure =
+            self.last_failure.as_deref().map_or(0, |failure| size_of::<Failure>() + 2 * failure.encoded_len());
+        let fixed = size_of::<ActivityTaskScheduledEventAttributes>() + NAME;
+        fixed + texts + start + self.last_worker_identity.len() + failure + payloads * weight::PAYLOAD
+    }
+}
+
+const UNKNOWN: Reason = "no such activity is pending";

@@ -1,0 +1,279 @@
+//! What operators do to pending activities: pause them, begin their attempts anew, change their options.
+//!
+//! No event tells of it. Clusters tell each other as they do of attempts, and the state with more changes is newer.
+
+use alloc::{boxed::Box, string::String, sync::Arc};
+use core::time::Duration;
+
+use proto::{
+    meridian::replication::v1 as wire,
+    temporal::api::{activity::v1::ActivityOptions, history::v1::ActivityTaskScheduledEventAttributes},
+};
+
+use super::activity::Activity;
+use crate::{
+    defects::{Defect, planted},
+    ids::EventId,
+    time::Timestamp,
+    workflow::transaction::draft::Transition,
+};
+
+/// What operators did to an activity.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Control {
+    /// How often they changed it.
+    pub changes: i32,
+    /// Set while no attempt may start.
+    pub pause: Option<Box<Pause>>,
+    /// Attempts before those that count.
+    pub passed: i32,
+    /// Set when the attempts began anew while a worker had one.
+    pub reset: Option<Reset>,
+    /// The options that its scheduled event gave it, if it has others now.
+    pub given: Option<Box<ActivityOptions>>,
+}
+
+/// Why an activity or a run is paused.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Pause {
+    /// Since when.
+    pub time: Timestamp,
+    /// Who did it.
+    pub identity: String,
+    /// Why.
+    pub reason: String,
+    /// The request, so that it counts once.
+    pub request_id: String,
+    /// The workflow rule that did it; empty: an operator.
+    pub rule_id: String,
+}
+
+impl Pause {
+    /// What other clusters and the store keep.
+    #[must_use]
+    pub fn to_wire(&self) -> wire::ActivityPause {
+        wire::ActivityPause {
+            time: Some(self.time.into()),
+            identity: self.identity.clone(),
+            reason: self.reason.clone(),
+            request_id: self.request_id.clone(),
+            rule_id: self.rule_id.clone(),
+        }
+    }
+
+    /// The same, read back.
+    #[must_use]
+    pub fn from_wire(pause: wire::ActivityPause) -> Self {
+        Self {
+            time: pause.time.as_ref().map_or(Timestamp::ZERO, Timestamp::from),
+            identity: pause.identity,
+            reason: pause.reason,
+            request_id: pause.request_id,
+            rule_id: pause.rule_id,
+        }
+    }
+}
+
+/// What becomes of the attempt that a worker has, when the attempts begin anew.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Reset {
+    /// Whether its heartbeats are answered so.
+    pub is_told: bool,
+    /// Whether the next attempt does not get its progress.
+    pub forgets_progress: bool,
+    /// Whether it keeps its number, and the next attempt is the first: so it is in a standalone activity. Otherwise it
+    /// counts as the first.
+    pub is_deferred: bool,
+}
+
+/// How an activity begins anew.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::workflow) struct Anew {
+    /// It may begin after this.
+    pub(in crate::workflow) delay: Duration,
+    /// Whether the next attempt gets no progress of earlier ones.
+    pub(in crate::workflow) forgets_progress: bool,
+}
+
+impl Activity {
+    /// The number of the current attempt, as callers see it. Tokens have one that never comes again.
+    #[must_use]
+    pub fn attempt_number(&self) -> i32 {
+        self.attempt - self.control.passed
+    }
+
+    /// Whether a worker may take an attempt.
+    #[must_use]
+    pub fn waits_for_worker(&self) -> bool {
+        let is_paused = self.control.pause.is_some() && !planted(Defect::PausedIsOffered);
+        self.started.is_none() && !self.is_closing && !is_paused
+    }
+
+    /// What its scheduled event says.
+    pub(in crate::workflow) fn as_scheduled(&self) -> ActivityTaskScheduledEventAttributes {
+        let mut attributes = self.attributes.as_ref().clone();
+        if let Some(given) = &self.control.given {
+            set_options(&mut attributes, given);
+        }
+        attributes
+    }
+
+    /// Give it other options than it has, or those of its scheduled event.
+    fn change_options(&mut self, options: Option<&ActivityOptions>) {
+        let scheduled = self.as_scheduled();
+        let given = options_of(&scheduled);
+        self.control.given = options.filter(|options| **options != given).map(|_| Box::new(given));
+        let mut attributes = scheduled;
+        if let Some(options) = options {
+            set_options(&mut attributes, options);
+        }
+        self.attributes = Arc::new(attributes);
+    }
+
+    /// What other clusters and the store keep of the changes.
+    pub(in crate::workflow) fn control_to_wire(&self) -> Option<wire::ActivityControl> {
+        let control = &self.control;
+        (control.changes > 0).then(|| wire::ActivityControl {
+            changes: control.changes,
+            pause: control.pause.as_deref().map(Pause::to_wire),
+            passed: control.passed,
+            reset: control.reset.map(|Reset { is_told, forgets_progress, is_deferred }| wire::ActivityReset {
+                is_told,
+                forgets_progress,
+                is_deferred,
+            }),
+            options: control.given.as_ref().map(|_| options_of(&self.attributes)),
+        })
+    }
+
+    /// Take over changes from the store or another cluster.
+    pub(in crate::workflow) fn set_control(&mut self, control: wire::ActivityControl) {
+        if control.changes == 0 && self.control.changes == 0 {
+            return;
+        }
+        self.change_options(control.options.as_ref());
+        self.control.changes = control.changes;
+        self.control.pause = control.pause.map(|pause| Box::new(Pause::from_wire(pause)));
+        self.control.passed = control.passed;
+        self.control.reset = control.reset.map(|wire::ActivityReset { is_told, forgets_progress, is_deferred }| {
+            Reset { is_told, forgets_progress, is_deferred }
+        });
+    }
+
+    /// The attempt that counts as the first is the one that a worker has, or else the next.
+    fn begin_anew(&mut self, now: Timestamp, is_told: bool, anew: Anew) {
+        if self.started.is_some() {
+            self.control.reset = Some(Reset { is_told, forgets_progress: anew.forgets_progress, is_deferred: false });
+        } else {
+            self.attempt = self.attempt.saturating_add(1);
+            self.make_ready(now, anew);
+        }
+        self.control.passed = self.attempt - 1;
+    }
+
+    /// The next attempt does not wait for the end of its backoff. While the activity is paused, it keeps waiting.
+    fn make_ready(&mut self, now: Timestamp, anew: Anew) {
+        self.heartbeat = self.heartbeat.take().filter(|_| !anew.forgets_progress);
+        if self.control.pause.is_none() {
+            self.last_failure = None;
+            self.scheduled_time = self.first_scheduled_time.max(now + anew.delay);
+        }
+    }
+
+    /// The attempt that a worker had is over, and the next one waits.
+    pub(in crate::workflow) fn end_reset(&mut self) {
+        let Some(reset) = self.control.reset.take() else { return };
+        self.control.changes += 1;
+        if reset.is_deferred {
+            (self.control.passed, self.last_failure) = (self.attempt - 1, None);
+        }
+        self.heartbeat = self.heartbeat.take().filter(|_| !reset.forgets_progress);
+    }
+}
+
+impl Transition<'_> {
+    /// No attempt starts until the activity is unpaused. One that a worker has goes on.
+    pub(in crate::workflow) fn pause_activity(&mut self, scheduled: EventId, pause: Pause) {
+        self.control_activity(scheduled, |activity| activity.control.pause = Some(Box::new(pause)));
+    }
+
+    /// Attempts may start again. `is_anew`: the next one is the first.
+    pub(in crate::workflow) fn unpause_activity(&mut self, scheduled: EventId, is_anew: bool, anew: Anew) {
+        let now = self.now;
+        self.control_activity(scheduled, |activity| {
+            activity.control.pause = None;
+            if is_anew {
+                activity.begin_anew(now, false, anew);
+            } else if activity.started.is_none() {
+                activity.make_ready(now, anew);
+            }
+        });
+    }
+
+    /// The attempts of the activity begin anew.
+    pub(in crate::workflow) fn reset_activity(
+        &mut self,
+        scheduled: EventId,
+        keeps_paused: bool,
+        restores: bool,
+        anew: Anew,
+    ) {
+        let (now, is_standalone) = (self.now, self.run.state.is_activity());
+        self.control_activity(scheduled, |activity| {
+            if restores {
+                activity.change_options(None);
+            }
+            if !keeps_paused {
+                activity.control.pause = None;
+            }
+            if is_standalone && activity.started.is_some() {
+                let forgets_progress = anew.forgets_progress;
+                activity.control.reset = Some(Reset { is_told: true, forgets_progress, is_deferred: true });
+            } else {
+                activity.begin_anew(now, true, anew);
+            }
+        });
+    }
+
+    /// The activity has these options from now on; `None`: those of its scheduled event.
+    pub(in crate::workflow) fn change_activity_options(
+        &mut self,
+        scheduled: EventId,
+        options: Option<&ActivityOptions>,
+    ) {
+        self.control_activity(scheduled, |activity| activity.change_options(options));
+    }
+
+    fn control_activity(&mut self, scheduled: EventId, change: impl FnOnce(&mut Activity)) {
+        self.touch_activity(scheduled, |activity| {
+            change(activity);
+            activity.control.changes += 1;
+        });
+        self.run.state.activities.pauses_changed = true;
+    }
+}
+
+/// What can be changed of an activity after it was scheduled.
+pub(in crate::workflow) fn options_of(attributes: &ActivityTaskScheduledEventAttributes) -> ActivityOptions {
+    ActivityOptions {
+        task_queue: attributes.task_queue.clone(),
+        schedule_to_close_timeout: attributes.schedule_to_close_timeout,
+        schedule_to_start_timeout: attributes.schedule_to_start_timeout,
+        start_to_close_timeout: attributes.start_to_close_timeout,
+        heartbeat_timeout: attributes.heartbeat_timeout,
+        retry_policy: attributes.retry_policy.clone(),
+        priority: attributes.priority.clone(),
+        ..ActivityOptions::default()
+    }
+}
+
+fn set_options(attributes: &mut ActivityTaskScheduledEventAttributes, options: &ActivityOptions) {
+    let options = options.clone();
+    attributes.task_queue = options.task_queue;
+    attributes.schedule_to_close_timeout = options.schedule_to_close_timeout;
+    attributes.schedule_to_start_timeout = options.schedule_to_start_timeout;
+    attributes.start_to_close_timeout = options.start_to_close_timeout;
+    attributes.heartbeat_timeout = options.heartbeat_timeout;
+    attributes.retry_policy = options.retry_policy;
+    attributes.priority = options.priority;
+}

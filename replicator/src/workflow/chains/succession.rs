@@ -1,0 +1,165 @@
+//! Runs that follow a run: what is carried over, and how a workflow is retried, or repeated by its schedule.
+
+use alloc::string::{String, ToString};
+use core::time::Duration;
+
+use proto::temporal::api::{
+    common::v1::Payloads,
+    enums::v1::{ContinueAsNewInitiator, RetryState},
+    failure::v1::Failure,
+    history::v1::WorkflowExecutionStartedEventAttributes,
+};
+
+use super::cron::Cron;
+use crate::{
+    defects::{Defect, planted},
+    ids::RunId,
+    time::{Timestamp, proto_duration},
+    workflow::{
+        EventMeta, MutableState,
+        retry::{Attempt, Decision},
+        transaction::draft::{Draft, Transition},
+    },
+};
+
+/// A run that is to follow.
+#[derive(Clone, Debug, PartialEq)]
+pub(in crate::workflow) struct Successor {
+    /// The run.
+    pub(in crate::workflow) run: RunId,
+    /// Its first event.
+    pub(in crate::workflow) started: WorkflowExecutionStartedEventAttributes,
+}
+
+/// The run that follows because this one failed, or why none does.
+pub(in crate::workflow) fn retry(transition: &mut Transition<'_>, failure: &Failure) -> Result<Successor, RetryState> {
+    let start = &transition.run.state.execution.start;
+    let attempt = Attempt {
+        policy: start.retry_policy(),
+        number: start.attributes.attempt.max(1),
+        failure,
+        now: transition.now,
+        expiration: transition.run.state.execution_expiration(),
+    };
+    let delay = match decide(&attempt) {
+        Decision::Again(delay) => delay,
+        Decision::Over(state) => return Err(state),
+    };
+    let attempt = attempt.number.saturating_add(1);
+    Ok(follow(transition, delay, |next| WorkflowExecutionStartedEventAttributes {
+        initiator: ContinueAsNewInitiator::Retry.into(),
+        continued_failure: Some(failure.clone()),
+        attempt,
+        ..next
+    }))
+}
+
+/// The next run of a workflow that has a schedule. `outcome` is the result of this one, or how it failed.
+pub(in crate::workflow) fn repeat(
+    transition: &mut Transition<'_>,
+    outcome: Result<Option<&Payloads>, &Failure>,
+) -> Option<Successor> {
+    let start = &transition.run.state.execution.start.attributes;
+    if start.cron_schedule.is_empty() || outcome.is_ok() && planted(Defect::ScheduleEnds) {
+        return None;
+    }
+    let cron = Cron::parse(&start.cron_schedule).ok()?;
+    let delay = cron.backoff(transition.run.state.execution_time(), transition.now)?;
+    let (last_completion_result, continued_failure) = match outcome {
+        Ok(result) => (result.cloned(), None),
+        Err(failure) => (start.last_completion_result.clone(), Some(failure.clone())),
+    };
+    Some(follow(transition, delay, |next| WorkflowExecutionStartedEventAttributes {
+        initiator: ContinueAsNewInitiator::CronSchedule.into(),
+        last_completion_result,
+        continued_failure,
+        attempt: 1,
+        // Each time begins on the version that new runs get.
+        inherited_pinned_version: None,
+        inherited_auto_upgrade_info: None,
+        declined_target_version_upgrade: None,
+        ..next
+    }))
+}
+
+/// A run like this one that follows it after a delay.
+fn follow(
+    transition: &mut Transition<'_>,
+    delay: Duration,
+    change: impl FnOnce(WorkflowExecutionStartedEventAttributes) -> WorkflowExecutionStartedEventAttributes,
+) -> Successor {
+    let run = transition.entropy.run_id_at(transition.now);
+    let removed = transition.now + transition.namespace.retention;
+    let carried = carried_over(&transition.run.state, run, removed);
+    let started = change(WorkflowExecutionStartedEventAttributes {
+        continued_execution_run_id: carried.continued_execution_run_id,
+        original_execution_run_id: carried.original_execution_run_id,
+        first_execution_run_id: carried.first_execution_run_id,
+        priority: carried.priority,
+        versioning_override: transition.run.state.versioning_override().cloned(),
+        completion_callbacks: carried.completion_callbacks,
+        prev_auto_reset_points: carried.prev_auto_reset_points,
+        identity: String::new(),
+        first_workflow_task_backoff: Some(proto_duration(delay)),
+        ..transition.run.state.execution.start.attributes.clone()
+    });
+    Successor { run, started }
+}
+
+/// The retries of a chain end with its timeout, whatever the policy says.
+fn decide(attempt: &Attempt<'_>) -> Decision {
+    match attempt.expiration {
+        Some(expiration) if attempt.now >= expiration => Decision::Over(RetryState::Timeout),
+        _ => attempt.decide(),
+    }
+}
+
+/// What spans the runs of a chain, in the first event of the next one. The run before is removed when `removed` has come.
+pub(in crate::workflow) fn carried_over(
+    state: &MutableState,
+    run: RunId,
+    removed: Timestamp,
+) -> WorkflowExecutionStartedEventAttributes {
+    let before = &state.execution.start.attributes;
+    WorkflowExecutionStartedEventAttributes {
+        parent_workflow_namespace: before.parent_workflow_namespace.clone(),
+        parent_workflow_namespace_id: before.parent_workflow_namespace_id.clone(),
+        parent_workflow_execution: before.parent_workflow_execution.clone(),
+        parent_initiated_event_id: before.parent_initiated_event_id,
+        parent_initiated_event_version: before.parent_initiated_event_version,
+        root_workflow_execution: before.root_workflow_execution.clone(),
+        workflow_execution_timeout: before.workflow_execution_timeout,
+        workflow_execution_expiration_time: state.execution_expiration().map(Into::into),
+        continued_execution_run_id: state.run.run.to_string(),
+        original_execution_run_id: run.to_string(),
+        first_execution_run_id: state.execution.start.first_run.to_string(),
+        workflow_id: before.workflow_id.clone(),
+        priority: state.priority().cloned(),
+        completion_callbacks: if planted(Defect::CallbacksAreNotCarried) {
+            Default::default()
+        } else {
+            state.waiting_callbacks()
+        },
+        prev_auto_reset_points: state.points_to_pass_on(removed),
+        ..WorkflowExecutionStartedEventAttributes::default()
+    }
+}
+
+/// Start the run that follows `old`, which is closed.
+///
+/// It has the id of the request that began the chain. A caller who got no answer to a start asks again, and by then
+/// this run may be the current one.
+pub(in crate::workflow) fn begin(draft: &mut Draft<'_>, old: RunId, successor: Successor) {
+    let request_id = draft.runs[&old].state.execution.start.request_id.clone();
+    draft.create_run(successor.run, request_id, successor.started, EventMeta::default());
+    draft.runs.get_mut(&old).expect("the run is loaded").changes.new_run = Some(successor.run);
+    draft.transition(successor.run).expect("it was just created").schedule_workflow_task();
+}
+
+/// The run that follows, as closing events name it: empty for none.
+pub(in crate::workflow) fn run_id(successor: Option<&Successor>) -> String {
+    successor.map(|successor| successor.run.to_string()).unwrap_or_default()
+}
+
+/// A run that continues as new sooner after its first task was ready makes the next one wait for the rest.
+pub(in crate::workflow) const SHORTEST_RUN: Duration = Duration::from_secs(1);

@@ -1,0 +1,151 @@
+//! A number that stands for the replicated state of a run, so that two clusters can tell whether they agree.
+//!
+//! It covers what must be equal in both clusters once the same events and activity states have reached them. It covers
+//! nothing that each cluster has for itself: no branch ids, no [`Local`](crate::workflow::state::mutable_state::Local), no transient
+//! attempts of the workflow task. It is the same on every platform and in every order of arrival.
+
+use prost::Message;
+
+use crate::{
+    ids::EventId,
+    time::Timestamp,
+    workflow::{
+        MutableState,
+        state::{execution::Phase, items::AnyKind, mutable_state::Payloads},
+        workflow_tasks::workflow_task::WorkflowTasks,
+    },
+};
+
+/// FNV-1a over 64 bits, with a final stir so that sums of digests do not cancel out.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::workflow) struct Digest(u64);
+
+/// An id that follows from two digests of the same thing.
+pub(in crate::workflow) fn uuid(high: u64, low: u64) -> uuid::Uuid {
+    uuid::Builder::from_custom_bytes((u128::from(high) << 64 | u128::from(low)).to_be_bytes()).into_uuid()
+}
+
+impl Digest {
+    /// An empty digest of this sort of thing.
+    pub(in crate::workflow) fn new(sort: &str) -> Self {
+        Self(OFFSET).text(sort)
+    }
+
+    fn byte(self, byte: u8) -> Self {
+        Self((self.0 ^ u64::from(byte)).wrapping_mul(PRIME))
+    }
+
+    pub(in crate::workflow) fn bytes(self, bytes: &[u8]) -> Self {
+        let length = self.number(i64::try_from(bytes.len()).expect("a length in memory fits"));
+        bytes.iter().fold(length, |digest, byte| digest.byte(*byte))
+    }
+
+    pub(in crate::workflow) fn text(self, text: &str) -> Self {
+        self.bytes(text.as_bytes())
+    }
+
+    pub(in crate::workflow) fn number(self, number: i64) -> Self {
+        number.to_le_bytes().into_iter().fold(self, Self::byte)
+    }
+
+    pub(in crate::workflow) fn event(self, event: EventId) -> Self {
+        self.number(event.0)
+    }
+
+    pub(in crate::workflow) fn time(self, time: Timestamp) -> Self {
+        self.number(time.0)
+    }
+
+    pub(in crate::workflow) fn flag(self, flag: bool) -> Self {
+        self.byte(u8::from(flag))
+    }
+
+    /// Something that may be missing.
+    pub(in crate::workflow) fn maybe<T>(self, value: Option<T>, add: impl FnOnce(Self, T) -> Self) -> Self {
+        match value {
+            Some(value) => add(self.flag(true), value),
+            None => self.flag(false),
+        }
+    }
+
+    /// A message, whose maps are ordered.
+    pub(in crate::workflow) fn message(self, message: &impl Message) -> Self {
+        self.bytes(&message.encode_to_vec())
+    }
+
+    /// The number.
+    pub(in crate::workflow) fn finish(self) -> u64 {
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+}
+
+const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+const PRIME: u64 = 0x0000_0100_0000_01b3;
+
+impl MutableState {
+    /// Whether clusters with the same events have the same state. That is not certain while activities are pending in a
+    /// run that was written on both sides of a failover: attempts have no events, and the branch that lost had others.
+    #[must_use]
+    pub fn is_comparable(&self) -> bool {
+        self.activities.table.is_empty() || self.histories.all().len() == 1
+    }
+
+    /// Number that stands for the replicated state. Costs what the record holds; tables keep their part up to date.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        let execution = &self.execution;
+        let digest = Digest::new("run")
+            .time(execution.start.time)
+            .number(execution.start.version.0)
+            .flag(execution.backoff_pending)
+            .maybe(execution.cancel_requested, Digest::event);
+        // That a run lost to another one shows in the other one.
+        let digest = match &execution.phase {
+            Phase::Running | Phase::Zombie => digest.number(0),
+            Phase::Closed(close) => digest
+                .number(i64::from(close.status as i32))
+                .time(close.time)
+                .event(close.event)
+                .number(close.version.0)
+                .maybe(close.next_run, |digest, run| digest.bytes(run.as_bytes())),
+        };
+        let digest = fields(fields(digest, &execution.memo), &execution.search_attributes);
+        let digest = workflow_task(digest, &self.workflow_task);
+        let versions = self.histories.current().versions.items().iter();
+        let digest = versions.fold(digest, |digest, item| digest.event(item.event_id).number(item.version.0));
+        // A run that no reset made has the same digest as before resets were built.
+        let digest = match self.lineage.begin(self.run.run) {
+            Some(reset) => digest.event(reset.event).time(reset.time),
+            None => digest,
+        };
+        let sums = self.kinds().filter_map(AnyKind::digest);
+        sums.fold(digest.number(self.signals.count), |digest, sum| digest.number(sum.cast_signed())).finish()
+    }
+}
+
+fn fields(digest: Digest, fields: &Payloads) -> Digest {
+    let digest = digest.number(i64::try_from(fields.len()).expect("a length in memory fits"));
+    fields.iter().fold(digest, |digest, (key, payload)| digest.text(key).message(payload))
+}
+
+/// Clusters only share that there is a transient task, and nothing else of it. Peers do not hear of a speculative one.
+fn workflow_task(digest: Digest, tasks: &WorkflowTasks) -> Digest {
+    let digest = digest.event(tasks.last_completed_started).event(tasks.last_completed);
+    let pending = tasks.pending.as_ref().filter(|task| !task.is_speculative());
+    digest.maybe(pending, |digest, task| {
+        if task.is_transient() {
+            return digest.flag(true);
+        }
+        let started = task.started.as_ref();
+        digest
+            .flag(false)
+            .number(task.version.0)
+            .event(task.scheduled)
+            .time(task.scheduled_time)
+            .number(i64::from(task.attempt))
+            .flag(task.sticky)
+            .maybe(started, |digest, start| digest.event(start.event).time(start.time))
+    })
+}

@@ -1,0 +1,163 @@
+//! The current branch of a run changes: its state is rebuilt from the events of the other branch.
+//!
+//! Each event is applied once. What only this cluster knows stays, unless it is about the old branch.
+
+use alloc::{format, string::String};
+
+use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
+
+use super::reapplied::Knowledge;
+use crate::{
+    history::{Branch, HistoryBatch},
+    ids::{EventId, RunKey},
+    version::VersionHistoryItem,
+    workflow::{
+        MutableState,
+        activities::activity::Activity,
+        state::{
+            apply::ApplyError,
+            execution::{Close, Phase},
+            mutable_state::Local,
+        },
+        transaction::draft::Run,
+    },
+};
+
+impl Run {
+    /// Make the branch at `index` the current one. `events` are all of its events so far. `is_followed`: the run had
+    /// closed, and another one followed.
+    ///
+    /// # Errors
+    ///
+    /// Why the events do not make up that branch. Then the run is as it was.
+    pub fn switch(&mut self, index: usize, events: &[HistoryBatch], is_followed: bool) -> Result<(), String> {
+        let old = &self.state;
+        let branch = old.histories.current().branch.clone();
+        let request_id = old.execution.start.request_id.clone();
+        let mut state = replay(old.run.clone(), branch, request_id, events).map_err(|error| format!("{error}"))?;
+        let expected = &old.histories.all()[index].versions;
+        let found = &state.histories.current().versions;
+        if found != expected {
+            return Err(format!("the events of the branch are {found} and not {expected}"));
+        }
+        let shared = found.lowest_common_ancestor(&old.histories.current().versions);
+
+        state.reset_request_id = old.reset_request_id.clone();
+        state.histories = old.histories.clone();
+        state.histories.switch(index);
+        state.local = Local {
+            history_size: events.iter().map(HistoryBatch::size).sum(),
+            state_transitions: old.local.state_transitions,
+            outstanding: old.local.outstanding.clone(),
+            record: old.local.record,
+            owed: old.local.owed.clone(),
+            fates: old.local.fates.clone(),
+            gave_way: old.local.gave_way,
+            contents: old.local.contents.clone(),
+            reset_run: old.local.reset_run,
+            survived: old.local.survived,
+            born: old.local.born,
+            abandoned: core::mem::take(&mut state.local.abandoned),
+            // The cluster that wrote the winning branch did not know of the deletion.
+            is_deleted: false,
+            ..Local::default()
+        };
+        // The old current branch now owes its inputs. It does not if they had their effect there, and another run followed.
+        let had_effect = is_followed && old.execution.close().is_some_and(has_used_inputs);
+        let end = old.histories.current().versions.last();
+        let paid = if had_effect { Some(end) } else { shared };
+        let paid = paid.map_or(EventId::NONE, |item| item.event_id);
+        state.local.owed.pay(old.histories.current_index(), paid);
+        let lost = state.local.owed.lost;
+        state.lose(lost);
+        for (origin, knowledge) in old.reapplied.table.iter() {
+            if *knowledge == Knowledge::CarriedOver && state.reapplied.table.get(origin).is_none() {
+                state.reapplied.table.insert(*origin, *knowledge);
+            }
+        }
+        state.keep_attempts(old);
+        state.mark_stored(old);
+        if state.is_open() && old.execution.is_zombie() {
+            state.execution.phase = Phase::Zombie;
+        }
+
+        self.state = state;
+        self.changes.changed = true;
+        self.changes.passive = true;
+        self.changes.regenerate = true;
+        self.changes.visibility = true;
+        // Their workflow task is gone. They go with the next one, and so do updates.
+        for query in self.queries.values_mut() {
+            query.sent_with = None;
+        }
+        self.updates.sent.clear();
+        Ok(())
+    }
+}
+
+/// Whether a run's inputs had their effect before this end. No worker may have seen those of a run that was stopped from outside.
+fn has_used_inputs(close: &Close) -> bool {
+    let is_stopped = matches!(close.status, WorkflowExecutionStatus::Terminated | WorkflowExecutionStatus::TimedOut);
+    !is_stopped || close.next_run.is_some()
+}
+
+/// The state of a run after these events.
+pub(in crate::workflow) fn replay(
+    run: RunKey,
+    branch: Branch,
+    request_id: String,
+    events: &[HistoryBatch],
+) -> Result<MutableState, ApplyError> {
+    let missing = ApplyError::Inconsistent { event: EventId::FIRST, reason: "no events were read" };
+    let begin = events.first().and_then(|batch| batch.events().first()).ok_or(missing)?;
+    let mut state = MutableState::begin(run, branch, request_id, begin)?;
+    let all = events.iter().flat_map(|batch| batch.events().iter().map(|event| (batch.first(), event)));
+    for (first, event) in all.skip(1) {
+        state.apply(event, first)?;
+    }
+    Ok(state)
+}
+
+impl MutableState {
+    /// Note whether the run lost to another one. If it did, its current branch owes all its inputs, also those that it
+    /// shares with other branches. The winner skips what it has already.
+    pub fn lose(&mut self, lost: bool) {
+        self.local.owed.lost = lost;
+        if lost {
+            self.local.owed.pay(self.histories.current_index(), EventId::NONE);
+        }
+    }
+
+    /// Attempts of activities have no events. They happened if the branch has the events before them.
+    fn keep_attempts(&mut self, old: &Self) {
+        let versions = self.histories.current().versions.clone();
+        for (scheduled, before) in old.activities.table.iter() {
+            let is_shared = old
+                .histories
+                .current()
+                .versions
+                .version_of(*scheduled)
+                .is_some_and(|version| versions.contains(VersionHistoryItem { event_id: *scheduled, version }));
+            let changed_at = before.changed_at.filter(|item| is_shared && versions.contains(*item));
+            if let (Some(changed_at), Some(activity)) = (changed_at, self.activities.table.get_mut(scheduled)) {
+                activity.take_attempt(before, changed_at);
+            }
+        }
+    }
+
+    /// Items and tasks of `old` are in the store. Those that the new state does not have must be deleted there.
+    fn mark_stored(&mut self, old: &Self) {
+        self.activities.release(old.activities.table.iter().filter_map(|(id, activity)| Some((*id, activity.task?))));
+        self.kinds_mut().for_each(|kind| kind.rest_on(old));
+    }
+}
+
+impl Activity {
+    /// Take over the attempt of the same activity, which has no events. A request to stop has one, and is on the branch
+    /// or not.
+    fn take_attempt(&mut self, before: &Self, changed_at: VersionHistoryItem) {
+        let version = self.version.max(before.version.min(changed_at.version));
+        let cancel_requested = self.cancel_requested;
+        *self = Self { version, cancel_requested, task: None, is_closing: false, ..before.clone() };
+    }
+}

@@ -1,0 +1,95 @@
+//! Signals, as far as a repeated one must be recognised.
+
+use alloc::string::String;
+
+use bytes::Bytes;
+use proto::temporal::api::history::v1::WorkflowExecutionSignaledEventAttributes;
+
+use crate::{
+    ids::EventId,
+    io::ItemKind,
+    time::Timestamp,
+    workflow::{
+        MutableState,
+        comparison::digest::Digest,
+        state::{
+            items::{Compared, Kind},
+            stored::MalformedRun,
+            table::{Item, Table},
+        },
+    },
+};
+
+/// The run's signals.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Signals {
+    /// How many the run has received.
+    pub count: i64,
+    /// Request ids of signals that had one; the same id is the same signal. Peers know it, too, because the event has
+    /// it. Each with its event, which is [`EventId::NONE`] in rows of earlier releases.
+    pub requests: Table<String, EventId>,
+}
+
+impl Signals {
+    pub(in crate::workflow) fn apply_signaled(
+        &mut self,
+        event: EventId,
+        attributes: &WorkflowExecutionSignaledEventAttributes,
+    ) {
+        self.count += 1;
+        if !attributes.request_id.is_empty() {
+            self.requests.insert(attributes.request_id.clone(), event);
+        }
+    }
+}
+
+impl Kind for Signals {
+    type Key = String;
+    type Item = EventId;
+
+    const ROWS: ItemKind = ItemKind::SignalRequest;
+    const COMPARED: Compared = Compared::Always;
+
+    fn of(state: &MutableState) -> &Self {
+        &state.signals
+    }
+
+    fn table(&self) -> &Table<String, EventId> {
+        &self.requests
+    }
+
+    fn table_mut(&mut self) -> &mut Table<String, EventId> {
+        &mut self.requests
+    }
+
+    fn key(request: &String) -> Bytes {
+        request.clone().into_bytes().into()
+    }
+
+    fn encode(event: &EventId) -> Bytes {
+        Bytes::copy_from_slice(&event.0.to_be_bytes())
+    }
+
+    fn decode(key: &[u8], value: Bytes) -> Result<(String, EventId), MalformedRun> {
+        let request = String::from_utf8(key.to_vec()).map_err(|_| MalformedRun("signal request"))?;
+        let event = match value[..] {
+            [] => 0,
+            _ => i64::from_be_bytes(value[..].try_into().map_err(|_| MalformedRun("event of a signal request"))?),
+        };
+        Ok((request, EventId(event)))
+    }
+}
+
+impl Item<String> for EventId {
+    fn digest(&self, key: &String) -> u64 {
+        Digest::new("signal request").text(key).finish()
+    }
+
+    fn deadline(&self) -> Option<Timestamp> {
+        None
+    }
+
+    fn weight(&self, key: &String) -> usize {
+        key.len()
+    }
+}

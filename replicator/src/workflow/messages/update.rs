@@ -1,0 +1,245 @@
+//! Updates of which the run's events tell.
+//!
+//! An update that a caller sent has no event until its worker accepts it. Before that it is only in memory
+//! (`updates_in_memory.rs`). One that came from a losing branch or from the base of a reset has: it was accepted there,
+//! so it must not be lost.
+
+use alloc::{boxed::Box, collections::BTreeMap, string::String};
+
+use bytes::Bytes;
+use prost::Message;
+use proto::{
+    meridian::persistence::v1 as wire,
+    temporal::api::{
+        history::v1::{
+            WorkflowExecutionUpdateAcceptedEventAttributes, WorkflowExecutionUpdateAdmittedEventAttributes,
+            WorkflowExecutionUpdateCompletedEventAttributes,
+        },
+        update::v1::Request,
+    },
+};
+
+use crate::{
+    ids::EventId,
+    io::ItemKind,
+    time::Timestamp,
+    workflow::{
+        MutableState,
+        comparison::digest::Digest,
+        state::{
+            apply::{At, Reason},
+            items::{Compared, Kind},
+            stored::MalformedRun,
+            table::{Item, NAME, Table},
+        },
+    },
+};
+
+/// The run's updates.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Updates {
+    /// By the update's own id.
+    pub table: Table<String, Update>,
+    /// Ids of those that are not completed, by the event that admitted or accepted them.
+    pub open: BTreeMap<EventId, String>,
+}
+
+/// An update.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Update {
+    /// The last event about it.
+    pub event: EventId,
+    /// How far it has come.
+    pub progress: Progress,
+}
+
+/// How far an update has come.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Progress {
+    /// The workflow still has to decide about it.
+    Admitted {
+        /// What it asks for.
+        request: Box<Request>,
+        /// Whether a worker has rejected it. No event says so, and it is local.
+        is_rejected: bool,
+    },
+    /// The workflow works on it.
+    Accepted,
+    /// It has an outcome, which is in its last event.
+    Completed {
+        /// First event of the batch that holds that event.
+        batch: EventId,
+    },
+}
+
+impl Update {
+    /// Whether it has an outcome.
+    #[must_use]
+    pub fn is_completed(&self) -> bool {
+        matches!(self.progress, Progress::Completed { .. })
+    }
+}
+
+impl Updates {
+    pub(in crate::workflow) fn apply_admitted(
+        &mut self,
+        at: At,
+        attributes: &WorkflowExecutionUpdateAdmittedEventAttributes,
+    ) -> Result<(), Reason> {
+        let request = attributes.request.clone().ok_or("it has no request")?;
+        let id = request.meta.clone().unwrap_or_default().update_id;
+        if self.table.get(&id).is_some() {
+            return Err("an update of this id is known");
+        }
+        self.put(id, at.event, Progress::Admitted { request: Box::new(request), is_rejected: false });
+        Ok(())
+    }
+
+    pub(in crate::workflow) fn apply_accepted(
+        &mut self,
+        at: At,
+        attributes: &WorkflowExecutionUpdateAcceptedEventAttributes,
+    ) -> Result<(), Reason> {
+        let id = &attributes.protocol_instance_id;
+        if self.table.get(id).is_some_and(|update| !matches!(update.progress, Progress::Admitted { .. })) {
+            return Err("the update was accepted before");
+        }
+        self.put(id.clone(), at.event, Progress::Accepted);
+        Ok(())
+    }
+
+    pub(in crate::workflow) fn apply_completed(
+        &mut self,
+        at: At,
+        attributes: &WorkflowExecutionUpdateCompletedEventAttributes,
+    ) -> Result<(), Reason> {
+        let id = attributes.meta.as_ref().map_or("", |meta| &meta.update_id);
+        if self.get(id).is_none_or(|update| update.progress != Progress::Accepted) {
+            return Err("no such update is accepted");
+        }
+        self.put(id.into(), at.event, Progress::Completed { batch: at.batch });
+        Ok(())
+    }
+
+    fn put(&mut self, id: String, event: EventId, progress: Progress) {
+        if let Some(before) = self.table.get(&id) {
+            self.open.remove(&before.event);
+        }
+        if !matches!(progress, Progress::Completed { .. }) {
+            self.open.insert(event, id.clone());
+        }
+        self.table.insert(id, Update { event, progress });
+    }
+
+    /// An update that counts: its id is taken. One that a worker rejected does not.
+    #[must_use]
+    pub fn get(&self, id: &str) -> Option<&Update> {
+        let is_rejected = |update: &Update| matches!(update.progress, Progress::Admitted { is_rejected: true, .. });
+        self.table.get(&String::from(id)).filter(|update| !is_rejected(update))
+    }
+
+    /// Those that the workflow still has to decide about, in the order in which they were admitted.
+    pub fn admitted(&self) -> impl Iterator<Item = &Request> {
+        self.open.values().filter_map(|id| match &self.get(id)?.progress {
+            Progress::Admitted { request, .. } => Some(&**request),
+            Progress::Accepted | Progress::Completed { .. } => None,
+        })
+    }
+
+    /// A worker rejected an admitted one.
+    pub(in crate::workflow) fn reject(&mut self, id: &str) {
+        if let Some(Update { progress: Progress::Admitted { is_rejected, .. }, .. }) = self.table.get_mut(&id.into()) {
+            *is_rejected = true;
+        }
+    }
+}
+
+impl Kind for Updates {
+    type Key = String;
+    type Item = Update;
+
+    const ROWS: ItemKind = ItemKind::Update;
+    const COMPARED: Compared = Compared::IfAny;
+
+    fn of(state: &MutableState) -> &Self {
+        &state.updates
+    }
+
+    fn table(&self) -> &Table<String, Update> {
+        &self.table
+    }
+
+    fn table_mut(&mut self) -> &mut Table<String, Update> {
+        &mut self.table
+    }
+
+    fn key(id: &String) -> Bytes {
+        id.clone().into_bytes().into()
+    }
+
+    fn encode(update: &Update) -> Bytes {
+        let value = match &update.progress {
+            Progress::Admitted { request, is_rejected } => wire::Update {
+                stage: ADMITTED,
+                request: Some(request.as_ref().clone()),
+                is_rejected: *is_rejected,
+                ..wire::Update::default()
+            },
+            Progress::Accepted => wire::Update { stage: ACCEPTED, ..wire::Update::default() },
+            Progress::Completed { batch } => {
+                wire::Update { stage: COMPLETED, batch: batch.0, ..wire::Update::default() }
+            }
+        };
+        wire::Update { event: update.event.0, ..value }.encode_to_vec().into()
+    }
+
+    fn decode(key: &[u8], value: Bytes) -> Result<(String, Update), MalformedRun> {
+        let malformed = MalformedRun("update");
+        let id = String::from_utf8(key.to_vec()).map_err(|_| malformed)?;
+        let value = wire::Update::decode(value).map_err(|_| malformed)?;
+        let progress = match (value.stage, value.request) {
+            (ADMITTED, Some(request)) => {
+                Progress::Admitted { request: Box::new(request), is_rejected: value.is_rejected }
+            }
+            (ACCEPTED, None) => Progress::Accepted,
+            (COMPLETED, None) => Progress::Completed { batch: EventId(value.batch) },
+            _ => return Err(malformed),
+        };
+        Ok((id, Update { event: EventId(value.event), progress }))
+    }
+
+    fn restore(&mut self, id: String, update: Update) {
+        if !update.is_completed() {
+            self.open.insert(update.event, id.clone());
+        }
+        self.table.restore(id, update);
+    }
+}
+
+impl Item<String> for Update {
+    fn digest(&self, id: &String) -> u64 {
+        let stage = match self.progress {
+            Progress::Admitted { .. } => ADMITTED,
+            Progress::Accepted => ACCEPTED,
+            Progress::Completed { .. } => COMPLETED,
+        };
+        Digest::new("update").text(id).number(stage.into()).event(self.event).finish()
+    }
+
+    fn deadline(&self) -> Option<Timestamp> {
+        None
+    }
+
+    fn weight(&self, id: &String) -> usize {
+        let request = match &self.progress {
+            Progress::Admitted { request, .. } => 2 * request.encoded_len(),
+            Progress::Accepted | Progress::Completed { .. } => 0,
+        };
+        2 * id.len() + NAME + request
+    }
+}
+
+// Stored: see `Update.stage`.
+const ADMITTED: i32 = 1;
+const ACCEPTED: i32 = 2;
+const COMPLETED: i32 = 3;

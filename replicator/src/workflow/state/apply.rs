@@ -1,0 +1,300 @@
+//! What an event does to a run, whether it was written here or came from another cluster.
+
+use core::fmt;
+
+use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
+
+use super::{execution::Phase, items::AnyKind};
+use crate::{
+    defects::{Defect, planted},
+    history::event::{self, Attributes, HistoryEvent, event_type},
+    ids::{EventId, TaskId},
+    time::Timestamp,
+    version::{FailoverVersion, VersionHistoryItem},
+    workflow::{
+        MutableState,
+        chains::lineage::Reset,
+        conflicts::reapplied,
+        external::ties::{Child, What},
+        request::{SERVER, closed_before, terminate::RESETTER},
+        views::describe,
+    },
+};
+
+/// An event that could not have happened to the run, or that this release does not know. The state may be half changed:
+/// the caller works on a copy, or drops the run.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum ApplyError {
+    /// This release has no such event. A later one may.
+    Unsupported {
+        /// The event.
+        event: EventId,
+        /// `temporal.api.enums.v1.EventType`.
+        kind: i32,
+    },
+    /// The event contradicts what came before it.
+    Inconsistent {
+        /// The event.
+        event: EventId,
+        /// What is wrong with it.
+        reason: &'static str,
+    },
+}
+
+impl fmt::Display for ApplyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unsupported { event, kind } => write!(f, "event {event} is of a type that is not supported: {kind}"),
+            Self::Inconsistent { event, reason } => write!(f, "event {event} cannot have happened: {reason}"),
+        }
+    }
+}
+
+/// What is wrong with an event; the sub-state that notices does not know its id.
+pub(in crate::workflow) type Reason = &'static str;
+
+/// Where and when an event happened.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::workflow) struct At {
+    /// The event.
+    pub(in crate::workflow) event: EventId,
+    /// First event of its batch.
+    pub(in crate::workflow) batch: EventId,
+    /// When.
+    pub(in crate::workflow) time: Timestamp,
+    /// Under which version.
+    pub(in crate::workflow) version: FailoverVersion,
+}
+
+impl At {
+    pub(in crate::workflow) fn of(event: &HistoryEvent, batch: EventId) -> Result<Self, Reason> {
+        let time = event.event_time.as_ref().ok_or("it has no time")?;
+        let version = FailoverVersion(event.version);
+        if event.event_id < 1 || version < FailoverVersion::EMPTY {
+            return Err("its id or version is negative");
+        }
+        Ok(Self { event: EventId(event.event_id), batch, time: time.into(), version })
+    }
+}
+
+impl MutableState {
+    /// The next event happened. `batch_first` is the first event of the batch that holds it.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError`] when it cannot have happened.
+    pub fn apply(&mut self, event: &HistoryEvent, batch_first: EventId) -> Result<(), ApplyError> {
+        let inconsistent = |reason| ApplyError::Inconsistent { event: EventId(event.event_id), reason };
+        let unsupported = || ApplyError::Unsupported { event: EventId(event.event_id), kind: event.event_type };
+        let at = At::of(event, batch_first).map_err(inconsistent)?;
+        self.require_next(at).map_err(inconsistent)?;
+        let attributes = event.attributes.as_ref().ok_or_else(unsupported)?;
+        if i32::from(event_type(attributes).ok_or_else(unsupported)?) != event.event_type {
+            return Err(inconsistent("its attributes are those of another type"));
+        }
+        self.workflow_task.forget_speculative();
+        self.route(at, event, attributes).map_err(|refused| refused.map_or_else(unsupported, inconsistent))?;
+        self.ties.describe_child(at.event, event.user_metadata.as_ref());
+        if event::closes_run(attributes) && self.is_reported(attributes) {
+            self.ties.report(at, event);
+        }
+        self.apply_to_update_callbacks(at, attributes);
+        if !self.callbacks.table.is_empty() && self.has_ended(attributes) {
+            self.callbacks.fail_updates(at.time, &closed_before());
+            if self.is_last(attributes) {
+                let outcome = self.outcome(attributes);
+                self.callbacks.schedule(None, at.time, outcome);
+            }
+        }
+        self.histories.append(VersionHistoryItem { event_id: at.event, version: at.version });
+        self.clock = TaskId(event.task_id);
+        self.reapplied.apply(event);
+        self.lineage.apply(event, &self.execution.start.attributes);
+        Ok(())
+    }
+
+    fn require_next(&self, at: At) -> Result<(), Reason> {
+        if at.event != self.next_event_id() {
+            Err("another event is next")
+        } else if at.version < self.last_write_version() {
+            Err("its version is lower than that of the event before")
+        } else if !(EventId::FIRST..=at.event).contains(&at.batch) {
+            Err("it is not in the batch that it is said to be in")
+        } else if !self.is_open() {
+            Err("the run is closed")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Give the event to the sub-state that it concerns. Fails with the reason, or with `None` when the type is not
+    /// supported.
+    fn route(&mut self, at: At, event: &HistoryEvent, attributes: &Attributes) -> Result<(), Option<Reason>> {
+        use Attributes as A;
+        match attributes {
+            A::WorkflowExecutionStartedEventAttributes(_) => Err("the run was started before"),
+
+            A::WorkflowExecutionCompletedEventAttributes(a) => self.end(at, Status::Completed, &a.new_execution_run_id),
+            A::WorkflowExecutionFailedEventAttributes(a) => self.end(at, Status::Failed, &a.new_execution_run_id),
+            A::WorkflowExecutionTimedOutEventAttributes(a) => self.end(at, Status::TimedOut, &a.new_execution_run_id),
+            A::WorkflowExecutionCanceledEventAttributes(_) => self.end(at, Status::Canceled, ""),
+            A::WorkflowExecutionTerminatedEventAttributes(a) => {
+                if a.identity == RESETTER {
+                    self.ties.hand_over();
+                }
+                let ended = self.end(at, Status::Terminated, "");
+                if let Phase::Closed(close) = &mut self.execution.phase {
+                    close.lost = a.identity == SERVER && a.reason == reapplied::LOST;
+                }
+                ended
+            }
+            A::WorkflowExecutionContinuedAsNewEventAttributes(a) => {
+                self.end(at, Status::ContinuedAsNew, &a.new_execution_run_id)
+            }
+
+            A::WorkflowTaskScheduledEventAttributes(a) => {
+                self.execution.backoff_pending = false;
+                self.workflow_task.apply_scheduled(at, a)
+            }
+            A::WorkflowTaskStartedEventAttributes(a) => {
+                if let Some(versioning) = &mut self.execution.versioning {
+                    versioning.is_notified = a.target_worker_deployment_version_changed;
+                }
+                self.workflow_task.apply_started(at, a)
+            }
+            A::WorkflowTaskCompletedEventAttributes(a) => {
+                self.note_build(at, a);
+                self.execution.note_version(at.event, a);
+                self.workflow_task.apply_completed(at, a)
+            }
+            A::WorkflowTaskFailedEventAttributes(a) => {
+                self.local.sticky = None;
+                if Reset::recorded_by(at, a).is_some_and(|reset| reset.run == self.run.run) {
+                    self.activities.apply_reset(at);
+                    self.ties.doubt_all();
+                }
+                self.workflow_task.apply_failed(at, a, self.execution.start.task_timeout())
+            }
+            A::WorkflowTaskTimedOutEventAttributes(a) => {
+                self.local.sticky = None;
+                self.workflow_task.apply_timed_out(at, a, self.execution.start.task_timeout())
+            }
+
+            // The times of a standalone activity count from the end of its delay.
+            A::ActivityTaskScheduledEventAttributes(a) if self.is_activity() => {
+                self.activities.apply_scheduled(At { time: at.time.max(self.execution_time()), ..at }, a)
+            }
+            A::ActivityTaskScheduledEventAttributes(a) => self.activities.apply_scheduled(at, a),
+            A::ActivityTaskStartedEventAttributes(a) => self.activities.apply_started(at, a),
+            A::ActivityTaskCancelRequestedEventAttributes(a) => self.activities.apply_cancel_requested(at, a),
+            A::ActivityTaskCompletedEventAttributes(a) => self.activities.apply_closed(a.scheduled_event_id),
+            A::ActivityTaskFailedEventAttributes(a) => self.activities.apply_closed(a.scheduled_event_id),
+            A::ActivityTaskTimedOutEventAttributes(a) => self.activities.apply_closed(a.scheduled_event_id),
+            A::ActivityTaskCanceledEventAttributes(a) => self.activities.apply_closed(a.scheduled_event_id),
+
+            A::TimerStartedEventAttributes(a) => self.timers.apply_started(at, a),
+            A::TimerFiredEventAttributes(a) => self.timers.apply_ended(a.started_event_id),
+            A::TimerCanceledEventAttributes(a) => self.timers.apply_ended(a.started_event_id),
+
+            A::WorkflowExecutionSignaledEventAttributes(a) => {
+                self.signals.apply_signaled(at.event, a);
+                Ok(())
+            }
+            A::WorkflowExecutionCancelRequestedEventAttributes(_) => {
+                self.execution.cancel_requested.get_or_insert(at.event);
+                Ok(())
+            }
+            A::WorkflowExecutionUpdateAdmittedEventAttributes(a) => self.updates.apply_admitted(at, a),
+            A::WorkflowExecutionUpdateAcceptedEventAttributes(a) => self.updates.apply_accepted(at, a),
+            A::WorkflowExecutionUpdateCompletedEventAttributes(a) => self.updates.apply_completed(at, a),
+            A::UpsertWorkflowSearchAttributesEventAttributes(a) => {
+                self.execution.apply_search_attributes(a);
+                Ok(())
+            }
+            A::WorkflowPropertiesModifiedEventAttributes(a) => {
+                self.execution.apply_properties(a);
+                Ok(())
+            }
+
+            A::StartChildWorkflowExecutionInitiatedEventAttributes(a) => {
+                self.ties.begin(at, What::Child(Child::to_start(a.clone())));
+                Ok(())
+            }
+            A::SignalExternalWorkflowExecutionInitiatedEventAttributes(a) => {
+                self.ties.begin(at, What::Signal(a.clone().into()));
+                Ok(())
+            }
+            A::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(a) => {
+                self.ties.begin(at, What::Cancel(a.clone().into()));
+                Ok(())
+            }
+            attributes if event::of_tie(attributes).is_some() => self.ties.apply(at, attributes),
+
+            A::NexusOperationScheduledEventAttributes(a) => {
+                self.operations.apply_scheduled(at, a);
+                Ok(())
+            }
+            A::NexusOperationCancelRequestedEventAttributes(a) => self.operations.apply_cancel_requested(at, a),
+            attributes if event::of_operation(attributes).is_some() => {
+                self.operations.apply_news(at, attributes, &event.links)
+            }
+
+            A::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
+                self.execution.options.apply(at.event, a);
+                self.execution.note_override(at.event, a);
+                self.callbacks.register(at, &a.attached_request_id, &a.attached_completion_callbacks, None);
+                Ok(())
+            }
+            A::WorkflowExecutionPausedEventAttributes(_) | A::WorkflowExecutionUnpausedEventAttributes(_) => {
+                self.apply_pause(at, attributes);
+                Ok(())
+            }
+            A::MarkerRecordedEventAttributes(_) => Ok(()),
+
+            _ => return Err(None),
+        }
+        .map_err(Some)
+    }
+
+    /// The run is over, and this event closed it. If it is a child, its parent is told once more. Answers whether it is.
+    pub(in crate::workflow) fn report_again(&mut self, closed: &HistoryEvent) -> bool {
+        let is_child = closed.attributes.as_ref().is_some_and(|attributes| self.is_reported(attributes));
+        let at = At::of(closed, EventId(closed.event_id)).ok().filter(|_| is_child);
+        at.is_some_and(|at| {
+            self.ties.report(at, closed);
+            true
+        })
+    }
+
+    /// Whether the run is over for its parent, or for the schedule that began it. A parent also hears that its child has
+    /// lost: the winner may be somebody else's, and never tell it.
+    fn is_reported(&self, closed: &Attributes) -> bool {
+        let is_child = self.execution.start.attributes.parent_workflow_execution.is_some();
+        let has_lost = is_child && self.execution.close().is_some_and(|close| close.lost);
+        let is_awaited = is_child || self.scheduled_by().is_some();
+        is_awaited && !planted(Defect::ParentIsNotTold) && (self.is_last(closed) || has_lost)
+    }
+
+    /// Whether this event has closed the run, and no other run goes on with it.
+    fn is_last(&self, closed: &Attributes) -> bool {
+        self.has_ended(closed) && self.execution.close().is_some_and(|close| close.next_run.is_none())
+    }
+
+    /// Whether this event has closed the run, and no other run gets its inputs, as after a reset or a conflict.
+    fn has_ended(&self, closed: &Attributes) -> bool {
+        let gives_way =
+            matches!(closed, Attributes::WorkflowExecutionTerminatedEventAttributes(a) if a.identity == RESETTER);
+        !gives_way && self.execution.close().is_some_and(|close| !close.lost)
+    }
+
+    /// The run is over, with all that was pending.
+    fn end(&mut self, at: At, status: Status, next_run: &str) -> Result<(), Reason> {
+        self.execution.apply_closed(at, status, next_run)?;
+        self.workflow_task.forget_streak();
+        self.local.abandoned = describe::abandoned(self, at.time);
+        self.kinds_mut().for_each(AnyKind::abandon);
+        self.local.buffered.clear();
+        self.local.sticky = None;
+        Ok(())
+    }
+}

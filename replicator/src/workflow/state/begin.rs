@@ -1,0 +1,190 @@
+//! How a run begins: with its first event, written here or received.
+
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
+
+use proto::temporal::api::history::v1::WorkflowExecutionStartedEventAttributes;
+
+use super::{
+    apply::{ApplyError, At},
+    execution::{Execution, Start},
+    mutable_state::Local,
+    weight::Stored,
+};
+use crate::{
+    history::{
+        Branch, HistoryBatch,
+        event::{self, Attributes, HistoryEvent},
+    },
+    ids::{EventId, RunId, RunKey, TaskId},
+    version::{VersionHistories, VersionHistory, VersionHistoryItem},
+    workflow::{
+        MutableState,
+        activities::activity::Activities,
+        chains::lineage::Lineage,
+        conflicts::reapplied::Reapplied,
+        external::ties::Ties,
+        messages::{signal::Signals, update::Updates, updates_in_memory::UpdatesInMemory},
+        nexus::{Callbacks, Operations},
+        tasks::timer::Timers,
+        transaction::{
+            draft::{Changes, Draft, Run},
+            transition::{EventMeta, born},
+        },
+        workflow_tasks::workflow_task::WorkflowTasks,
+    },
+};
+
+impl MutableState {
+    /// The state after a run's first event.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError`] when the event cannot be the first of a run.
+    pub fn begin(run: RunKey, branch: Branch, request_id: String, event: &HistoryEvent) -> Result<Self, ApplyError> {
+        let inconsistent = |reason| ApplyError::Inconsistent { event: EventId(event.event_id), reason };
+        let at = At::of(event, EventId::FIRST).map_err(inconsistent)?;
+        let Some(Attributes::WorkflowExecutionStartedEventAttributes(attributes)) = &event.attributes else {
+            return Err(inconsistent("a run begins with its start"));
+        };
+        if at.event != EventId::FIRST {
+            return Err(inconsistent("the first event has another id"));
+        }
+        let first_run = match attributes.first_execution_run_id.as_str() {
+            "" => run.run,
+            text => RunId::parse(text).map_err(|_| inconsistent("the first run has no proper id"))?,
+        };
+        let start = Start {
+            time: at.time,
+            version: at.version,
+            attributes: attributes.clone(),
+            user_metadata: event.user_metadata.clone(),
+            first_run,
+            request_id,
+            clock: TaskId(event.task_id),
+        };
+        let versions = VersionHistory::new(VersionHistoryItem { event_id: at.event, version: at.version });
+        let mut callbacks = Callbacks::default();
+        callbacks.register(at, "", &attributes.completion_callbacks, None);
+        Ok(Self {
+            run,
+            execution: Execution::begin(start),
+            workflow_task: WorkflowTasks { next_attempt: 1, ..WorkflowTasks::default() },
+            activities: Activities::default(),
+            timers: Timers::default(),
+            ties: Ties::default(),
+            operations: Operations::default(),
+            callbacks,
+            signals: Signals::default(),
+            updates: Updates::default(),
+            reapplied: Reapplied::default(),
+            lineage: Lineage::default(),
+            reset_request_id: String::new(),
+            clock: TaskId(event.task_id),
+            histories: VersionHistories::new(branch, versions),
+            local: Local::default(),
+        })
+    }
+}
+
+impl Run {
+    /// A run that another cluster started, after its first batch. It is not made current.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError`] when the batch is not the first of a run.
+    pub fn received(run: RunKey, branch: Branch, request_id: String, batch: HistoryBatch) -> Result<Self, ApplyError> {
+        let state = MutableState::begin(run, branch, request_id, &batch.events()[0])?;
+        let changes = Changes { created: true, visibility: true, ..Changes::default() };
+        let mut run = Self {
+            state,
+            changes,
+            stored: Stored::default(),
+            queries: BTreeMap::new(),
+            updates: UpdatesInMemory::default(),
+            unwritten: Vec::new(),
+        };
+        run.follow_from(batch, 1)?;
+        Ok(run)
+    }
+
+    /// Apply a batch that another cluster wrote, the next on the current branch.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError`] when its events cannot have happened. Then the run is half changed and must be dropped.
+    pub fn follow(&mut self, batch: HistoryBatch) -> Result<(), ApplyError> {
+        self.follow_from(batch, 0)
+    }
+
+    fn follow_from(&mut self, batch: HistoryBatch, applied: usize) -> Result<(), ApplyError> {
+        for event in &batch.events()[applied..] {
+            self.state.apply(event, batch.first())?;
+            if event.attributes.as_ref().is_some_and(event::is_of_workflow_task) {
+                // A worker of another cluster goes on with the run, so what one of ours has in its cache is out of
+                // date.
+                self.state.local.sticky = None;
+            }
+            self.changes.note(event);
+        }
+        // So is the workflow task that took updates along.
+        self.updates.sent.clear();
+        self.changes.passive = true;
+        self.changes.changed = true;
+        self.changes.batches.push(batch);
+        Ok(())
+    }
+}
+
+impl Draft<'_> {
+    /// Start a run and make it the current one. Its first workflow task is scheduled when the draft is closed, if the
+    /// run's changes want one (`wants_workflow_task`) and no delay forbids it.
+    pub fn create_run(
+        &mut self,
+        run: RunId,
+        request_id: String,
+        started: WorkflowExecutionStartedEventAttributes,
+        meta: EventMeta,
+    ) -> RunId {
+        let key = RunKey { workflow: self.key.clone(), run };
+        let branch = Branch::root(run, self.entropy);
+        let at = At {
+            event: EventId::FIRST,
+            batch: EventId::FIRST,
+            time: self.now,
+            version: self.namespace.failover_version,
+        };
+        let attributes = Attributes::WorkflowExecutionStartedEventAttributes(started);
+        let event = born(at, self.task_ids.next(), attributes, meta);
+        let state = MutableState::begin(key, branch, request_id, &event).expect("the start that we wrote is a start");
+        let changes = Changes {
+            events: [event].into(),
+            created: true,
+            changed: true,
+            wants_workflow_task: true,
+            visibility: true,
+            ..Changes::default()
+        };
+        let new = Run {
+            state,
+            changes,
+            stored: Stored::default(),
+            queries: BTreeMap::new(),
+            updates: UpdatesInMemory::default(),
+            unwritten: Vec::new(),
+        };
+        self.runs.insert(run, Box::new(new));
+        self.carry_over(*self.current, run, false);
+        *self.current = Some(run);
+        run
+    }
+
+    /// Hand over from the workflow's current run to the next one which inputs were applied again, so that none is
+    /// applied twice. `lost`: the run before was open and gave way in a conflict.
+    pub fn carry_over(&mut self, before: Option<RunId>, next: RunId, lost: bool) {
+        let before = before.filter(|before| *before != next).and_then(|before| self.runs.get(&before));
+        let Some(known) = before.map(|before| before.state.reapplied.clone()) else { return };
+        if let Some(run) = self.runs.get_mut(&next) {
+            run.state.reapplied.carry_over(&known, lost);
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! The mutable state of a run: what it holds, how events change it, and how it is stored.
+
+pub mod apply;
+pub mod begin;
+pub mod execution;
+pub mod items;
+pub mod mutable_state;
+pub mod options;
+pub mod pause;
+pub mod stored;
+pub mod table;
+pub mod weight;

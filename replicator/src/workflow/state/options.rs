@@ -1,0 +1,77 @@
+//! What callers change of a run after its start: its priority, whether it is paused, and the requests that
+//! it stands for.
+
+use alloc::{boxed::Box, collections::BTreeMap, string::String};
+
+use proto::temporal::api::{common::v1::Priority, history::v1::WorkflowExecutionOptionsUpdatedEventAttributes};
+
+use super::execution::Execution;
+use crate::{
+    history::event::{Attributes::WorkflowExecutionOptionsUpdatedEventAttributes as Changed, HistoryEvent},
+    ids::EventId,
+    workflow::{MutableState, activities::activity_control::Pause},
+};
+
+/// What was changed since the start.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Options {
+    /// Priority of the run's tasks, if it has another one than at its start.
+    pub priority: Option<Priority>,
+    /// Requests to start the workflow that got this run instead, with the events that say so.
+    pub attached: BTreeMap<String, EventId>,
+    /// Set while workers get no tasks of the run.
+    pub pause: Option<Box<Pause>>,
+}
+
+impl Options {
+    pub(in crate::workflow) fn apply(
+        &mut self,
+        event: EventId,
+        attributes: &WorkflowExecutionOptionsUpdatedEventAttributes,
+    ) {
+        if let Some(priority) = &attributes.priority {
+            self.priority = Some(priority.clone());
+        }
+        if !attributes.attached_request_id.is_empty() {
+            self.attached.insert(attributes.attached_request_id.clone(), event);
+        }
+    }
+}
+
+impl Execution {
+    /// Priority of the run's tasks.
+    #[must_use]
+    pub fn priority(&self) -> Option<&Priority> {
+        self.options.priority.as_ref().or_else(|| self.start.priority())
+    }
+}
+
+impl MutableState {
+    /// The same, with a change of which no event tells yet, because a worker has a workflow task.
+    #[must_use]
+    pub fn priority(&self) -> Option<&Priority> {
+        let changed = |event: &'_ HistoryEvent| matches!(&event.attributes, Some(Changed(a)) if a.priority.is_some());
+        let last = self.local.buffered.iter().rev().find(|event| changed(event));
+        match last.and_then(|event| event.attributes.as_ref()) {
+            Some(Changed(attributes)) => attributes.priority.as_ref(),
+            _ => self.execution.priority(),
+        }
+    }
+}
+
+/// Take over the part of a priority that a field mask names. Answers whether the path names one.
+pub(in crate::workflow) fn change_priority(
+    priority: &mut Option<Priority>,
+    given: Option<&Priority>,
+    path: &str,
+) -> bool {
+    let asked = given.cloned().unwrap_or_default();
+    match path {
+        "priority" => *priority = given.cloned(),
+        "priority.priority_key" => priority.get_or_insert_default().priority_key = asked.priority_key,
+        "priority.fairness_key" => priority.get_or_insert_default().fairness_key = asked.fairness_key,
+        "priority.fairness_weight" => priority.get_or_insert_default().fairness_weight = asked.fairness_weight,
+        _ => return false,
+    }
+    true
+}

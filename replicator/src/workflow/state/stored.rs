@@ -1,0 +1,476 @@
+//! How a run is stored: a record, and an item for each thing that is pending.
+//!
+//! Decoding never panics: a row that cannot be read is an error which names its bad part.
+
+use alloc::{sync::Arc, vec::Vec};
+use core::{fmt, time::Duration};
+
+use bytes::Bytes;
+use prost::Message;
+use proto::meridian::persistence::v1 as wire;
+
+use super::{
+    execution::{Close, Execution, Phase, Start},
+    items::AnyKind,
+    mutable_state::{Local, Payloads, Sticky},
+    options::Options,
+    table::Table,
+};
+use crate::{
+    defects::{Defect, planted},
+    divergence::GaveWay,
+    ids::{EventId, RunId, TaskId},
+    io::{ItemKey, ItemKind, StoredRun},
+    task::TaskKey,
+    time::Timestamp,
+    version::{FailoverVersion, VersionHistories, VersionHistoryItem},
+    workflow::{
+        MutableState,
+        activities::{activity::Activities, activity_control::Pause},
+        chains::lineage::{Lineage, Reset},
+        comparison::contents::Contents,
+        conflicts::reapplied::{Owed, Reapplied},
+        external::ties::Ties,
+        messages::{signal::Signals, update::Updates},
+        nexus::{Callbacks, Operations},
+        tasks::{
+            outstanding::{Outstanding, WorkflowTaskRef},
+            timer::Timers,
+        },
+        versions::builds::Build,
+        workflow_tasks::workflow_task::{WorkflowTask, WorkflowTaskStart, WorkflowTasks},
+    },
+};
+
+/// Bytes that are no run; names the part that is wrong.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct MalformedRun(pub &'static str);
+
+impl fmt::Display for MalformedRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "stored run is malformed: {}", self.0)
+    }
+}
+
+impl MutableState {
+    /// The value of the run's record.
+    #[must_use]
+    pub fn encode_record(&self) -> Bytes {
+        let execution = &self.execution;
+        let start = &execution.start;
+        let (phase, close) = match &execution.phase {
+            Phase::Running => (RUNNING, None),
+            Phase::Zombie => (ZOMBIE, None),
+            Phase::Closed(close) => (CLOSED, Some(close_to_wire(close))),
+        };
+        let changed = |now: &Payloads, then: Option<&Payloads>| {
+            let same = then.map_or(now.is_empty(), |then| now == then);
+            (!same).then(|| wire::Fields { fields: now.clone() })
+        };
+        let attributes = &start.attributes;
+        let local = &self.local;
+        let record = wire::Run {
+            phase,
+            close,
+            backoff_pending: execution.backoff_pending,
+            cancel_requested: execution.cancel_requested.map_or(0, |event| event.0),
+            memo: changed(&execution.memo, attributes.memo.as_ref().map(|memo| &memo.fields)),
+            search_attributes: changed(
+                &execution.search_attributes,
+                attributes.search_attributes.as_ref().map(|fields| &fields.indexed_fields),
+            ),
+            workflow_task: Some(workflow_tasks_to_wire(&self.workflow_task)),
+            signal_count: self.signals.count,
+            histories: Some(self.histories.to_wire()),
+            buffered: local.buffered.clone(),
+            history_size: local.history_size,
+            state_transitions: local.state_transitions,
+            last_append: local.last_append.0,
+            sticky: local.sticky.as_ref().map(|sticky| wire::Sticky {
+                task_queue: sticky.task_queue.clone(),
+                schedule_to_start: nanos(sticky.schedule_to_start),
+            }),
+            outstanding: Some(outstanding_to_wire(&local.outstanding)),
+            clock: self.clock.0,
+            settled: local.owed.paid().iter().map(|event| event.0).collect(),
+            lost: local.owed.lost,
+            contents: local.contents.all().to_vec(),
+            digest: local.digest,
+            gave_way: local.gave_way.map(|winner| wire::GaveWay {
+                run: Bytes::copy_from_slice(winner.run.as_bytes()),
+                version: winner.version.0,
+                time: winner.time.0,
+                kept_event: winner.shared.map_or(0, |shared| shared.event_id.0),
+                kept_version: winner.shared.map_or(0, |shared| shared.version.0),
+            }),
+            resolved: local.resolved.map_or(0, |time| time.0),
+            resets: self.lineage.resets().iter().map(reset_to_wire).collect(),
+            reset_request_id: self.reset_request_id.clone(),
+            reset_run: local.reset_run.map_or_else(Bytes::new, |run| Bytes::copy_from_slice(run.as_bytes())),
+            is_deleted: local.is_deleted,
+            survived_event: local.survived.map_or(0, |last| last.event_id.0),
+            survived_version: local.survived.map_or(0, |last| last.version.0),
+            born: local.born.0,
+            told: local.told.0,
+            abandoned: local.abandoned.clone(),
+            priority: execution.options.priority.clone(),
+            attached: execution.options.attached.iter().map(|(id, event)| (id.clone(), event.0)).collect(),
+            pause: execution.options.pause.as_deref().map(Pause::to_wire),
+            builds: execution.builds.iter().map(Build::to_wire).collect(),
+            versioning: execution.versioning.as_deref().cloned(),
+        };
+        record.encode_to_vec().into()
+    }
+
+    /// The item with the start of the run.
+    #[must_use]
+    pub fn start_item(&self) -> (ItemKey, Bytes) {
+        let start = &self.execution.start;
+        let value = wire::Start {
+            time: start.time.0,
+            version: start.version.0,
+            attributes: Some(start.attributes.clone()),
+            first_run: Bytes::copy_from_slice(start.first_run.as_bytes()),
+            request_id: start.request_id.clone(),
+            user_metadata: start.user_metadata.clone(),
+            clock: start.clock.0,
+        };
+        (ItemKey { kind: ItemKind::Start, key: Bytes::new() }, value.encode_to_vec().into())
+    }
+
+    /// Items to be stored and to be deleted since the last call.
+    pub fn take_changed_items(&mut self) -> (Vec<(ItemKey, Bytes)>, Vec<ItemKey>) {
+        let (mut upserts, mut deletes) = (Vec::new(), Vec::new());
+        for (key, value) in self.kinds_mut().flat_map(AnyKind::take_changed) {
+            match value {
+                Some(value) => upserts.push((key, value)),
+                None => deletes.push(key),
+            }
+        }
+        (upserts, deletes)
+    }
+
+    /// Read a stored run.
+    ///
+    /// # Errors
+    ///
+    /// [`MalformedRun`], naming the part that cannot be read.
+    pub fn decode(stored: StoredRun) -> Result<Self, MalformedRun> {
+        let record = wire::Run::decode(stored.state).map_err(|_| MalformedRun("record"))?;
+        let start = stored.items.iter().find(|(key, _)| key.kind == ItemKind::Start);
+        let start = start_from_wire(start.ok_or(MalformedRun("start is missing"))?.1.clone())?;
+        let phase = match (record.phase, record.close) {
+            (RUNNING, None) => Phase::Running,
+            (ZOMBIE, None) => Phase::Zombie,
+            (CLOSED, Some(close)) => Phase::Closed(close_from_wire(&close)?),
+            _ => return Err(MalformedRun("phase")),
+        };
+        let fields = |changed: Option<wire::Fields>, start: Payloads| changed.map_or(start, |now| now.fields);
+        let mut state = Self {
+            run: stored.run,
+            execution: Execution {
+                phase,
+                backoff_pending: record.backoff_pending,
+                cancel_requested: event(record.cancel_requested),
+                memo: fields(record.memo, start.memo()),
+                search_attributes: fields(record.search_attributes, start.search_attributes()),
+                options: Options {
+                    priority: record.priority,
+                    attached: record.attached.into_iter().map(|(id, event)| (id, EventId(event))).collect(),
+                    pause: record.pause.map(|pause| Pause::from_wire(pause).into()),
+                },
+                builds: record.builds.into_iter().map(Build::from_wire).collect(),
+                versioning: record.versioning.filter(|_| !planted(Defect::PinIsForgotten)).map(Into::into),
+                start: Arc::new(start),
+            },
+            workflow_task: workflow_tasks_from_wire(record.workflow_task.unwrap_or_default()),
+            activities: Activities::default(),
+            timers: Timers::default(),
+            ties: Ties::default(),
+            operations: Operations::default(),
+            callbacks: Callbacks::default(),
+            signals: Signals { count: record.signal_count, ..Signals::default() },
+            updates: Updates::default(),
+            reapplied: Reapplied::default(),
+            lineage: Lineage::new(record.resets.iter().map(reset_from_wire).collect::<Result<_, _>>()?),
+            reset_request_id: record.reset_request_id,
+            clock: TaskId(record.clock),
+            histories: VersionHistories::from_wire(&record.histories.unwrap_or_default())
+                .ok_or(MalformedRun("version histories"))?,
+            local: Local {
+                buffered: record.buffered,
+                history_size: record.history_size,
+                state_transitions: record.state_transitions,
+                outstanding: outstanding_from_wire(record.outstanding.unwrap_or_default()),
+                record: stored.record,
+                last_append: TaskId(record.last_append),
+                owed: Owed::new(record.settled.into_iter().map(EventId).collect(), record.lost),
+                fates: Table::default(),
+                gave_way: record.gave_way.map(|winner| gave_way_from_wire(&winner)).transpose()?,
+                resolved: Some(Timestamp(record.resolved)).filter(|time| *time != Timestamp::ZERO),
+                contents: Contents::new(record.contents),
+                digest: record.digest,
+                reset_run: run_id(&record.reset_run),
+                is_deleted: record.is_deleted,
+                survived: item(record.survived_event, record.survived_version),
+                born: TaskId(record.born),
+                told: TaskId(record.told),
+                abandoned: record.abandoned,
+                sticky: record.sticky.map(|sticky| Sticky {
+                    task_queue: sticky.task_queue,
+                    schedule_to_start: from_nanos(sticky.schedule_to_start),
+                }),
+            },
+        };
+        for (key, value) in stored.items {
+            if let Some(kind) = state.kinds_mut().find(|kind| kind.rows() == key.kind) {
+                kind.read(&key.key, value)?;
+            }
+        }
+        state.mark_buffered()?;
+        Ok(state)
+    }
+
+    /// What a buffered event ends is over, though no stored row says so.
+    fn mark_buffered(&mut self) -> Result<(), MalformedRun> {
+        for event in self.local.buffered.clone() {
+            self.set_over(event.attributes.as_ref().ok_or(MalformedRun("buffered event"))?, true);
+        }
+        // These marks are not stored, so they do not count as changes.
+        self.take_changed_items();
+        Ok(())
+    }
+}
+
+// ---------------------------------------------------------------------------------------------------------------------
+// Parts, each way
+
+fn start_from_wire(value: Bytes) -> Result<Start, MalformedRun> {
+    let start = wire::Start::decode(value).map_err(|_| MalformedRun("start"))?;
+    Ok(Start {
+        time: Timestamp(start.time),
+        version: FailoverVersion(start.version),
+        attributes: start.attributes.unwrap_or_default(),
+        user_metadata: start.user_metadata,
+        first_run: run_id(&start.first_run).ok_or(MalformedRun("first run"))?,
+        request_id: start.request_id,
+        clock: TaskId(start.clock),
+    })
+}
+
+fn close_to_wire(close: &Close) -> wire::Close {
+    wire::Close {
+        status: close.status.into(),
+        time: close.time.0,
+        event: close.event.0,
+        batch: close.batch.0,
+        version: close.version.0,
+        next_run: close.next_run.map_or_else(Bytes::new, |run| Bytes::copy_from_slice(run.as_bytes())),
+        delete_after: close.delete_after.0,
+        lost: close.lost,
+    }
+}
+
+fn close_from_wire(close: &wire::Close) -> Result<Close, MalformedRun> {
+    let next_run = match &close.next_run[..] {
+        [] => None,
+        bytes => Some(run_id(bytes).ok_or(MalformedRun("next run"))?),
+    };
+    Ok(Close {
+        status: close.status.try_into().map_err(|_| MalformedRun("status"))?,
+        time: Timestamp(close.time),
+        event: EventId(close.event),
+        batch: EventId(close.batch),
+        version: FailoverVersion(close.version),
+        next_run,
+        delete_after: Timestamp(close.delete_after),
+        lost: close.lost,
+    })
+}
+
+fn gave_way_from_wire(winner: &wire::GaveWay) -> Result<GaveWay, MalformedRun> {
+    let run = run_id(&winner.run).ok_or(MalformedRun("run that won"))?;
+    let shared = item(winner.kept_event, winner.kept_version);
+    Ok(GaveWay { run, version: FailoverVersion(winner.version), time: Timestamp(winner.time), shared })
+}
+
+fn item(id: i64, version: i64) -> Option<VersionHistoryItem> {
+    event(id).map(|event_id| VersionHistoryItem { event_id, version: FailoverVersion(version) })
+}
+
+fn workflow_tasks_to_wire(tasks: &WorkflowTasks) -> wire::WorkflowTasks {
+    let start = |start: &WorkflowTaskStart| wire::WorkflowTaskStart {
+        event: start.event.0,
+        time: start.time.0,
+        request_id: start.request_id.clone(),
+        identity: start.identity.clone(),
+        history_size: start.history_size,
+        suggest_continue_as_new: start.suggest_continue_as_new,
+        reasons: start.reasons.clone(),
+        is_outdated: start.is_outdated,
+    };
+    wire::WorkflowTasks {
+        pending: tasks.pending.as_ref().map(|task| wire::WorkflowTask {
+            version: task.version.0,
+            scheduled: task.scheduled.0,
+            scheduled_time: task.scheduled_time.0,
+            original_scheduled_time: task.original_scheduled_time.0,
+            attempt: task.attempt,
+            is_recorded: task.is_recorded,
+            timeout: nanos(task.timeout),
+            sticky: task.sticky,
+            started: task.started.as_ref().map(start),
+        }),
+        next_attempt: tasks.next_attempt,
+        last_completed_started: tasks.last_completed_started.0,
+        last_completed: tasks.last_completed.0,
+        last_completed_original: tasks.last_completed_original.0,
+        last_completed_time: tasks.last_completed_time.0,
+    }
+}
+
+fn workflow_tasks_from_wire(tasks: wire::WorkflowTasks) -> WorkflowTasks {
+    let start = |start: wire::WorkflowTaskStart| WorkflowTaskStart {
+        event: EventId(start.event),
+        time: Timestamp(start.time),
+        request_id: start.request_id,
+        identity: start.identity,
+        history_size: start.history_size,
+        suggest_continue_as_new: start.suggest_continue_as_new,
+        reasons: start.reasons,
+        is_outdated: start.is_outdated,
+    };
+    WorkflowTasks {
+        pending: tasks.pending.map(|task| WorkflowTask {
+            version: FailoverVersion(task.version),
+            scheduled: EventId(task.scheduled),
+            scheduled_time: Timestamp(task.scheduled_time),
+            original_scheduled_time: Timestamp(task.original_scheduled_time),
+            attempt: task.attempt,
+            is_recorded: task.is_recorded,
+            timeout: from_nanos(task.timeout),
+            sticky: task.sticky,
+            started: task.started.map(start),
+        }),
+        next_attempt: tasks.next_attempt,
+        last_completed_started: EventId(tasks.last_completed_started),
+        last_completed: EventId(tasks.last_completed),
+        last_completed_original: Timestamp(tasks.last_completed_original),
+        last_completed_time: Timestamp(tasks.last_completed_time),
+    }
+}
+
+fn outstanding_to_wire(outstanding: &Outstanding) -> wire::Outstanding {
+    let attempt = |task: Option<WorkflowTaskRef>| {
+        task.map(|task| wire::WorkflowTaskRef {
+            scheduled: task.scheduled.0,
+            attempt: task.attempt,
+            key: Some(key_to_wire(task.key)),
+            sticky: task.sticky,
+            version: task.version.0,
+        })
+    };
+    wire::Outstanding {
+        workflow_task: attempt(outstanding.workflow_task),
+        workflow_task_start_to_close: attempt(outstanding.workflow_task_start_to_close),
+        workflow_task_schedule_to_start: attempt(outstanding.workflow_task_schedule_to_start),
+        activity_timeout: outstanding.activity_timeout.map(key_to_wire),
+        user_timer: outstanding.user_timer.map(key_to_wire),
+        backoff: outstanding.backoff.map(key_to_wire),
+        run_timeout: outstanding.run_timeout.map(key_to_wire),
+        execution_timeout: outstanding.execution_timeout.map(key_to_wire),
+        retention: outstanding.retention.map(key_to_wire),
+        archive: outstanding.archive.map(key_to_wire),
+        reapply: outstanding.reapply.map(key_to_wire),
+        diverged: outstanding.diverged.map(key_to_wire),
+        deletion: outstanding.deletion.map(key_to_wire),
+        call: outstanding.call.map(key_to_wire),
+    }
+}
+
+fn outstanding_from_wire(outstanding: wire::Outstanding) -> Outstanding {
+    let attempt = |task: Option<wire::WorkflowTaskRef>| {
+        task.map(|task| WorkflowTaskRef {
+            scheduled: EventId(task.scheduled),
+            attempt: task.attempt,
+            sticky: task.sticky,
+            version: FailoverVersion(task.version),
+            key: key_from_wire(task.key.unwrap_or_default()),
+        })
+    };
+    Outstanding {
+        workflow_task: attempt(outstanding.workflow_task),
+        workflow_task_start_to_close: attempt(outstanding.workflow_task_start_to_close),
+        workflow_task_schedule_to_start: attempt(outstanding.workflow_task_schedule_to_start),
+        activity_timeout: outstanding.activity_timeout.map(key_from_wire),
+        user_timer: outstanding.user_timer.map(key_from_wire),
+        backoff: outstanding.backoff.map(key_from_wire),
+        run_timeout: outstanding.run_timeout.map(key_from_wire),
+        execution_timeout: outstanding.execution_timeout.map(key_from_wire),
+        retention: outstanding.retention.map(key_from_wire),
+        archive: outstanding.archive.map(key_from_wire),
+        reapply: outstanding.reapply.map(key_from_wire),
+        diverged: outstanding.diverged.map(key_from_wire),
+        deletion: outstanding.deletion.map(key_from_wire),
+        call: outstanding.call.map(key_from_wire),
+    }
+}
+
+fn reset_to_wire(reset: &Reset) -> wire::Reset {
+    wire::Reset {
+        event: reset.event.0,
+        time: reset.time.0,
+        version: reset.version.0,
+        clock: reset.clock.0,
+        base: Bytes::copy_from_slice(reset.base.as_bytes()),
+        run: Bytes::copy_from_slice(reset.run.as_bytes()),
+    }
+}
+
+fn reset_from_wire(reset: &wire::Reset) -> Result<Reset, MalformedRun> {
+    Ok(Reset {
+        event: EventId(reset.event),
+        time: Timestamp(reset.time),
+        version: FailoverVersion(reset.version),
+        clock: TaskId(reset.clock),
+        base: run_id(&reset.base).ok_or(MalformedRun("reset"))?,
+        run: run_id(&reset.run).ok_or(MalformedRun("reset"))?,
+    })
+}
+
+pub(in crate::workflow) fn key_to_wire(key: TaskKey) -> wire::TaskKey {
+    wire::TaskKey { fire_time: key.fire_time.0, id: key.id.0 }
+}
+
+pub(in crate::workflow) fn key_from_wire(key: wire::TaskKey) -> TaskKey {
+    TaskKey { fire_time: Timestamp(key.fire_time), id: TaskId(key.id) }
+}
+
+pub(in crate::workflow) fn event_key(event: EventId) -> Bytes {
+    Bytes::copy_from_slice(&event.0.to_be_bytes())
+}
+
+pub(in crate::workflow) fn event_of(key: &[u8]) -> Result<EventId, MalformedRun> {
+    key.try_into().map(|bytes| EventId(i64::from_be_bytes(bytes))).map_err(|_| MalformedRun("item key"))
+}
+
+pub(in crate::workflow) fn event(id: i64) -> Option<EventId> {
+    (id > 0).then_some(EventId(id))
+}
+
+pub(in crate::workflow) fn run_id(bytes: &[u8]) -> Option<RunId> {
+    bytes.try_into().ok().map(RunId::from_bytes)
+}
+
+fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
+}
+
+fn from_nanos(nanos: i64) -> Duration {
+    Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
+}
+
+// Stored: see `Run.phase`.
+const RUNNING: i32 = 1;
+const ZOMBIE: i32 = 2;
+const CLOSED: i32 = 3;

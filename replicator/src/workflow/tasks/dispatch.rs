@@ -1,0 +1,91 @@
+//! What matching is offered for a task of the transfer queue.
+
+use crate::{
+    io::{Dispatch, DispatchQueue},
+    routing::{Directions, inherit_priority},
+    task::{HistoryTask, TaskKind, TransferTask},
+    workflow::{MutableState, activities::activity::Activity, workflow_tasks::workflow_task::WorkflowTask},
+};
+
+/// The offer, or `None` when the task is stale: what it is about is over or started, or it is for another attempt.
+#[must_use]
+pub fn dispatch(state: &MutableState, task: &HistoryTask) -> Option<Dispatch> {
+    let TaskKind::Transfer(transfer) = task.kind else { return None };
+    if !crate::workflow::request::is_running(state) || state.is_paused() {
+        return None;
+    }
+    let (scheduled, attempt, version) = match transfer {
+        TransferTask::Workflow { scheduled, attempt } | TransferTask::Activity { scheduled, attempt } => {
+            (scheduled, attempt, task.version)
+        }
+        TransferTask::Reapply | TransferTask::Delete | TransferTask::Call => return None,
+    };
+    if matches!(transfer, TransferTask::Workflow { .. }) {
+        let is_named =
+            |task: &&WorkflowTask| (task.scheduled, task.attempt, task.version) == (scheduled, attempt, version);
+        of_workflow_task(state, state.workflow_task.pending.as_ref().filter(is_named)?)
+    } else {
+        let is_named = |activity: &&Activity| activity.attempt == attempt && activity.version == version;
+        of_activity(state, state.activities.table.get(&scheduled).filter(is_named)?)
+    }
+}
+
+/// The offers for all tasks of a run that wait for a worker.
+pub fn waiting(state: &MutableState) -> impl Iterator<Item = Dispatch> {
+    let task = state.workflow_task.pending.as_ref().and_then(|task| of_workflow_task(state, task));
+    let due = state.activities.table.iter().filter(|(_, activity)| activity.task.is_some_and(|task| !task.is_retry));
+    let all = task.into_iter().chain(due.filter_map(|(_, activity)| of_activity(state, activity)));
+    all.filter(|offer| is_wanted(state, offer))
+}
+
+fn of_workflow_task(state: &MutableState, task: &WorkflowTask) -> Option<Dispatch> {
+    task.started.is_none().then(|| Dispatch {
+        run: state.run.clone(),
+        scheduled: task.scheduled,
+        attempt: task.attempt,
+        queue: workflow_queue(state, task),
+        scheduled_time: task.scheduled_time,
+        directions: Directions { affinity: state.affinity_of_task(), ..state.directions() },
+    })
+}
+
+fn of_activity(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
+    let attributes = &activity.attributes;
+    activity.waits_for_worker().then(|| Dispatch {
+        run: state.run.clone(),
+        scheduled: activity.scheduled,
+        attempt: activity.attempt,
+        queue: DispatchQueue::Activity(activity.task_queue().into()),
+        scheduled_time: activity.scheduled_time,
+        directions: Directions {
+            priority: inherit_priority(attributes.priority.as_ref(), state.execution.priority()),
+            affinity: state.affinity_of_activity(activity),
+        },
+    })
+}
+
+/// Whether a run still needs what was to be offered.
+#[must_use]
+pub fn is_wanted(state: &MutableState, offer: &Dispatch) -> bool {
+    let is_open = crate::workflow::request::is_running(state) && !state.is_paused();
+    let waits_for = match &offer.queue {
+        DispatchQueue::Activity(_) => {
+            let activity = state.activities.table.get(&offer.scheduled);
+            activity.filter(|activity| activity.waits_for_worker()).map(|activity| activity.attempt)
+        }
+        DispatchQueue::Workflow(_) | DispatchQueue::Sticky(..) => {
+            let pending = state.workflow_task.pending.as_ref();
+            pending.filter(|task| task.scheduled == offer.scheduled && task.started.is_none()).map(|task| task.attempt)
+        }
+    };
+    is_open && waits_for == Some(offer.attempt)
+}
+
+/// The queue of the worker that has the run cached, or any worker's.
+fn workflow_queue(state: &MutableState, task: &WorkflowTask) -> DispatchQueue {
+    let normal = state.execution.start.task_queue();
+    match &state.local.sticky {
+        Some(sticky) if task.sticky => DispatchQueue::Sticky(sticky.task_queue.clone(), normal.into()),
+        _ => DispatchQueue::Workflow(normal.into()),
+    }
+}

@@ -1,0 +1,233 @@
+//! What a timer task does when its time has come and the namespace is active here.
+//!
+//! A task only says where to look; the state shows what is due. A task that finds nothing due changes nothing, except
+//! that it is no longer outstanding. If the state still needs a task, it gets another one.
+
+use alloc::string::String;
+use core::time::Duration;
+
+use proto::temporal::api::{
+    enums::v1::{RetryState, TimeoutType},
+    failure::v1::failure::FailureInfo,
+    history::v1::{
+        ActivityTaskTimedOutEventAttributes, TimerFiredEventAttributes, WorkflowExecutionTimedOutEventAttributes,
+    },
+};
+
+use crate::{
+    defects::{Defect, planted},
+    history::event::Attributes,
+    ids::{EventId, RunId},
+    task::{HistoryTask, TaskKind, TimerTask},
+    workflow::{
+        EventMeta,
+        activities::activity::Activity,
+        chains::succession,
+        conflicts::failover,
+        failure, request,
+        retry::Decision,
+        state::execution::Phase,
+        transaction::draft::{Draft, Transition},
+        workflow_tasks::{task_failure, workflow_task::WorkflowTask},
+    },
+};
+
+/// The effect of a timer task.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fired {
+    /// The run changed.
+    Changed,
+    /// Nothing was due.
+    Stale,
+    /// The retention of the closed run is over; it has to be deleted.
+    Delete,
+}
+
+/// The time of `task` has come. It leaves its queue, whatever the answer.
+pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
+    let run = task.run.run;
+    let TaskKind::Timer(timer) = task.kind else { return Fired::Stale };
+    let (now, retention) = (draft.now, draft.namespace.retention);
+    let is_active = draft.require_active_for(run).is_ok();
+    let Some(entry) = draft.runs.get_mut(&run) else { return Fired::Stale };
+    // It no longer rests in a queue.
+    let is_known = entry.state.forget_task(task);
+    entry.changes.changed = true;
+    if let TimerTask::Archive = timer {
+        return Fired::Changed;
+    }
+    if let TimerTask::Retention = timer {
+        let is_recent = entry.state.execution.close().is_some_and(|close| now < close.time + STANDBY_PATIENCE);
+        let has_news = entry.state.ties.wanting().next().is_some() || entry.state.callbacks.are_fresh();
+        let owes = (is_active || is_recent) && has_news
+            || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
+        let resolved = entry.state.local.resolved;
+        return match &mut entry.state.execution.phase {
+            // The retention was raised since it closed.
+            Phase::Closed(close) if close.delete_after <= now && now < close.kept_until(resolved, retention) => {
+                close.delete_after = close.kept_until(resolved, retention);
+                Fired::Stale
+            }
+            // Its parent has not heard of its end yet, or a child that is to end with it, or the receiver of a callback.
+            // Or it is not archived yet.
+            Phase::Closed(close) if close.delete_after <= now && owes => {
+                close.delete_after = now + AGAIN;
+                Fired::Stale
+            }
+            Phase::Closed(close) if close.delete_after <= now => Fired::Delete,
+            _ => Fired::Stale,
+        };
+    }
+    if !request::is_running(&entry.state) {
+        return Fired::Stale;
+    }
+    let mut transition = draft.transition(run).expect("the run is loaded");
+    let failed_over = failover::on_version_change(&mut transition);
+    let guarded = request::guard(draft, run, 0);
+    let mut transition = draft.transition(run).expect("the run is loaded");
+    let changed = match timer {
+        // It was the timer of a speculative task that is lost. The next task has the same id, and a timer of its own.
+        TimerTask::WorkflowTaskStartToClose { .. } | TimerTask::WorkflowTaskScheduleToStart { .. } if !is_known => {
+            false
+        }
+        TimerTask::WorkflowTaskStartToClose { scheduled, attempt } => {
+            let is_due = |pending: &WorkflowTask| pending.started.is_some();
+            end_workflow_task(&mut transition, task, (scheduled, attempt), TimeoutType::StartToClose, is_due)
+        }
+        TimerTask::WorkflowTaskScheduleToStart { scheduled, attempt } => {
+            let is_due = |pending: &WorkflowTask| pending.started.is_none() && pending.sticky;
+            end_workflow_task(&mut transition, task, (scheduled, attempt), TimeoutType::ScheduleToStart, is_due)
+        }
+        TimerTask::ActivityTimeout => end_activities(&mut transition),
+        // The attempt is ready. Without the retry timer, the state now asks for a dispatch.
+        TimerTask::ActivityRetry { scheduled, attempt } => {
+            transition.run.changes.uncounted = !failed_over;
+            transition.activity(scheduled).is_some_and(|activity| activity.attempt == attempt)
+        }
+        TimerTask::UserTimer => fire_timers(&mut transition) | transition.time_out_operations(),
+        TimerTask::WorkflowBackoff => {
+            let is_pending = transition.run.state.execution.backoff_pending;
+            if is_pending {
+                transition.schedule_workflow_task_now();
+            }
+            is_pending
+        }
+        TimerTask::RunTimeout => time_out_run(draft, run),
+        TimerTask::ExecutionTimeout => time_out_chain(&mut transition),
+        TimerTask::Retention | TimerTask::Archive => unreachable!("answered above"),
+    };
+    if changed && let Some(guarded) = guarded {
+        // There is no caller to answer. Whoever watches the run sees that it closed.
+        let _ = request::enforce(draft, guarded);
+    }
+    request::enforce_limit(draft, run);
+    request::release_callers(draft, run);
+    if changed || failed_over { Fired::Changed } else { Fired::Stale }
+}
+
+fn end_workflow_task(
+    transition: &mut Transition<'_>,
+    task: &HistoryTask,
+    (scheduled, attempt): (EventId, i32),
+    kind: TimeoutType,
+    is_due: impl Fn(&WorkflowTask) -> bool,
+) -> bool {
+    let pending = transition.run.state.workflow_task.pending.as_ref();
+    let is_meant = pending.is_some_and(|pending| {
+        let is_named = pending.scheduled == scheduled && pending.attempt == attempt;
+        is_named && pending.version == task.version && is_due(pending)
+    });
+    // The clock may have gone back since the timer fired.
+    let is_meant = is_meant && task.key.fire_time <= transition.now;
+    if is_meant {
+        task_failure::time_out(transition, kind);
+    }
+    is_meant
+}
+
+/// Act on all activity timeouts that have passed, in order.
+fn end_activities(transition: &mut Transition<'_>) -> bool {
+    let due = transition.run.state.activities.due(transition.now);
+    for &(time, scheduled, kind) in &due {
+        // An earlier timeout may have ended the attempt.
+        let is_due = |activity: &Activity| activity.timeouts().any(|timeout| timeout == (time, kind));
+        if transition.activity(scheduled).is_some_and(is_due) {
+            time_out_activity(transition, scheduled, kind);
+        }
+    }
+    !due.is_empty()
+}
+
+fn time_out_activity(transition: &mut Transition<'_>, scheduled: EventId, kind: TimeoutType) {
+    let activity = transition.activity(scheduled).expect("a pending activity");
+    let failure = failure::timeout(kind);
+    match request::decide_activity(activity, &failure, transition.now) {
+        Decision::Again(delay) => transition.retry_attempt(scheduled, &failure, delay),
+        Decision::Over(retry_state) => {
+            let is_out_of_time = retry_state == RetryState::Timeout && kind != TimeoutType::ScheduleToStart;
+            let mut failure = if is_out_of_time { failure::out_of_time() } else { failure };
+            if let Some(FailureInfo::TimeoutFailureInfo(info)) = &mut failure.failure_info {
+                info.last_heartbeat_details = activity.heartbeat_details().cloned();
+            }
+            let attributes = ActivityTaskTimedOutEventAttributes {
+                failure: Some(failure::caused_by(failure, activity.last_failure.as_deref().cloned())),
+                scheduled_event_id: scheduled.0,
+                retry_state: retry_state.into(),
+                ..ActivityTaskTimedOutEventAttributes::default()
+            };
+            transition.end_activity(scheduled, None, Attributes::ActivityTaskTimedOutEventAttributes(attributes));
+        }
+    }
+}
+
+/// Fire all timers that have expired, in order.
+fn fire_timers(transition: &mut Transition<'_>) -> bool {
+    let due = transition.run.state.timers.due(transition.now);
+    for &started in &due {
+        let Some(timer) = transition.timer(started) else { continue };
+        let attributes = TimerFiredEventAttributes { timer_id: timer.id.clone(), started_event_id: started.0 };
+        transition.receive(Attributes::TimerFiredEventAttributes(attributes), EventMeta::default());
+    }
+    !due.is_empty()
+}
+
+/// The run timeout has passed: the run closes, and another one follows if its retry policy or its schedule says so.
+fn time_out_run(draft: &mut Draft<'_>, run: RunId) -> bool {
+    let mut transition = draft.transition(run).expect("the run is loaded");
+    let expiration = transition.run.state.run_expiration();
+    if expiration.is_none_or(|expiration| transition.now < expiration) {
+        return false;
+    }
+    let failure = failure::workflow_timeout();
+    let retried = succession::retry(&mut transition, &failure);
+    let retry_state = retried.as_ref().map_or_else(|state| *state, |_| RetryState::InProgress);
+    let has_time = transition.run.state.execution_expiration().is_none_or(|end| transition.now < end);
+    let successor = retried.ok().or_else(|| has_time.then(|| succession::repeat(&mut transition, Err(&failure)))?);
+    close_timed_out(&mut transition, retry_state, succession::run_id(successor.as_ref()));
+    if let Some(successor) = successor {
+        succession::begin(draft, run, successor);
+    }
+    true
+}
+
+/// The execution timeout of the chain of runs has passed.
+fn time_out_chain(transition: &mut Transition<'_>) -> bool {
+    let expiration = transition.run.state.execution_expiration();
+    if expiration.is_none_or(|expiration| transition.now < expiration) {
+        return false;
+    }
+    close_timed_out(transition, RetryState::Timeout, String::new());
+    true
+}
+
+fn close_timed_out(transition: &mut Transition<'_>, retry_state: RetryState, new_execution_run_id: String) {
+    request::make_way(transition);
+    let attributes = WorkflowExecutionTimedOutEventAttributes { retry_state: retry_state.into(), new_execution_run_id };
+    transition.record(Attributes::WorkflowExecutionTimedOutEventAttributes(attributes));
+}
+
+/// A run that has to call another workflow is kept for so much longer at a time.
+const AGAIN: Duration = Duration::from_secs(60);
+/// A standby does not hear whether a parent or a child was told, or that a callback has failed. It keeps the run for so long
+/// after its end instead.
+const STANDBY_PATIENCE: Duration = Duration::from_secs(120);

@@ -1,0 +1,7 @@
+//! Timers of a workflow, and the run's tasks in the shard's queues: which it needs, and what each does when it is due.
+
+pub mod dispatch;
+pub mod due;
+pub mod outstanding;
+pub mod task_generation;
+pub mod timer;

@@ -1,0 +1,175 @@
+//! Timers that the workflow started and that have not fired.
+
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+
+use bytes::Bytes;
+use prost::Message;
+use proto::{meridian::persistence::v1 as wire, temporal::api::history::v1::TimerStartedEventAttributes};
+
+use crate::{
+    defects::{Defect, planted},
+    history::event::Attributes,
+    ids::EventId,
+    io::ItemKind,
+    time::{Timestamp, duration},
+    version::FailoverVersion,
+    workflow::{
+        MutableState,
+        comparison::digest::Digest,
+        state::{
+            apply::{At, Reason},
+            items::{Compared, Kind},
+            stored::{self, MalformedRun},
+            table::{Item, NAME, Table},
+        },
+    },
+};
+
+/// The run's timers.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Timers {
+    /// By started event.
+    pub table: Table<EventId, Timer>,
+    /// Started events by the workflow's own name for the timer.
+    pub by_id: BTreeMap<String, EventId>,
+}
+
+/// A pending timer.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Timer {
+    /// The workflow's own name for it.
+    pub id: String,
+    /// Version of its started event.
+    pub version: FailoverVersion,
+    /// Its started event.
+    pub started: EventId,
+    /// When it fires: the event's time plus its duration.
+    pub expiry: Timestamp,
+    /// Whether its firing is buffered: it is over, but no event says so yet. Local.
+    pub is_firing: bool,
+}
+
+impl Timers {
+    pub(in crate::workflow) fn apply_started(
+        &mut self,
+        at: At,
+        attributes: &TimerStartedEventAttributes,
+    ) -> Result<(), Reason> {
+        if self.by_id.contains_key(&attributes.timer_id) {
+            return Err("a timer of this id is pending");
+        }
+        let time = duration(attributes.start_to_fire_timeout.as_ref());
+        let time = if planted(Defect::TimerIsEarly) { time / 2 } else { time };
+        let timer = Timer {
+            id: attributes.timer_id.clone(),
+            version: at.version,
+            started: at.event,
+            expiry: at.time + time,
+            is_firing: false,
+        };
+        self.by_id.insert(timer.id.clone(), at.event);
+        self.table.insert(at.event, timer);
+        Ok(())
+    }
+
+    /// It fired or was cancelled.
+    pub(in crate::workflow) fn apply_ended(&mut self, started: i64) -> Result<(), Reason> {
+        let timer = self.table.remove(&EventId(started)).ok_or("no such timer is pending")?;
+        self.by_id.remove(&timer.id);
+        Ok(())
+    }
+
+    /// The pending timer with the workflow's own name.
+    #[must_use]
+    pub fn by_id(&self, id: &str) -> Option<&Timer> {
+        self.table.get(self.by_id.get(id)?)
+    }
+
+    /// Timers that fire by `now`, in order of expiry and then of started event. One whose firing is buffered is not
+    /// among them.
+    #[must_use]
+    pub fn due(&self, now: Timestamp) -> Vec<EventId> {
+        self.table.due(now).into_iter().map(|(_, started)| started).collect()
+    }
+}
+
+impl Kind for Timers {
+    type Key = EventId;
+    type Item = Timer;
+
+    const ROWS: ItemKind = ItemKind::Timer;
+    const COMPARED: Compared = Compared::Always;
+
+    fn of(state: &MutableState) -> &Self {
+        &state.timers
+    }
+
+    fn table(&self) -> &Table<EventId, Timer> {
+        &self.table
+    }
+
+    fn table_mut(&mut self) -> &mut Table<EventId, Timer> {
+        &mut self.table
+    }
+
+    fn key(started: &EventId) -> Bytes {
+        stored::event_key(*started)
+    }
+
+    fn encode(timer: &Timer) -> Bytes {
+        let value = wire::Timer { id: timer.id.clone(), version: timer.version.0, expiry: timer.expiry.0 };
+        value.encode_to_vec().into()
+    }
+
+    fn decode(key: &[u8], value: Bytes) -> Result<(EventId, Timer), MalformedRun> {
+        let started = stored::event_of(key)?;
+        let timer = wire::Timer::decode(value).map_err(|_| MalformedRun("timer"))?;
+        let timer = Timer {
+            id: timer.id,
+            version: FailoverVersion(timer.version),
+            started,
+            expiry: Timestamp(timer.expiry),
+            is_firing: false,
+        };
+        Ok((started, timer))
+    }
+
+    fn restore(&mut self, started: EventId, timer: Timer) {
+        self.by_id.insert(timer.id.clone(), started);
+        self.table.restore(started, timer);
+    }
+
+    fn set_over(&mut self, event: &Attributes, is_over: bool) {
+        if let Attributes::TimerFiredEventAttributes(fired) = event
+            && let Some(timer) = self.table.get_mut(&EventId(fired.started_event_id))
+        {
+            timer.is_firing = is_over;
+        }
+    }
+
+    fn events_to_come(&self) -> usize {
+        self.table.len()
+    }
+
+    fn abandon(&mut self) {
+        let all: Vec<_> = self.table.keys().map(|started| started.0).collect();
+        for started in all {
+            self.apply_ended(started).expect("a key of the table");
+        }
+    }
+}
+
+impl Item<EventId> for Timer {
+    fn digest(&self, key: &EventId) -> u64 {
+        Digest::new("timer").event(*key).number(self.version.0).text(&self.id).time(self.expiry).finish()
+    }
+
+    fn deadline(&self) -> Option<Timestamp> {
+        (!self.is_firing).then_some(self.expiry)
+    }
+
+    fn weight(&self, _: &EventId) -> usize {
+        // Once in the item, once in the map of names.
+        2 * self.id.len() + NAME
+    }
+}

@@ -1,0 +1,377 @@
+//! The end of a draft: what it did becomes one transaction.
+
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
+
+use prost::Message;
+
+use super::{
+    draft::{Changes, Draft, Run, TaskIds},
+    limits::Grown,
+};
+use crate::{
+    defects::{Defect, planted},
+    history::{Branch, HistoryBatch},
+    ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
+    io::{CurrentWrite, HistoryWrite, Notification, Reply, Report, RequestId, RunChange, RunWrite, VisibilityWrite},
+    namespace::archival,
+    task::{Category, HistoryStretch, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
+    time::Timestamp,
+    version::FailoverVersion,
+    workflow::{
+        MutableState,
+        activities::{activity::Activity, sync_activity},
+        conflicts::clock::RunClock,
+        request,
+        state::execution::Phase,
+        tasks::task_generation::{Scope, TaskDiff},
+        workflow_tasks::speculative,
+    },
+};
+
+/// What a draft has to write, and what may leave the shard once that is durable.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Closed {
+    /// The current-run pointer, if it moves.
+    pub current: Option<CurrentWrite>,
+    /// Runs that change.
+    pub runs: Vec<RunWrite>,
+    /// Batches that are added.
+    pub history: Vec<HistoryWrite>,
+    /// Tasks that are added.
+    pub tasks: Vec<HistoryTask>,
+    /// Tasks that are added in memory alone: those of a speculative workflow task.
+    pub unwritten: Vec<HistoryTask>,
+    /// Tasks that are no longer needed.
+    pub completed: Vec<(Category, TaskKey)>,
+    /// Visibility records that change.
+    pub visibility: Vec<VisibilityWrite>,
+    /// Runs that changed.
+    pub notifications: Vec<Notification>,
+    /// Workflow and activity tasks that wait for a worker and are no longer wanted. They are withdrawn before new tasks
+    /// are dispatched.
+    pub withdrawn: Vec<(RunKey, EventId)>,
+    /// Replies to earlier requests.
+    pub replies: Vec<(RequestId, Reply)>,
+    /// Reports for operators.
+    pub reports: Vec<Report>,
+}
+
+impl Draft<'_> {
+    /// Turn the draft's changes into writes. The runs stay as they are after the transaction, with no changes left.
+    #[must_use]
+    pub fn close(mut self) -> Closed {
+        self.decide_schedules();
+        // Older runs come first: peers must get the end of a run before the run that replaces it.
+        let (created, older): (Vec<RunId>, Vec<RunId>) =
+            self.runs.keys().partition(|run| self.runs[run].changes.created);
+        let touched = |run: &RunId| self.runs[run].changes.is_touched();
+        let order: Vec<RunId> = older.into_iter().chain(created).filter(touched).collect();
+        for run in &order {
+            self.finish(*run);
+        }
+        self.vacate();
+        let carried = self.carried(&order);
+
+        let mut closed = Closed {
+            replies: core::mem::take(&mut self.replies),
+            reports: core::mem::take(&mut self.reports),
+            ..Closed::default()
+        };
+        self.check_phases();
+        for id in &order {
+            let run = self.runs.get_mut(id).expect("a key of the map");
+            let replicates = !run.changes.passive && self.namespace.has_others_than(self.topology.current());
+            let before = (!run.changes.passive).then(|| Grown::stored(run));
+            closed.write(run, self.now, self.task_ids, replicates.then_some(&carried));
+            closed.reports.extend(before.into_iter().flat_map(|before| self.limits.warnings(run, before)));
+        }
+        if *self.current != self.was_current && !planted(Defect::PointerStays) {
+            closed.current =
+                Some(CurrentWrite { workflow: self.key.clone(), expected: self.was_current, next: *self.current });
+        }
+        closed
+    }
+
+    /// A workflow whose current run was deleted has none. An older run that is closed does not keep or take that place, even
+    /// in a cluster that never had the deleted run.
+    fn vacate(&mut self) {
+        let Some(deleted) = self.deleted.filter(|_| !planted(Defect::OlderRunStaysCurrent)) else { return };
+        let is_past = |run: &Run| !run.state.is_open() && RunClock::of(&run.state) < deleted;
+        self.current.take_if(|current| self.runs.get(current).is_some_and(|run| is_past(run)));
+    }
+
+    /// At most one run of a workflow runs, and it is the current one.
+    fn check_phases(&self) {
+        for (id, run) in self.runs.iter() {
+            let is_current = *self.current == Some(*id);
+            match run.state.execution.phase {
+                Phase::Running => assert!(is_current, "run {id} runs and is not current"),
+                Phase::Zombie => assert!(!is_current, "run {id} is current and a zombie"),
+                Phase::Closed(_) => {}
+            }
+        }
+    }
+
+    /// Finish what a run still needs: buffered events, a workflow task, the end of the open batch, the time of its
+    /// deletion.
+    fn finish(&mut self, id: RunId) {
+        let retention = self.namespace.retention;
+        let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
+        let Some(mut transition) = self.transition(id) else { return };
+        if !transition.run.changes.passive {
+            transition.flush_buffered();
+            if transition.run.changes.wants_workflow_task {
+                transition.schedule_workflow_task();
+            }
+        }
+        // Late events of another cluster may have taken the place of a task that updates wait for here.
+        if !transition.run.changes.passive || !transition.run.updates.admitted.is_empty() {
+            speculative::schedule(&mut transition);
+        }
+        if transition.run.changes.passive && request::has_callers_of_admitted(transition.run) {
+            speculative::renew(&mut transition);
+        }
+        let run = transition.run;
+        run.changes.finish_batch();
+        if let Phase::Closed(close) = &mut run.state.execution.phase
+            && close.delete_after == Timestamp::MAX
+        {
+            close.delete_after = close.kept_until(run.state.local.resolved, retention);
+            run.changes.archive_at = archive_at;
+            run.changes.changed = true;
+        }
+        // Events of another cluster may have ended what callers wait for.
+        request::release_callers(self, id);
+    }
+
+    /// Runs whose first batch travels with the batch of the run that started them.
+    fn carried(&self, order: &[RunId]) -> BTreeMap<RunId, WrittenBatch> {
+        let started = order.iter().filter_map(|run| {
+            let changes = &self.runs[run].changes;
+            changes.new_run.filter(|_| !changes.batches.is_empty())
+        });
+        let first_batch = |id: RunId| {
+            let run = self.runs.get(&id).filter(|run| run.changes.created)?;
+            let batches = &run.changes.batches;
+            let digest = (batches.len() == 1).then(|| run.state.digest());
+            Some((id, written(&run.state, batches.first()?, digest)))
+        };
+        started.filter_map(first_batch).collect()
+    }
+}
+
+impl Changes {
+    /// Whether there may be anything to write.
+    #[must_use]
+    pub fn is_touched(&self) -> bool {
+        self.speculated || self.is_lasting()
+    }
+
+    /// Whether anything changed but a speculative workflow task.
+    fn is_lasting(&self) -> bool {
+        self.created
+            || self.changed
+            || self.regenerate
+            || self.wants_workflow_task
+            || !self.events.is_empty()
+            || !self.batches.is_empty()
+            || !self.backfill.is_empty()
+    }
+
+    /// With the first write under a version, peers get the state of all pending activities, which has no events. Peers
+    /// whose branch lost to this one have forgotten it, or never had it.
+    fn send_activities(&mut self, state: &mut MutableState) {
+        let versions = &state.histories.current().versions;
+        let last = versions.last();
+        for scheduled in &self.synced_activities {
+            let is_known = |activity: &Activity| activity.changed_at == Some(last);
+            if state.activities.table.get(scheduled).is_some_and(|activity| !is_known(activity))
+                && let Some(activity) = state.activities.table.get_mut(scheduled)
+            {
+                activity.changed_at = Some(last);
+            }
+        }
+        self.synced_activities.append(&mut self.retold_activities);
+        let before = self.batches.first().and_then(|batch| versions.version_of(batch.first().previous()));
+        if !self.passive && before.is_some_and(|before| before < last.version) {
+            let attempted = state.activities.table.iter().filter(|(_, activity)| activity.changed_at.is_some());
+            self.synced_activities.extend(attempted.map(|(scheduled, _)| *scheduled));
+        }
+    }
+}
+
+impl Closed {
+    /// Write one run. `carried` are the new runs that need no replication task of their own, unless peers need none at
+    /// all.
+    fn write(
+        &mut self,
+        run: &mut Run,
+        now: Timestamp,
+        ids: &mut TaskIds,
+        carried: Option<&BTreeMap<RunId, WrittenBatch>>,
+    ) {
+        let changes = core::mem::take(&mut run.changes);
+        let withdrawn = speculative::drop_unwritten(run);
+        let state = &mut run.state;
+        if changes.created {
+            state.local.born = ids.peek();
+        }
+        if changes.is_winner {
+            state.local.born = TaskId(0);
+        }
+        let scope = if changes.regenerate { Scope::All } else { Scope::Changed };
+        let mut diff = match changes.passive && planted(Defect::StandbyKeepsNoTasks) {
+            false => state.generate_tasks(now, scope, ids),
+            true => TaskDiff::default(),
+        };
+        if let Some(time) = changes.archive_at {
+            diff = state.archive_at(time, ids, diff);
+        }
+        diff.withdrawn.extend(withdrawn);
+        // A shard takes new ids after a write. So it has to write before they run out.
+        if !changes.is_lasting() && diff.completed.is_empty() && diff.withdrawn.is_empty() && !ids.are_few() {
+            self.unwritten.extend_from_slice(&diff.added);
+            run.unwritten = diff.added;
+            return;
+        }
+        let is_same = changes.batches.is_empty() && changes.backfill.is_empty() && diff.is_empty();
+        if !changes.created && !changes.changed && is_same {
+            return;
+        }
+        for batch in &changes.batches {
+            self.history.push(append(state, batch, ids.next()));
+        }
+        for (index, batch) in &changes.backfill {
+            state.local.contents.add(*index, batch);
+            let branch = &state.histories.all()[*index].branch;
+            // It follows nothing: the last write was to another branch.
+            self.history.push(write(branch, batch, ids.next(), TaskId(0)));
+        }
+        let mut changes = changes;
+        changes.send_activities(state);
+        state.local.digest = state.digest();
+        if let Some(carried) = carried {
+            self.replicate(state, &changes, ids, now, carried);
+            let told = self.tasks.last().filter(|task| task.run == state.run && !state.is_open());
+            state.local.told = told.map_or(state.local.told, |task| task.key.id);
+        }
+        self.tasks.extend(diff.added);
+        self.completed.extend(diff.completed);
+        self.withdrawn.extend(diff.withdrawn.into_iter().map(|scheduled| (state.run.clone(), scheduled)));
+
+        let expected = (!changes.created).then_some(state.local.record);
+        state.local.record = RecordVersion(state.local.record.0 + 1);
+        state.local.state_transitions += i64::from(!changes.uncounted || !changes.batches.is_empty());
+        let change = put(state, changes.created);
+        run.stored.note(&change);
+        self.runs.push(RunWrite { run: state.run.clone(), expected, change });
+        let pauses_changed = core::mem::take(&mut state.activities.pauses_changed);
+        let has_news = changes.batches.first().is_some_and(|batch| state.has_news_for_lists_since(batch.first()));
+        if changes.created || changes.visibility || pauses_changed || has_news {
+            self.visibility.push(state.visibility());
+        }
+        self.notifications.push(Notification {
+            run: state.run.clone(),
+            next_event_id: state.next_event_id(),
+            is_open: state.is_open(),
+        });
+    }
+
+    /// A task for each batch, and one for each activity that changed without an event and is still pending.
+    fn replicate(
+        &mut self,
+        state: &MutableState,
+        changes: &Changes,
+        ids: &mut TaskIds,
+        now: Timestamp,
+        carried: &BTreeMap<RunId, WrittenBatch>,
+    ) {
+        let mut tell = |version: FailoverVersion, task: ReplicationTask| {
+            let key = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
+            let kind = TaskKind::Replication(task);
+            self.tasks.push(HistoryTask { key, run: state.run.clone(), version, kind });
+        };
+        let is_carried = changes.created && carried.contains_key(&state.run.run);
+        let mut new_run = changes.new_run.and_then(|run| Some((run, carried.get(&run)?.clone())));
+        let synced = || changes.synced_activities.iter().filter_map(|scheduled| state.activities.table.get(scheduled));
+        // Attempts of a higher version came from a newer active cluster. A third cluster may lack them, so its digest may differ.
+        let has_later_attempts = state.last_write_version() < state.newest_version();
+        let last = changes.batches.len().saturating_sub(1);
+        for (index, batch) in changes.batches.iter().enumerate().skip(usize::from(is_carried)) {
+            let is_end = index == last;
+            let is_told = is_end && synced().next().is_none() && state.is_comparable() && !has_later_attempts;
+            let digest = is_told.then_some(state.local.digest);
+            let mut batch_told = written(state, batch, digest);
+            let new_run = if is_end { new_run.take() } else { None };
+            let base = changes.base.clone().filter(|_| index == 0);
+            if base.is_some() {
+                batch_told.start_request_id = state.execution.start.request_id.clone();
+            }
+            let stretch = HistoryStretch { written: now, batch: batch_told, new_run, base, is_past: false, to: None };
+            tell(batch.version(), ReplicationTask::History(Box::new(stretch)));
+        }
+        if changes.ended_callback
+            && let Some(task) = state.news_of_callbacks(now, None)
+        {
+            tell(state.last_write_version(), task);
+        }
+        for activity in synced() {
+            let scheduled = activity.scheduled;
+            if let Some(told) = sync_activity::message(state, scheduled) {
+                let attributes = told.encode_to_vec().into();
+                tell(activity.version, ReplicationTask::SyncActivity { written: now, scheduled, attributes, to: None });
+            }
+        }
+    }
+}
+
+/// What peers get of a batch of the current branch.
+fn written(state: &MutableState, batch: &HistoryBatch, digest: Option<u64>) -> WrittenBatch {
+    let current = state.histories.current();
+    let begins = batch.first() == EventId::FIRST;
+    WrittenBatch {
+        branch: current.branch.clone(),
+        versions: current.versions.clone(),
+        first: batch.first(),
+        next: batch.last().next(),
+        start_request_id: if begins { state.execution.start.request_id.clone() } else { String::new() },
+        reset_request_id: String::new(),
+        digest,
+    }
+}
+
+/// Add a batch to the current branch.
+fn append(state: &mut MutableState, batch: &HistoryBatch, transaction: TaskId) -> HistoryWrite {
+    let write = write(&state.histories.current().branch, batch, transaction, state.local.last_append);
+    state.local.last_append = transaction;
+    state.local.history_size += batch.size();
+    let branch = state.histories.current_index();
+    state.local.contents.add(branch, batch);
+    write
+}
+
+fn write(branch: &Branch, batch: &HistoryBatch, transaction: TaskId, previous: TaskId) -> HistoryWrite {
+    HistoryWrite {
+        tree: branch.tree,
+        branch: branch.id,
+        node: batch.first(),
+        next: batch.last().next(),
+        transaction,
+        previous,
+        events: batch.bytes().clone(),
+    }
+}
+
+/// The record, and the rows of what changed. How the run was started is written once.
+fn put(state: &mut MutableState, created: bool) -> RunChange {
+    let (mut upserts, deletes) = state.take_changed_items();
+    if created {
+        upserts.push(state.start_item());
+    }
+    RunChange::Put {
+        record: state.local.record,
+        state: state.encode_record(),
+        upserts,
+        deletes: if created { Vec::new() } else { deletes },
+    }
+}

@@ -1,0 +1,141 @@
+//! Which builds of workers have completed workflow tasks of a run. Operators can reset it to where a build began.
+
+#![allow(deprecated, reason = "older workers still send a checksum")]
+
+use alloc::{
+    collections::BTreeSet,
+    format,
+    string::{String, ToString},
+    vec::Vec,
+};
+
+use proto::{
+    meridian::persistence::v1 as wire,
+    temporal::api::{
+        history::v1::WorkflowTaskCompletedEventAttributes,
+        workflow::v1::{ResetPointInfo, ResetPoints},
+    },
+};
+
+use crate::{
+    ids::EventId,
+    time::Timestamp,
+    workflow::{MutableState, state::apply::At},
+};
+
+/// The first workflow task that a build completed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Build {
+    /// Its completion.
+    pub event: EventId,
+    /// When.
+    pub time: Timestamp,
+    /// What older workers say of their program.
+    pub checksum: String,
+    /// What workers say of their build; may be empty.
+    pub id: String,
+    /// Whether the run had nothing to do with other workflows then.
+    pub is_alone: bool,
+}
+
+impl MutableState {
+    /// A worker has completed a workflow task.
+    pub(in crate::workflow) fn note_build(&mut self, at: At, completed: &WorkflowTaskCompletedEventAttributes) {
+        let versioned = completed.deployment_version.as_ref().filter(|_| completed.versioning_behavior != 0);
+        let stamped = completed.worker_version.as_ref().map_or("", |version| &version.build_id);
+        let id = versioned.map_or(stamped, |version| &version.build_id);
+        let checksum = &completed.binary_checksum;
+        let knows = |build: &Build| build.id == id && build.checksum == *checksum;
+        let knew = |point: &ResetPointInfo| point.build_id == id && point.binary_checksum == *checksum;
+        if self.execution.builds.iter().any(knows) || self.earlier_points().iter().any(knew) {
+            return;
+        }
+        let is_alone = self.ties.table.is_empty();
+        let builds = &mut self.execution.builds;
+        builds.push(Build { event: at.event, time: at.time, checksum: checksum.clone(), id: id.to_string(), is_alone });
+        if builds.len() > MOST_BUILDS {
+            builds.remove(0);
+        }
+    }
+
+    /// Where the run and those before it can be reset to.
+    #[must_use]
+    pub fn reset_points(&self) -> Vec<ResetPointInfo> {
+        let own = self.execution.builds.iter().map(|build| ResetPointInfo {
+            build_id: build.id.clone(),
+            binary_checksum: build.checksum.clone(),
+            run_id: self.run.run.to_string(),
+            first_workflow_task_completed_id: build.event.0,
+            create_time: Some(build.time.into()),
+            expire_time: None,
+            resettable: build.is_alone,
+        });
+        let all: Vec<_> = self.earlier_points().iter().cloned().chain(own).collect();
+        let dropped = all.len().saturating_sub(MOST_BUILDS);
+        all.into_iter().skip(dropped).collect()
+    }
+
+    /// The same for the run that follows. This one is removed when `expire` has come.
+    pub(in crate::workflow) fn points_to_pass_on(&self, expire: Timestamp) -> Option<ResetPoints> {
+        let mut points = self.reset_points();
+        for point in points.iter_mut().filter(|point| point.expire_time.is_none()) {
+            point.expire_time = Some(expire.into());
+        }
+        (!points.is_empty()).then_some(ResetPoints { points })
+    }
+
+    /// Whether a build with an id or a checksum has completed its first task with this event or a later one. Any new build
+    /// counts when there are so many that it may have pushed out an older one.
+    pub(in crate::workflow) fn has_new_build_since(&self, event: EventId) -> bool {
+        let mut new = self.execution.builds.iter().rev().take_while(|build| event <= build.event);
+        let is_full = self.execution.builds.len() == MOST_BUILDS;
+        new.any(|build| is_full || !(build.id.is_empty() && build.checksum.is_empty()))
+    }
+
+    /// What lists find the run by: its builds, and the checksums of older workers.
+    pub(in crate::workflow) fn build_marks(&self) -> [(&'static str, Vec<String>); 2] {
+        let builds = &self.execution.builds;
+        let ids = builds.iter().filter(|build| !build.id.is_empty()).map(|build| format!("unversioned:{}", build.id));
+        // A run that follows another one may have been worked on by builds that were known before.
+        let any = (self.workflow_task.last_completed != EventId::NONE).then(|| "unversioned".to_string());
+        let checksums = builds.iter().map(|build| &build.checksum).filter(|checksum| !checksum.is_empty());
+        let ids = any.into_iter().chain(ids).filter(|_| self.execution.versioning.is_none());
+        [("BuildIds", distinct(ids)), ("BinaryChecksums", distinct(checksums.cloned()))]
+    }
+
+    fn earlier_points(&self) -> &[ResetPointInfo] {
+        let earlier = self.execution.start.attributes.prev_auto_reset_points.as_ref();
+        earlier.map_or(&[], |earlier| &earlier.points)
+    }
+}
+
+/// Each mark once, in their order. Builds may share an id or a checksum.
+pub(in crate::workflow) fn distinct(marks: impl Iterator<Item = String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    marks.filter(|mark| seen.insert(mark.clone())).collect()
+}
+
+impl Build {
+    pub(in crate::workflow) fn to_wire(&self) -> wire::Build {
+        wire::Build {
+            event: self.event.0,
+            time: self.time.0,
+            checksum: self.checksum.clone(),
+            id: self.id.clone(),
+            is_alone: self.is_alone,
+        }
+    }
+
+    pub(in crate::workflow) fn from_wire(build: wire::Build) -> Self {
+        Self {
+            event: EventId(build.event),
+            time: Timestamp(build.time),
+            checksum: build.checksum,
+            id: build.id,
+            is_alone: build.is_alone,
+        }
+    }
+}
+
+/// The most builds that are remembered.
+const MOST_BUILDS: usize = 20;

@@ -1,0 +1,301 @@
+//! Which version of workers has a run, and what its children and next runs inherit of that.
+//!
+//! All of it follows from events. So a pinned run stays on its version in a cluster that has not heard of the deployment.
+
+#![allow(deprecated, reason = "build-id rules and sets still use these fields")]
+
+use alloc::{
+    boxed::Box,
+    format,
+    string::{String, ToString},
+};
+
+use proto::{
+    meridian::routing::v1::Versioning,
+    temporal::api::{
+        command::v1::ContinueAsNewWorkflowExecutionCommandAttributes,
+        deployment::v1::InheritedAutoUpgradeInfo,
+        enums::v1::{ContinueAsNewVersioningBehavior as Next, TaskQueueType::Workflow, VersioningBehavior as Behavior},
+        history::v1::{
+            DeclinedTargetVersionUpgrade, StartChildWorkflowExecutionInitiatedEventAttributes as ChildInitiated,
+            WorkflowExecutionOptionsUpdatedEventAttributes as OptionsUpdated,
+            WorkflowExecutionStartedEventAttributes as Started, WorkflowTaskCompletedEventAttributes as Completed,
+        },
+        workflow::v1::{VersioningOverride, WorkflowExecutionVersioningInfo},
+    },
+};
+
+use super::overrides;
+use crate::{
+    defects::{Defect, planted},
+    history::event::Attributes,
+    ids::EventId,
+    routing::{Affinity, Directions, Routing, Version},
+    search::value::{keyword, keywords},
+    workflow::{
+        MutableState,
+        activities::activity::Activity,
+        state::{execution::Execution, mutable_state::Payloads},
+        transaction::draft::Transition,
+    },
+};
+
+/// What the first event says.
+pub(in crate::workflow) fn begin(start: &Started) -> Option<Box<Versioning>> {
+    let upgrade = start.inherited_auto_upgrade_info.as_ref();
+    let (behavior, version) = match (&start.inherited_pinned_version, upgrade) {
+        (Some(pinned), _) => (Behavior::Pinned, Some(pinned.clone())),
+        (None, Some(upgrade)) => (Behavior::AutoUpgrade, upgrade.source_deployment_version.clone()),
+        (None, None) if start.versioning_override.is_some() || !start.inherited_build_id.is_empty() => {
+            (Behavior::Unspecified, None)
+        }
+        (None, None) => return None,
+    };
+    Some(Box::new(Versioning {
+        behavior: behavior.into(),
+        version,
+        overridden: start.versioning_override.clone(),
+        build_id: start.inherited_build_id.clone(),
+        prefers_ramp: upgrade
+            .is_some_and(|info| info.continue_as_new_initial_versioning_behavior() == Next::UseRampingVersion),
+        ..Versioning::default()
+    }))
+}
+
+/// The version of workers that a run wants.
+pub(in crate::workflow) fn affinity(versioning: Option<&Versioning>) -> Affinity {
+    let Some(versioning) = versioning else { return Affinity::Target };
+    let pinned = match &versioning.overridden {
+        Some(overridden) if !planted(Defect::OverrideIsIgnored) => overrides::version(overridden),
+        _ if !versioning.build_id.is_empty() && !planted(Defect::BuildIsForgotten) => {
+            return Affinity::Build(Version::of_build(&versioning.build_id));
+        }
+        _ if versioning.prefers_ramp => return Affinity::Ramp,
+        _ => versioning.version.as_ref().filter(|_| versioning.behavior() == Behavior::Pinned).map(Version::from),
+    };
+    pinned.map_or(Affinity::Target, Affinity::Pinned)
+}
+
+/// A child or a next run begins on the version of the run on `queue` that starts it, if that version polls its task queue.
+pub(in crate::workflow) fn inherit(heir: &mut Started, from: &Versioning, queue: &str, routing: &Routing, wish: Next) {
+    heir.inherited_build_id.clone_from(&from.build_id);
+    let own = heir.task_queue.as_ref().map_or("", |queue| &queue.name);
+    let polls = |version: &Version| own == queue || routing.polls(version, Workflow, own);
+    let (behavior, version) = effective(from);
+    let Some(version) = version.filter(polls).filter(|_| !planted(Defect::PinIsNotInherited)) else { return };
+    if heir.versioning_override.is_none() {
+        heir.versioning_override =
+            from.overridden.clone().filter(|given| overrides::behavior(given) == Behavior::Pinned);
+    }
+    if behavior == Behavior::Pinned && wish == Next::Unspecified {
+        heir.inherited_pinned_version = Some(version.to_wire());
+    } else {
+        let config = routing.deployment(version.deployment()).and_then(|deployment| deployment.routing.as_ref());
+        heir.inherited_auto_upgrade_info = Some(InheritedAutoUpgradeInfo {
+            source_deployment_version: Some(version.to_wire()),
+            source_deployment_revision_number: config.map_or(0, |config| config.revision_number),
+            continue_as_new_initial_versioning_behavior: wish.into(),
+        });
+    }
+}
+
+/// The behavior and the version that count.
+fn effective(versioning: &Versioning) -> (Behavior, Option<Version>) {
+    let overridden = versioning.overridden.as_ref();
+    let forced = overridden.map(overrides::behavior).filter(|behavior| *behavior != Behavior::Unspecified);
+    let version = overridden.and_then(overrides::version).or_else(|| versioning.version.as_ref().map(Version::from));
+    (forced.unwrap_or(versioning.behavior()), version)
+}
+
+/// The override that an event sets or removes.
+fn change_of(updated: &OptionsUpdated) -> Option<Option<&VersioningOverride>> {
+    let set = updated.versioning_override.as_ref();
+    (set.is_some() || updated.unset_versioning_override).then_some(set)
+}
+
+impl Execution {
+    /// The worker that completes a workflow task says where the run is, and whether it stays there.
+    pub(in crate::workflow) fn note_version(&mut self, event: EventId, completed: &Completed) {
+        let is_versioned = completed.versioning_behavior() != Behavior::Unspecified;
+        let build = Version::of_stamp(completed.worker_version.as_ref()).filter(|_| !is_versioned);
+        if !is_versioned && build.is_none() && self.versioning.is_none() {
+            return;
+        }
+        let versioning = self.versioning.get_or_insert_default();
+        let before = versioning.clone();
+        versioning.behavior = completed.versioning_behavior;
+        versioning.version = completed.deployment_version.clone().filter(|_| is_versioned);
+        versioning.prefers_ramp = false;
+        versioning.build_id = build.as_ref().map_or("", Version::build).into();
+        let version = completed.deployment_version.as_ref().map(Version::from);
+        // An override for one time is used up.
+        versioning.overridden.take_if(|given| {
+            overrides::behavior(given) == Behavior::Unspecified && overrides::version(given) == version
+        });
+        let name = version.filter(|_| is_versioned).map(|version| version.to_string());
+        if let Some(name) = name.filter(|name| !versioning.used.contains(name)) {
+            versioning.used.push(name);
+            versioning.used.drain(..versioning.used.len().saturating_sub(MOST_USED));
+        }
+        if *versioning != before {
+            versioning.changed = event.0;
+        }
+    }
+
+    pub(in crate::workflow) fn note_override(&mut self, event: EventId, updated: &OptionsUpdated) {
+        if let Some(given) = change_of(updated).filter(|given| given.is_some() || self.versioning.is_some()) {
+            let versioning = self.versioning.get_or_insert_default();
+            (versioning.overridden, versioning.changed) = (given.cloned(), event.0);
+        }
+    }
+
+    /// The version that counts for the run.
+    pub(in crate::workflow) fn worker_version(&self) -> Option<Version> {
+        effective(self.versioning.as_deref()?).1
+    }
+
+    /// The build that the run has by rules or sets; empty: none.
+    pub(in crate::workflow) fn build_id(&self) -> &str {
+        self.versioning.as_ref().map_or("", |versioning| &versioning.build_id)
+    }
+
+    /// What a child inherits. It gets a build of rules or sets only if its parent says so.
+    pub(in crate::workflow) fn versioning_for(&self, child: &ChildInitiated) -> Option<Versioning> {
+        let build_id = if child.inherit_build_id { self.build_id() } else { "" }.into();
+        Some(Versioning { build_id, ..self.versioning.as_deref()?.clone() })
+    }
+
+    /// Add what lists find the run by.
+    pub(in crate::workflow) fn mark_version(&self, fields: &mut Payloads) {
+        let Some(versioning) = &self.versioning else { return };
+        let mut mark = |name: &str, value| fields.insert(name.into(), value);
+        if !versioning.used.is_empty() {
+            mark("TemporalUsedWorkerDeploymentVersions", keywords(versioning.used.iter().map(String::as_str)));
+        }
+        if !versioning.build_id.is_empty() {
+            let used = self.builds.iter().map(|build| format!("versioned:{}", build.id));
+            let marks = super::builds::distinct([format!("assigned:{}", versioning.build_id)].into_iter().chain(used));
+            mark("BuildIds", keywords(marks.iter().map(String::as_str)));
+        }
+        let (_, Some(version)) = effective(versioning) else { return };
+        let is_pinned = matches!(affinity(Some(versioning)), Affinity::Pinned(_));
+        mark("TemporalWorkerDeployment", keyword(version.deployment()));
+        mark("TemporalWorkerDeploymentVersion", keyword(&version.to_string()));
+        mark("TemporalWorkflowVersioningBehavior", keyword(if is_pinned { "Pinned" } else { "AutoUpgrade" }));
+        if is_pinned {
+            mark("BuildIds", keywords([format!("pinned:{version}").as_str()].into_iter()));
+        }
+    }
+}
+
+impl MutableState {
+    /// The version of workers that the run wants.
+    #[must_use]
+    pub fn affinity(&self) -> Affinity {
+        affinity(self.execution.versioning.as_deref())
+    }
+
+    /// The same for its next workflow task or query. Build-id rules and sets take only runs that have not begun.
+    pub(in crate::workflow) fn affinity_of_task(&self) -> Affinity {
+        match self.affinity() {
+            Affinity::Target if self.workflow_task.last_completed != EventId::NONE => Affinity::Build(None),
+            affinity => affinity,
+        }
+    }
+
+    /// The same for an activity. It stays on the build of its workflow only if that says so.
+    pub(in crate::workflow) fn affinity_of_activity(&self, activity: &Activity) -> Affinity {
+        match self.affinity_of_task() {
+            Affinity::Build(_) if !activity.attributes.use_workflow_build_id => Affinity::Target,
+            affinity => affinity,
+        }
+    }
+
+    /// What the directions of its tasks follow from.
+    #[must_use]
+    pub fn directions(&self) -> Directions {
+        Directions { priority: self.execution.priority().cloned(), affinity: self.affinity() }
+    }
+
+    /// Its override, even if no event tells of it yet.
+    pub(in crate::workflow) fn versioning_override(&self) -> Option<&VersioningOverride> {
+        let buffered = self.local.buffered.iter().rev().find_map(|event| match &event.attributes {
+            Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(updated)) => change_of(updated),
+            _ => None,
+        });
+        buffered.unwrap_or_else(|| self.execution.versioning.as_ref()?.overridden.as_ref())
+    }
+
+    /// What callers see.
+    pub(in crate::workflow) fn versioning_info(&self) -> Option<WorkflowExecutionVersioningInfo> {
+        let versioning = self.execution.versioning.as_deref().cloned().unwrap_or_default();
+        let info = WorkflowExecutionVersioningInfo {
+            behavior: versioning.behavior,
+            version: versioning.version.as_ref().map(|version| Version::from(version).dotted()).unwrap_or_default(),
+            deployment_version: versioning.version,
+            versioning_override: self.versioning_override().map(overrides::shown),
+            ..Default::default()
+        };
+        (info != WorkflowExecutionVersioningInfo::default()).then_some(info)
+    }
+}
+
+impl Transition<'_> {
+    /// The version that gets a workflow task of the run if it has this affinity.
+    pub(in crate::workflow) fn version_for(&self, affinity: &Affinity) -> Option<Version> {
+        let state = &self.run.state;
+        self.routing.version_for(
+            Workflow,
+            state.execution.start.task_queue(),
+            state.run.workflow.workflow.as_str(),
+            affinity,
+        )
+    }
+
+    /// Whether the run is bound to another version than that of a worker.
+    pub(in crate::workflow) fn shuns(&self, worker: Option<&Version>) -> bool {
+        match self.run.state.affinity_of_task() {
+            Affinity::Target | Affinity::Ramp => false,
+            Affinity::Build(None) => worker.is_some_and(|worker| worker.deployment().is_empty()),
+            bound => self.version_for(&bound).as_ref() != worker,
+        }
+    }
+
+    /// Whether the run is pinned while new runs go to another version, and has not chosen to stay.
+    pub(in crate::workflow) fn is_outdated(&self) -> bool {
+        let execution = &self.run.state.execution;
+        execution.versioning.as_ref().is_some_and(|versioning| {
+            let target = self.version_for(&Affinity::Target).as_ref().map(Version::to_wire);
+            let declined = execution.start.attributes.declined_target_version_upgrade.as_ref();
+            (versioning.behavior(), &versioning.overridden) == (Behavior::Pinned, &None)
+                && target != versioning.version
+                && declined.is_none_or(|declined| declined.deployment_version != target)
+        })
+    }
+
+    /// The run continues as new.
+    pub(in crate::workflow) fn pass_version_on(
+        &self,
+        next: &mut Started,
+        command: &ContinueAsNewWorkflowExecutionCommandAttributes,
+    ) {
+        let execution = &self.run.state.execution;
+        let Some(versioning) = &execution.versioning else { return };
+        inherit(next, versioning, execution.start.task_queue(), self.routing, command.initial_versioning_behavior());
+        if !command.inherit_build_id {
+            next.inherited_build_id.clear();
+        }
+        // A workflow that continues as new whenever it hears of a new version must not do so for ever.
+        if next.inherited_pinned_version.is_some() {
+            let deployment_version = self.version_for(&Affinity::Target).as_ref().map(Version::to_wire);
+            let declined = versioning
+                .is_notified
+                .then(|| DeclinedTargetVersionUpgrade { deployment_version, ..Default::default() });
+            next.declined_target_version_upgrade =
+                declined.or_else(|| execution.start.attributes.declined_target_version_upgrade.clone());
+        }
+    }
+}
+
+/// How many versions lists remember of a run.
+const MOST_USED: usize = 20;

@@ -1,0 +1,87 @@
+//! What lists and counts see of a run.
+
+use alloc::{
+    boxed::Box,
+    collections::BTreeSet,
+    format,
+    string::{String, ToString},
+    vec::Vec,
+};
+
+use prost::Message;
+use proto::temporal::api::common::v1::{Memo, SearchAttributes, WorkflowExecution};
+
+use crate::{
+    ids::EventId,
+    io::{VisibilityRecord, VisibilityWrite},
+    search::value::keywords,
+    workflow::MutableState,
+};
+
+impl MutableState {
+    /// The run at the top of the tree of children that this one is in; the run itself, if it is no child.
+    pub(in crate::workflow) fn root_execution(&self) -> WorkflowExecution {
+        let root = self.execution.start.attributes.root_workflow_execution.clone();
+        root.unwrap_or_else(|| WorkflowExecution {
+            workflow_id: self.run.workflow.workflow.to_string(),
+            run_id: self.run.run.to_string(),
+        })
+    }
+
+    /// What lists find the run by: what it was given, and what of it is paused.
+    pub(in crate::workflow) fn search_attributes(&self) -> SearchAttributes {
+        let mut fields = self.execution.search_attributes.clone();
+        let paused = self.activities.table.iter().filter(|(_, activity)| activity.control.pause.is_some());
+        let types = paused.filter_map(|(_, activity)| activity.attributes.activity_type.as_ref());
+        let types: BTreeSet<String> = types.map(|kind| format!("property:activityType={}", kind.name)).collect();
+        let why = self
+            .pause()
+            .map(|pause| [format!("Workflow:{}", self.run.workflow.workflow), format!("Reason:{}", pause.reason)]);
+        let marks: Vec<String> = why.into_iter().flatten().chain(types).collect();
+        if !marks.is_empty() {
+            fields.insert("TemporalPauseInfo".into(), keywords(marks.iter().map(String::as_str)));
+        }
+        for (name, marks) in self.build_marks().into_iter().filter(|(_, marks)| !marks.is_empty()) {
+            fields.entry(name.into()).or_insert_with(|| keywords(marks.iter().map(String::as_str)));
+        }
+        self.execution.mark_version(&mut fields);
+        SearchAttributes { indexed_fields: fields }
+    }
+
+    /// Whether this event or a later one changed the run's version of workers, its builds or its start time. A peer may get
+    /// the event that records a reset later than the shared ones.
+    pub(in crate::workflow) fn has_news_for_lists_since(&self, event: EventId) -> bool {
+        self.execution.versioning.as_ref().is_some_and(|versioning| event.0 <= versioning.changed)
+            || self.has_new_build_since(event)
+            || self.lineage.begin(self.run.run).is_some_and(|reset| event <= reset.event)
+    }
+
+    /// The run's record, as of now. Sizes are known once the run closed.
+    #[must_use]
+    pub fn visibility(&self) -> VisibilityWrite {
+        let execution = &self.execution;
+        let start = &execution.start;
+        let close = execution.close();
+        let once_closed = |number: i64| if close.is_some() { number } else { 0 };
+        VisibilityWrite::Put(Box::new(VisibilityRecord {
+            run: self.run.clone(),
+            workflow_type: start.workflow_type().to_string(),
+            task_queue: start.task_queue().to_string(),
+            status: self.status().into(),
+            start_time: self.began(),
+            execution_time: self.execution_time(),
+            close_time: close.map(|close| close.time),
+            history_length: once_closed(self.next_event_id().previous().0),
+            history_size: once_closed(self.local.history_size),
+            state_transitions: once_closed(self.local.state_transitions),
+            // Lists of activities and operations show none, and it has the result.
+            memo: match self.is_activity() || self.is_operation() {
+                true => bytes::Bytes::new(),
+                false => Memo { fields: execution.memo.clone() }.encode_to_vec().into(),
+            },
+            search_attributes: self.search_attributes().encode_to_vec().into(),
+            parent: start.attributes.parent_workflow_execution.clone(),
+            root: Some(if self.is_operation() { self.endpoint_as_root() } else { self.root_execution() }),
+        }))
+    }
+}

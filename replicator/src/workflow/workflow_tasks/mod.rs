@@ -1,0 +1,5 @@
+//! Workflow tasks: the pending one, speculative ones, and those that fail.
+
+pub(crate) mod speculative;
+pub(crate) mod task_failure;
+pub mod workflow_task;

@@ -1,0 +1,151 @@
+//! Workflow tasks that leave no trace unless something comes of them.
+//!
+//! A worker may reject an update. Then the history is to look as if nobody had asked. So a task that is only needed for
+//! updates has no events until it completes, fails or times out. It has the ids that they would have. Any other event
+//! takes its place, and the next task is an ordinary one. Peers never hear of it.
+//!
+//! The store does not hear of it either, unless the run is written for another reason. If the task is lost with the
+//! memory, so are its updates: their callers send them again, and its worker is told that there is no such task.
+
+use proto::temporal::api::{
+    protocol::v1::Message, update::v1::Rejection, workflowservice::v1::RespondWorkflowTaskCompletedRequest,
+};
+
+use super::workflow_task::{WorkflowTask, WorkflowTasks, attempt_timeout};
+use crate::{
+    ids::EventId,
+    workflow::{
+        request::{self, record_transient},
+        transaction::draft::{Run, Transition},
+    },
+};
+
+impl WorkflowTask {
+    /// Whether it is only there for updates, and has no events yet.
+    #[must_use]
+    pub fn is_speculative(&self) -> bool {
+        !self.is_recorded && self.attempt == 1
+    }
+}
+
+impl WorkflowTasks {
+    /// Something was written in its place.
+    pub(in crate::workflow) fn forget_speculative(&mut self) {
+        if self.pending.as_ref().is_some_and(WorkflowTask::is_speculative) {
+            self.pending = None;
+        }
+    }
+}
+
+/// Schedule a task if updates wait for one and none is pending.
+pub(in crate::workflow) fn schedule(transition: &mut Transition<'_>) {
+    if request::has_unsent_updates(transition.run) {
+        add_task(transition);
+    }
+}
+
+fn add_task(transition: &mut Transition<'_>) {
+    let state = &transition.run.state;
+    let goes_on = request::is_running(state) && !state.is_paused() && !state.execution.backoff_pending;
+    if !goes_on || state.workflow_task.pending.is_some() {
+        return;
+    }
+    // Events of this turn get an ordinary task, which takes the updates along. Peers would not know of this one.
+    if transition.run.changes.wants_workflow_task && !transition.run.changes.passive {
+        return;
+    }
+    let task = WorkflowTask {
+        version: transition.version,
+        scheduled: state.next_event_id(),
+        scheduled_time: transition.now,
+        original_scheduled_time: transition.now,
+        attempt: 1,
+        is_recorded: false,
+        timeout: attempt_timeout(1, state.execution.start.task_timeout()),
+        sticky: state.local.sticky.is_some(),
+        started: None,
+    };
+    transition.run.state.workflow_task.pending = Some(task);
+    note_change(transition.run);
+}
+
+/// Somebody asks again for an update that waits for a worker. Events of another cluster may have taken the place of its
+/// task, and then no worker has it either. Or an event has admitted it, and only another cluster knows of its rejection.
+pub(in crate::workflow) fn renew(transition: &mut Transition<'_>) {
+    if transition.run.state.workflow_task.pending.is_none() {
+        transition.run.updates.sent.clear();
+        if request::has_undecided_updates(transition.run) {
+            add_task(transition);
+        }
+    }
+}
+
+/// Readers of the run's state transitions do not hear of a speculative task.
+pub(in crate::workflow) fn note_change(run: &mut Run) {
+    run.changes.uncounted |= !run.changes.is_touched();
+    run.changes.speculated = true;
+}
+
+/// Drop the tasks that are only in memory. If the run still needs them, it gets others. Answers the offer that has to be
+/// withdrawn, if no worker took it.
+pub(in crate::workflow) fn drop_unwritten(run: &mut Run) -> Option<EventId> {
+    let offered = run.state.local.outstanding.workflow_task;
+    for task in core::mem::take(&mut run.unwritten) {
+        run.state.forget_task(&task);
+    }
+    let offered = offered.filter(|_| run.state.local.outstanding.workflow_task.is_none())?.scheduled;
+    let is_taken = |task: &WorkflowTask| task.scheduled == offered && task.started.is_some();
+    (!run.state.workflow_task.pending.as_ref().is_some_and(is_taken)).then_some(offered)
+}
+
+/// Forget the task, if it is speculative.
+pub(in crate::workflow) fn forget(transition: &mut Transition<'_>) {
+    if is_pending(transition.run) {
+        transition.run.state.workflow_task.forget_speculative();
+        note_change(transition.run);
+        transition.run.changes.changed = true;
+    }
+}
+
+/// Write the events that the task would have had, if it is speculative: something came of it. `identity`: who brought
+/// that about. As in Temporal, the event says so instead of naming the worker that has the task.
+pub(in crate::workflow) fn record(transition: &mut Transition<'_>, identity: &str) {
+    if is_pending(transition.run) {
+        let mut task = transition.run.state.workflow_task.pending.clone().expect("it is pending");
+        if let Some(start) = &mut task.started {
+            start.identity = identity.into();
+        }
+        record_transient(transition, &task);
+    }
+}
+
+/// Whether the pending task is speculative.
+pub(in crate::workflow) fn is_pending(run: &Run) -> bool {
+    run.state.workflow_task.pending.as_ref().is_some_and(WorkflowTask::is_speculative)
+}
+
+/// Whether nothing comes of the task that a worker completes: it rejects updates, and says nothing else. The worker must
+/// be able to forget what it saw with the task. `None`: something comes of it. Otherwise the worker goes back to this
+/// event.
+pub(in crate::workflow) fn leaves_nothing(
+    run: &Run,
+    task: &WorkflowTask,
+    completion: &RespondWorkflowTaskCompletedRequest,
+) -> Option<EventId> {
+    let says_nothing = completion.commands.is_empty()
+        && !completion.force_create_new_workflow_task
+        && completion.messages.iter().all(is_rejection);
+    let completed = run.state.workflow_task.last_completed;
+    let shown = task.scheduled.0 - completed.next().0;
+    let can_forget = completion.capabilities.is_some_and(|can| can.discard_speculative_workflow_task_with_events);
+    let most = if can_forget { MOST_FORGOTTEN } else { 0 };
+    let is_nothing = task.is_speculative() && says_nothing && completed > EventId::NONE && shown <= most;
+    is_nothing.then_some(run.state.workflow_task.last_completed_started)
+}
+
+fn is_rejection(message: &Message) -> bool {
+    message.body.as_ref().is_some_and(|body| body.to_msg::<Rejection>().is_ok())
+}
+
+/// So many events a worker has to forget at most.
+const MOST_FORGOTTEN: i64 = 10;

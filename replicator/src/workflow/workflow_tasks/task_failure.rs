@@ -1,0 +1,104 @@
+//! A workflow task that fails or takes too long, and what follows.
+//!
+//! Only the first failure of a streak is written. A transient attempt that fails is replaced by the next one.
+
+use proto::temporal::api::{
+    enums::v1::{TimeoutType, WorkflowTaskFailedCause},
+    failure::v1::Failure,
+    history::v1::{WorkflowTaskFailedEventAttributes, WorkflowTaskTimedOutEventAttributes},
+};
+
+use super::{speculative, workflow_task::WorkflowTask};
+use crate::{history::event::Attributes, ids::EventId, workflow::transaction::draft::Transition};
+
+/// The started workflow task failed: write that, and schedule the next one.
+pub(in crate::workflow) fn fail(
+    transition: &mut Transition<'_>,
+    cause: WorkflowTaskFailedCause,
+    failure: Option<Failure>,
+    identity: &str,
+) {
+    end_started(transition, cause, failure, identity);
+    follow(transition);
+}
+
+/// The pending workflow task took too long.
+pub(in crate::workflow) fn time_out(transition: &mut Transition<'_>, kind: TimeoutType) {
+    speculative::record(transition, "");
+    let task = pending(transition).clone();
+    if task.is_transient() {
+        next_transient(transition);
+    } else {
+        let attributes = WorkflowTaskTimedOutEventAttributes {
+            scheduled_event_id: task.scheduled.0,
+            started_event_id: task.started.map_or(EventId::NONE, |start| start.event).0,
+            timeout_type: kind.into(),
+        };
+        transition.record(Attributes::WorkflowTaskTimedOutEventAttributes(attributes));
+    }
+    transition.clear_sticky();
+    follow(transition);
+}
+
+/// End the workflow task if one is started, without scheduling another.
+pub(in crate::workflow) fn end_started(
+    transition: &mut Transition<'_>,
+    cause: WorkflowTaskFailedCause,
+    failure: Option<Failure>,
+    identity: &str,
+) {
+    if transition.run.state.workflow_task.pending.as_ref().is_none_or(|task| task.started.is_none()) {
+        return;
+    }
+    speculative::record(transition, identity);
+    let task = pending(transition);
+    let Some(start) = &task.started else { return };
+    if task.is_transient() {
+        next_transient(transition);
+    } else {
+        let attributes = WorkflowTaskFailedEventAttributes {
+            scheduled_event_id: task.scheduled.0,
+            started_event_id: start.event.0,
+            cause: cause.into(),
+            failure,
+            identity: identity.into(),
+            ..WorkflowTaskFailedEventAttributes::default()
+        };
+        transition.record(Attributes::WorkflowTaskFailedEventAttributes(attributes));
+    }
+    transition.clear_sticky();
+}
+
+/// The transient task is replaced by one with events, because the history has changed since it was scheduled.
+pub(in crate::workflow) fn forget_transient(transition: &mut Transition<'_>) {
+    if transition.run.state.workflow_task.pending.as_ref().is_some_and(WorkflowTask::is_transient) {
+        transition.run.state.workflow_task.forget_streak();
+        transition.run.changes.changed = true;
+    }
+}
+
+/// Write the events that were buffered behind the task, and schedule the next one.
+pub(in crate::workflow) fn follow(transition: &mut Transition<'_>) {
+    // Queries and updates that this task took along go with the next one.
+    for query in transition.run.queries.values_mut() {
+        query.sent_with = None;
+    }
+    transition.run.updates.sent.clear();
+    if transition.flush_buffered() {
+        forget_transient(transition);
+    }
+    transition.schedule_workflow_task();
+}
+
+/// The transient attempt is over. The next one waits, with the id that its scheduled event would have.
+fn next_transient(transition: &mut Transition<'_>) {
+    let state = &mut transition.run.state;
+    let last_event = state.next_event_id().previous();
+    let base = state.execution.start.task_timeout();
+    state.workflow_task.schedule_transient(last_event, transition.now, transition.version, base);
+    transition.run.changes.changed = true;
+}
+
+fn pending<'a>(transition: &'a Transition<'_>) -> &'a WorkflowTask {
+    transition.run.state.workflow_task.pending.as_ref().expect("a workflow task is pending")
+}
