@@ -5,9 +5,9 @@ pub mod chains;
 pub mod comparison;
 pub mod conflicts;
 pub mod external;
+pub mod kinds;
 pub mod messages;
 pub mod nexus;
-pub mod schedules;
 pub mod state;
 pub mod tasks;
 pub mod transaction;
@@ -19,8 +19,8 @@ mod command;
 pub mod failure;
 pub mod request;
 pub mod retry;
-mod standalone;
 
+pub use kinds::ExecutionKind;
 pub use state::{apply::ApplyError, mutable_state::MutableState};
 pub use transaction::{close::Closed, transition::EventMeta};
 

@@ -1,5 +1,5 @@
 //! Standalone activities: runs with one activity and no workflow. The core closes such a run with its activity
-//! (`workflow/standalone.rs`).
+//! (`workflow/kinds/standalone_activities/mod.rs`).
 
 use alloc::{format, string::String};
 

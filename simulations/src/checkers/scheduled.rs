@@ -4,7 +4,7 @@ use proto::meridian::schedule::v1::State;
 use replicator::{
     schedule::spec::Times,
     time::Timestamp,
-    workflow::{MutableState, schedules},
+    workflow::{MutableState, kinds::schedules},
 };
 
 use super::{Checker, Finding, Seen};

@@ -15,7 +15,7 @@ use replicator::{
     ids::RunKey,
     schedule,
     time::proto_duration,
-    workflow::{MutableState, schedules},
+    workflow::{MutableState, kinds::schedules},
 };
 
 use super::World;

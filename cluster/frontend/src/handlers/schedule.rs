@@ -28,7 +28,7 @@ use replicator::{
     schedule::{self, decide, spec::Times},
     search::{self, value::shown},
     time::Timestamp,
-    workflow::schedules,
+    workflow::kinds::schedules,
 };
 use store::visibility::{Page, filter};
 use tokio::time::{sleep, timeout};

@@ -21,7 +21,7 @@ use crate::{
     ids::{RunKey, WorkflowKey},
     io::{Call, Failure, Reply, Request},
     schedule,
-    workflow::{MutableState, schedules},
+    workflow::{MutableState, kinds::schedules},
 };
 
 fn key() -> WorkflowKey {

@@ -44,7 +44,8 @@ use crate::{
         EventMeta, MutableState,
         comparison::digest::{self, Digest},
         conflicts::failover,
-        request, schedules,
+        kinds::schedules,
+        request,
         transaction::draft::{Draft, Run},
     },
 };

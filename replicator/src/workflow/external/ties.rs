@@ -31,7 +31,7 @@ use crate::{
     workflow::{
         MutableState,
         comparison::digest::Digest,
-        schedules,
+        kinds::schedules,
         state::{
             apply::{At, Reason},
             items::{Compared, Kind},

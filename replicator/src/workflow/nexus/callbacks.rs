@@ -32,7 +32,7 @@ use crate::{
     time::Timestamp,
     version::Feature,
     workflow::{
-        EventMeta, MutableState,
+        EventMeta, ExecutionKind, MutableState,
         conflicts::failover,
         request::is_running,
         state::{
@@ -217,10 +217,11 @@ impl MutableState {
             result: all.and_then(|all| all.payloads.first().cloned()),
             ..Outcome::default()
         };
-        if self.is_operation() {
-            return self.standalone_operation().outcome.unwrap_or_default();
-        }
-        let of_activity = self.is_activity().then(|| self.remembered().outcome?.value).flatten();
+        let of_activity = match self.kind() {
+            ExecutionKind::StandaloneOperation => return self.standalone_operation().outcome.unwrap_or_default(),
+            ExecutionKind::StandaloneActivity => self.remembered().outcome.and_then(|outcome| outcome.value),
+            ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => None,
+        };
         match (of_activity, closed) {
             (Some(Value::Result(result)), _) => completed(Some(&result)),
             (Some(Value::Failure(failure)), _) => failed(failure),

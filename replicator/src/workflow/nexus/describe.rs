@@ -26,7 +26,7 @@ impl Operations {
 
 impl Operation {
     #[allow(deprecated, reason = "tools still read `operation_id`")]
-    pub(super) fn describe(&self, scheduled: EventId, now: Timestamp) -> PendingNexusOperationInfo {
+    pub(in crate::workflow) fn describe(&self, scheduled: EventId, now: Timestamp) -> PendingNexusOperationInfo {
         let mut attempts = self.attempts.as_ref().clone();
         let state = match self.token() {
             Some(_) => State::Started,
@@ -137,7 +137,7 @@ impl Callbacks {
         self.describe(now).map(|info| activity::CallbackInfo { trigger, info: Some(info) }).collect()
     }
 
-    pub(super) fn of_operation(&self, now: Timestamp) -> Vec<operation::CallbackInfo> {
+    pub(in crate::workflow) fn of_operation(&self, now: Timestamp) -> Vec<operation::CallbackInfo> {
         use operation::callback_info::{OperationCompleted, Trigger, trigger::Variant};
         let trigger = Some(Trigger { variant: Some(Variant::OperationCompleted(OperationCompleted {})) });
         self.describe(now).map(|info| operation::CallbackInfo { trigger, info: Some(info) }).collect()

@@ -1,14 +1,13 @@
 //! Both ends of a Nexus operation. The caller has it among its `operations`, and hears of it by events (`news`). A
 //! workflow that works on one has `callbacks`. The active cluster sends what either wants (`outbound`), and repeats what
-//! fails (`attempts`). An operation may also be a run of its own (`standalone`).
+//! fails (`attempts`). An operation may also be a run of its own (`kinds/standalone_operations`).
 
 mod attempts;
 mod callbacks;
 mod describe;
-mod news;
+pub(super) mod news;
 mod operations;
 mod outbound;
-mod standalone;
 mod update_callbacks;
 
 pub use callbacks::Callbacks;

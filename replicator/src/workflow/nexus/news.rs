@@ -194,7 +194,7 @@ pub(super) fn shallow(mut failure: Failure) -> Failure {
     failure
 }
 
-pub(super) fn failure(message: &str, info: FailureInfo) -> Failure {
+pub(in crate::workflow) fn failure(message: &str, info: FailureInfo) -> Failure {
     Failure { message: message.into(), failure_info: Some(info), ..Failure::default() }
 }
 

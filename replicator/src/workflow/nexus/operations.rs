@@ -80,7 +80,7 @@ impl Operation {
     }
 
     /// When the time for all of it is over.
-    pub(super) fn expiration(&self) -> Option<Timestamp> {
+    pub(in crate::workflow) fn expiration(&self) -> Option<Timestamp> {
         after(self.scheduled_time, self.scheduled.schedule_to_close_timeout)
     }
 

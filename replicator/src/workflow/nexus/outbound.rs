@@ -19,7 +19,6 @@ use proto::{
 
 use super::attempts;
 use crate::{
-    activity,
     ids::EventId,
     io::{Delivery, Outbound, OutboundId, Purpose},
     namespace::Namespace,
@@ -27,7 +26,7 @@ use crate::{
     time::{Timestamp, duration},
     version::FailoverVersion,
     workflow::{
-        MutableState,
+        ExecutionKind, MutableState,
         conflicts::failover,
         request,
         transaction::draft::{Draft, Transition},
@@ -140,18 +139,23 @@ fn event(event: EventId, kind: EventType) -> workflow_event::Reference {
 /// A link to an event of a workflow, or to a run that is none.
 fn link(state: &MutableState, namespace: &Namespace, reference: workflow_event::Reference) -> Link {
     let (namespace, run_id) = (namespace.name.clone(), state.run.run.to_string());
-    let id = |prefix| String::from(state.run.workflow.workflow.as_str().strip_prefix(prefix).unwrap_or_default());
-    let variant = if state.is_operation() {
-        link::Variant::NexusOperation(link::NexusOperation { namespace, operation_id: id(nexus::PREFIX), run_id })
-    } else if state.is_activity() {
-        link::Variant::Activity(link::Activity { namespace, activity_id: id(activity::PREFIX), run_id })
-    } else {
-        link::Variant::WorkflowEvent(link::WorkflowEvent {
-            namespace,
-            workflow_id: id(""),
-            run_id,
-            reference: Some(reference),
-        })
+    let id = String::from(state.public_id());
+    let variant = match state.kind() {
+        ExecutionKind::StandaloneOperation => {
+            link::Variant::NexusOperation(link::NexusOperation { namespace, operation_id: id, run_id })
+        }
+        ExecutionKind::StandaloneActivity => {
+            link::Variant::Activity(link::Activity { namespace, activity_id: id, run_id })
+        }
+        ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => {
+            let workflow_id = state.run.workflow.workflow.to_string();
+            link::Variant::WorkflowEvent(link::WorkflowEvent {
+                namespace,
+                workflow_id,
+                run_id,
+                reference: Some(reference),
+            })
+        }
     };
     Link { variant: Some(variant) }
 }

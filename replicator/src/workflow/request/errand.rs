@@ -31,7 +31,7 @@ use crate::{
             errand::child_news,
             ties::{Child, Tie, What},
         },
-        schedules,
+        kinds::schedules,
         transaction::draft::{Draft, Need, Transition},
     },
 };

@@ -18,12 +18,12 @@ use crate::{
 };
 
 /// The run that a request names, or the current one.
-pub(super) fn run(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
+pub(in crate::workflow) fn run(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
     draft.resolve(request.run).ok_or_else(|| missing(request))
 }
 
 /// The same, if it is open.
-pub(super) fn open_run(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
+pub(in crate::workflow) fn open_run(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
     let run = run(draft, request)?;
     if is_running(&draft.runs[&run].state) { Ok(run) } else { Err(completed()) }
 }
@@ -87,7 +87,7 @@ pub(super) fn started_activity(transition: &Transition<'_>, claim: &ActivityClai
 }
 
 /// There is no such run.
-pub(super) fn missing(request: &Request) -> Failure {
+pub(in crate::workflow) fn missing(request: &Request) -> Failure {
     let workflow = &request.workflow.workflow;
     Failure::NotFound(match request.run {
         None => format!("workflow not found for ID: {workflow}"),

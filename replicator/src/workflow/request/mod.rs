@@ -4,7 +4,6 @@
 //! completion fails its workflow task, a late one times it out, and a task that lost its updates is forgotten. Every change is complete in itself,
 //! and is written when the draft closes, whether or not the request was refused.
 
-mod batch;
 mod buffered;
 mod cancel;
 mod cancel_activity;
@@ -27,18 +26,15 @@ mod reset;
 mod reset_chain;
 mod reset_sticky;
 mod savepoint;
-mod schedule;
-mod signal;
+pub(super) mod signal;
 mod signal_with_start;
-mod standalone;
-mod standalone_operation;
-mod start;
+pub(super) mod start;
 mod start_activity;
 mod start_workflow_task;
 pub(crate) mod terminate;
 pub mod unsupported;
 mod update;
-mod update_options;
+pub(super) mod update_options;
 mod update_with_start;
 mod updates;
 pub mod view;
@@ -64,6 +60,7 @@ use alloc::boxed::Box;
 
 use super::{
     conflicts::failover,
+    kinds::{batch_jobs, schedules, standalone_activities, standalone_operations},
     transaction::draft::{Draft, Need},
     views::describe,
 };
@@ -107,8 +104,12 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
             let response = describe::describe(&draft.runs[&run].state, draft.namespace, draft.now);
             return Ok(Handled::Answered(Response::Described(Box::new(response))));
         }
-        Call::DescribeActivityExecution => return standalone::describe(draft, request).map(Handled::Answered),
-        Call::DescribeOperation => return standalone_operation::describe(draft, request).map(Handled::Answered),
+        Call::DescribeActivityExecution => {
+            return standalone_activities::requests::describe(draft, request).map(Handled::Answered);
+        }
+        Call::DescribeOperation => {
+            return standalone_operations::requests::describe(draft, request).map(Handled::Answered);
+        }
         // Nothing begins or goes on in a removed namespace.
         call if draft.namespace.is_removed() && *call != Call::Delete => return Err(find::missing(request)),
         _ => draft.require_active()?,
@@ -152,18 +153,18 @@ fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Han
         Call::SignalWithStart(both) => signal_with_start::handle(draft, both),
         Call::Signal(signal) => signal::handle(draft, request, signal),
         Call::RequestCancel(cancel) => cancel::handle(draft, request, cancel),
-        Call::CreateSchedule(wanted) => schedule::create(draft, wanted),
-        Call::UpdateSchedule(change) => schedule::update(draft, request, change),
-        Call::PatchSchedule(wanted) => schedule::patch(draft, request, wanted),
-        Call::StartActivityExecution(wanted) => standalone::start(draft, wanted),
-        Call::CancelActivityExecution(wanted) => standalone::cancel(draft, request, wanted),
-        Call::TerminateActivityExecution(wanted) => standalone::terminate(draft, request, wanted),
+        Call::CreateSchedule(wanted) => schedules::requests::create(draft, wanted),
+        Call::UpdateSchedule(change) => schedules::requests::update(draft, request, change),
+        Call::PatchSchedule(wanted) => schedules::requests::patch(draft, request, wanted),
+        Call::StartActivityExecution(wanted) => standalone_activities::requests::start(draft, wanted),
+        Call::CancelActivityExecution(wanted) => standalone_activities::requests::cancel(draft, request, wanted),
+        Call::TerminateActivityExecution(wanted) => standalone_activities::requests::terminate(draft, request, wanted),
         Call::CompleteOperation(named, completion) => complete_operation::handle(draft, request, named, completion),
-        Call::StartOperation(wanted) => standalone_operation::start(draft, wanted),
-        Call::CancelOperation(order) => standalone_operation::cancel(draft, request, order),
-        Call::TerminateOperation(order) => standalone_operation::terminate(draft, request, order),
-        Call::StartBatch(wanted, progress) => batch::begin(draft, wanted, progress),
-        Call::TellBatch { progress, is_over } => batch::go_on(draft, request, progress, *is_over),
+        Call::StartOperation(wanted) => standalone_operations::requests::start(draft, wanted),
+        Call::CancelOperation(order) => standalone_operations::requests::cancel(draft, request, order),
+        Call::TerminateOperation(order) => standalone_operations::requests::terminate(draft, request, order),
+        Call::StartBatch(wanted, progress) => batch_jobs::begin(draft, wanted, progress),
+        Call::TellBatch { progress, is_over } => batch_jobs::go_on(draft, request, progress, *is_over),
         Call::UpdateOptions(change) => update_options::handle(draft, request, change),
         Call::Pause(wanted) => pause::pause(draft, request, wanted),
         Call::Unpause(wanted) => pause::unpause(draft, request, wanted),

@@ -57,28 +57,28 @@ pub(super) fn signal(
 }
 
 /// What a signal says.
-pub(super) struct Signal<'a> {
-    pub(super) name: &'a str,
-    pub(super) input: Option<&'a Payloads>,
-    pub(super) identity: &'a str,
+pub(in crate::workflow) struct Signal<'a> {
+    pub(in crate::workflow) name: &'a str,
+    pub(in crate::workflow) input: Option<&'a Payloads>,
+    pub(in crate::workflow) identity: &'a str,
     /// The same id is the same signal, in every cluster, because the event has it. Empty when the caller gave none.
-    pub(super) request_id: &'a str,
-    pub(super) header: Option<&'a Header>,
-    pub(super) links: &'a [Link],
+    pub(in crate::workflow) request_id: &'a str,
+    pub(in crate::workflow) header: Option<&'a Header>,
+    pub(in crate::workflow) links: &'a [Link],
     /// The run that sent it, if a workflow did.
-    pub(super) sender: Option<&'a WorkflowExecution>,
+    pub(in crate::workflow) sender: Option<&'a WorkflowExecution>,
 }
 
 impl Signal<'_> {
     /// Whether the run has received this signal before.
-    pub(super) fn is_known(&self, transition: &Transition<'_>) -> bool {
+    pub(in crate::workflow) fn is_known(&self, transition: &Transition<'_>) -> bool {
         !planted(Defect::SignalCountsTwice)
             && !self.request_id.is_empty()
             && transition.signal_request_known(self.request_id)
     }
 
     /// The run receives the signal.
-    pub(super) fn receive(&self, transition: &mut Transition<'_>) {
+    pub(in crate::workflow) fn receive(&self, transition: &mut Transition<'_>) {
         let attributes = WorkflowExecutionSignaledEventAttributes {
             signal_name: self.name.into(),
             input: self.input.cloned(),
@@ -94,7 +94,7 @@ impl Signal<'_> {
 }
 
 /// Refuse when the run has received as many signals as a run may.
-pub(super) fn check_count(transition: &Transition<'_>) -> Result<(), Failure> {
+pub(in crate::workflow) fn check_count(transition: &Transition<'_>) -> Result<(), Failure> {
     let state = &transition.run.state;
     let buffered = state
         .local

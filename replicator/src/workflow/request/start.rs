@@ -30,18 +30,16 @@ use super::{
     update_options::{attach, is_attached},
 };
 use crate::{
-    activity, batch,
     defects::{Defect, planted},
     ids::{EventId, RunId},
     io::{Failure, Response, StartedWorkflowTask},
     namespace::Namespace,
-    nexus,
     routing::Version,
     schedule,
     search::{self, Names},
     time::{Timestamp, duration, proto_duration},
     workflow::{
-        EventMeta, MutableState,
+        EventMeta, ExecutionKind, MutableState,
         chains::cron::Cron,
         retry,
         transaction::{draft::Draft, limits::RunLimits},
@@ -51,7 +49,7 @@ use crate::{
 
 /// How a start deals with the workflow's current run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Plan {
+pub(in crate::workflow) enum Plan {
     /// The same request started this run before.
     Repeated(RunId),
     /// This run is open, and is used.
@@ -64,7 +62,7 @@ pub(super) enum Plan {
 
 /// The run that starts a child.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Parent<'a> {
+pub(in crate::workflow) struct Parent<'a> {
     /// The run, and the event with which it began to start the child.
     pub(super) run: &'a Sender,
     /// What it wants.
@@ -155,18 +153,10 @@ pub fn check(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
     if let Some(given) = &request.versioning_override {
         overrides::normal(given, None).map_err(Failure::InvalidArgument)?;
     }
-    let reserved = [
-        (schedule::PREFIX, "schedules"),
-        (batch::PREFIX, "batch jobs"),
-        (activity::PREFIX, "standalone activities"),
-        (nexus::PREFIX, "standalone Nexus operations"),
-    ];
-    for (prefix, whose) in reserved {
-        if request.workflow_id.starts_with(prefix) {
-            return Err(Failure::InvalidArgument(format!(
-                "workflow ids that begin with {prefix} are those of {whose}"
-            )));
-        }
+    let kind = ExecutionKind::of_id(&request.workflow_id);
+    if kind != ExecutionKind::Workflow {
+        let (prefix, whose) = (kind.prefix(), kind.plural());
+        return Err(Failure::InvalidArgument(format!("workflow ids that begin with {prefix} are those of {whose}")));
     }
     let times = [
         ("WorkflowExecutionTimeoutSeconds", &request.workflow_execution_timeout),
@@ -189,7 +179,7 @@ pub fn check(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
 }
 
 /// The same start with the types of its search attributes, if its namespace has all of them.
-pub(super) fn with_types<'r>(
+pub(in crate::workflow) fn with_types<'r>(
     namespace: &Namespace,
     request: &'r StartWorkflowExecutionRequest,
 ) -> Result<Cow<'r, StartWorkflowExecutionRequest>, Failure> {
@@ -202,7 +192,7 @@ pub(super) fn with_types<'r>(
 }
 
 /// The plan for a start, given the current run. `default_conflict` is the policy of a request that names none.
-pub(super) fn plan(
+pub(in crate::workflow) fn plan(
     draft: &Draft<'_>,
     request: &StartWorkflowExecutionRequest,
     default_conflict: WorkflowIdConflictPolicy,
@@ -247,7 +237,7 @@ pub(super) fn plan(
 }
 
 /// Create the run that a request asks for. The caller schedules its first workflow task.
-pub(super) fn create(
+pub(in crate::workflow) fn create(
     draft: &mut Draft<'_>,
     request: &StartWorkflowExecutionRequest,
     parent: Option<Parent<'_>>,

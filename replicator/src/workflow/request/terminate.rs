@@ -14,7 +14,7 @@ use crate::{
     history::event::Attributes,
     io::{Failure, Request, Response},
     workflow::{
-        EventMeta,
+        EventMeta, ExecutionKind,
         transaction::draft::{Draft, Transition},
         workflow_tasks::task_failure,
     },
@@ -50,13 +50,15 @@ pub(crate) struct Order {
 
 /// Close the run. A started workflow task fails first, so that the events buffered behind it are part of the history.
 pub(crate) fn terminate(transition: &mut Transition<'_>, order: Order) {
-    if transition.run.state.is_activity() || transition.run.state.is_operation() {
-        let (identity, reason) = (order.identity, order.reason);
-        let order = proto::meridian::activity::v1::Order { identity, reason, ..Default::default() };
-        return match transition.run.state.is_activity() {
-            true => transition.terminate_standalone(order),
-            false => transition.terminate_operation(order),
-        };
+    let standalone = |Order { identity, reason, .. }| proto::meridian::activity::v1::Order {
+        identity,
+        reason,
+        ..Default::default()
+    };
+    match transition.run.state.kind() {
+        ExecutionKind::StandaloneActivity => return transition.terminate_standalone(standalone(order)),
+        ExecutionKind::StandaloneOperation => return transition.terminate_operation(standalone(order)),
+        ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => {}
     }
     make_way(transition);
     let attributes = WorkflowExecutionTerminatedEventAttributes {

@@ -97,7 +97,7 @@ pub(super) fn changed(
 
 /// A start found an open run and uses it. Note what the caller wants to be noted. Answers whether the run stands for the
 /// request from now on.
-pub(super) fn attach(
+pub(in crate::workflow) fn attach(
     draft: &mut Draft<'_>,
     run: RunId,
     start: &StartWorkflowExecutionRequest,

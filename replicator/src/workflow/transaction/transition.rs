@@ -17,7 +17,7 @@ use crate::{
     ids::{EventId, TaskId},
     time::{Timestamp, proto_duration},
     workflow::{
-        MutableState, activities::activity::Activity, state::apply::At, tasks::timer::Timer,
+        ExecutionKind, MutableState, activities::activity::Activity, state::apply::At, tasks::timer::Timer,
         workflow_tasks::speculative,
     },
 };
@@ -179,13 +179,14 @@ impl Transition<'_> {
         if !state.is_open() || state.is_paused() || state.workflow_task.pending.is_some() {
             return;
         }
-        if state.is_operation() || state.is_activity() {
-            return;
-        }
-        if state.is_schedule() {
+        match state.kind() {
+            ExecutionKind::Workflow | ExecutionKind::BatchJob => {}
+            ExecutionKind::StandaloneActivity | ExecutionKind::StandaloneOperation => return,
             // It decides when the draft is closed.
-            self.run.changes.wants_workflow_task = true;
-            return;
+            ExecutionKind::Schedule => {
+                self.run.changes.wants_workflow_task = true;
+                return;
+            }
         }
         let attempt = state.workflow_task.next_attempt.max(1);
         let normal = state.execution.start.task_queue().to_string();

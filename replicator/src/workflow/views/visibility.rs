@@ -15,7 +15,7 @@ use crate::{
     ids::EventId,
     io::{VisibilityRecord, VisibilityWrite},
     search::value::keywords,
-    workflow::MutableState,
+    workflow::{ExecutionKind, MutableState},
 };
 
 impl MutableState {
@@ -74,10 +74,12 @@ impl MutableState {
             history_length: once_closed(self.next_event_id().previous().0),
             history_size: once_closed(self.local.history_size),
             state_transitions: once_closed(self.local.state_transitions),
-            // Lists of activities and operations show none, and it has the result.
-            memo: match self.is_activity() || self.is_operation() {
-                true => bytes::Bytes::new(),
-                false => Memo { fields: execution.memo.clone() }.encode_to_vec().into(),
+            memo: match self.kind() {
+                // Lists of these show none, and it has the result.
+                ExecutionKind::StandaloneActivity | ExecutionKind::StandaloneOperation => bytes::Bytes::new(),
+                ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => {
+                    Memo { fields: execution.memo.clone() }.encode_to_vec().into()
+                }
             },
             search_attributes: self.search_attributes().encode_to_vec().into(),
             parent: start.attributes.parent_workflow_execution.clone(),

@@ -1,7 +1,7 @@
 //! Schedules: at which times they act, and what they do then. All of it is functions of what a schedule remembers and of
 //! the time.
 //!
-//! A schedule is a run of its own (`workflow/schedules.rs`). So its state is durable and replicated as that of a workflow is.
+//! A schedule is a run of its own (`workflow/kinds/schedules/mod.rs`). So its state is durable and replicated as that of a workflow is.
 
 pub mod calendar;
 pub mod decide;

@@ -18,7 +18,7 @@ use replicator::{
     divergence::Origin,
     ids::{EventId, NamespaceId, RunId, WorkflowKey},
     io::{Call, Output, Request},
-    workflow::{MutableState, schedules},
+    workflow::{MutableState, kinds::schedules},
 };
 use simulations::{
     checkers::{

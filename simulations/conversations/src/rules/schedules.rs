@@ -6,7 +6,7 @@ use proto::temporal::api::workflowservice::v1::UpdateScheduleRequest;
 use replicator::{
     io::{Call, Failure},
     schedule::PREFIX,
-    workflow::{MutableState, schedules},
+    workflow::{MutableState, kinds::schedules},
 };
 use simulations::checkers::{
     Exchange,

@@ -11,7 +11,7 @@ use replicator::{
     io::{Call, Dispatch, VisibilityRecord},
     routing::Affinity,
     shard::{Exposure, Standing},
-    workflow::{MutableState, comparison::summary::Summary, conflicts::reapplied::is_input, schedules},
+    workflow::{MutableState, comparison::summary::Summary, conflicts::reapplied::is_input, kinds::schedules},
 };
 
 use super::Speakers;

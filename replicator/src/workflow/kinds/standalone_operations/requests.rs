@@ -13,17 +13,24 @@ use proto::{
     },
 };
 
-use super::{find, normal_queue, standalone::start_run};
 use crate::{
     history::event::Attributes,
     ids::RunId,
     io::{Failure, Request, Response},
     nexus,
     version::Feature,
-    workflow::{command::normalized_operation, schedules::payload, transaction::draft::Draft},
+    workflow::{
+        command::normalized_operation,
+        kinds::{schedules::payload, standalone_activities::requests::start_run},
+        request::{find, normal_queue},
+        transaction::draft::Draft,
+    },
 };
 
-pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartNexusOperationExecutionRequest) -> Result<Response, Failure> {
+pub(in crate::workflow) fn start(
+    draft: &mut Draft<'_>,
+    wanted: &StartNexusOperationExecutionRequest,
+) -> Result<Response, Failure> {
     draft.require_known(Feature::Nexus)?;
     // Its input is that of the run.
     let command = ScheduleNexusOperationCommandAttributes {
@@ -68,12 +75,16 @@ pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartNexusOperationExecution
     })
 }
 
-pub(super) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
+pub(in crate::workflow) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
     let run = found(draft, request)?;
     Ok(Response::DescribedOperation(Box::new(draft.runs[&run].state.describe_operation(draft.now))))
 }
 
-pub(super) fn cancel(draft: &mut Draft<'_>, request: &Request, order: &Order) -> Result<Response, Failure> {
+pub(in crate::workflow) fn cancel(
+    draft: &mut Draft<'_>,
+    request: &Request,
+    order: &Order,
+) -> Result<Response, Failure> {
     let run = found(draft, request)?;
     if is_news(draft, run, order, |state| state.cancel, "cancellation already requested")? {
         draft.transition(run).expect("the run is loaded").cancel_operation(order.clone());
@@ -81,7 +92,11 @@ pub(super) fn cancel(draft: &mut Draft<'_>, request: &Request, order: &Order) ->
     Ok(Response::Done)
 }
 
-pub(super) fn terminate(draft: &mut Draft<'_>, request: &Request, order: &Order) -> Result<Response, Failure> {
+pub(in crate::workflow) fn terminate(
+    draft: &mut Draft<'_>,
+    request: &Request,
+    order: &Order,
+) -> Result<Response, Failure> {
     let run = found(draft, request)?;
     if is_news(draft, run, order, |state| state.terminate, "already terminated")? {
         draft.transition(run).expect("the run is loaded").terminate_operation(order.clone());

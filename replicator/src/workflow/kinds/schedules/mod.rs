@@ -4,6 +4,8 @@
 //! that was started for a schedule has a request id that names it ([`schedule::of_request`]), and signals it when it is
 //! over. So a schedule can continue as new at any time.
 
+pub(crate) mod requests;
+
 use alloc::{
     borrow::Cow,
     boxed::Box,
@@ -32,14 +34,6 @@ use proto::{
     },
 };
 
-use super::{
-    EventMeta, MutableState,
-    chains::succession::{self, Successor},
-    comparison::digest::{self, Digest},
-    external::errand::execution,
-    request,
-    transaction::draft::{Draft, Transition},
-};
 use crate::{
     history::event::{Attributes, HistoryEvent},
     ids::{EventId, RunId},
@@ -52,14 +46,21 @@ use crate::{
         value::{self, Value},
     },
     time::{Timestamp, proto_duration},
+    workflow::{
+        EventMeta, ExecutionKind, MutableState,
+        chains::succession::{self, Successor},
+        comparison::digest::{self, Digest},
+        external::errand::execution,
+        request,
+        transaction::draft::{Draft, Transition},
+    },
 };
 
 impl MutableState {
     /// Whether the run is a schedule.
     #[must_use]
     pub fn is_schedule(&self) -> bool {
-        schedule::is_schedule(self.run.workflow.workflow.as_str())
-            && self.execution.start.workflow_type() == schedule::TYPE
+        self.kind() == ExecutionKind::Schedule
     }
 
     /// The workflow id of the schedule that has to be told when the chain of runs is over.
@@ -107,7 +108,7 @@ pub fn seed(first_run: RunId) -> u64 {
 
 impl Draft<'_> {
     /// Have schedules decide that have learned something.
-    pub(super) fn decide_schedules(&mut self) {
+    pub(in crate::workflow) fn decide_schedules(&mut self) {
         if !schedule::is_schedule(self.key.workflow.as_str()) {
             return;
         }
@@ -354,7 +355,7 @@ fn continue_as_new(transition: &mut Transition<'_>) -> Successor {
 }
 
 /// What the start of an action takes from the schedule as it is now, beside what its event says.
-pub(super) fn complete(state: &MutableState, namespace: &str, start: &mut StartWorkflowExecutionRequest) {
+pub(in crate::workflow) fn complete(state: &MutableState, namespace: &str, start: &mut StartWorkflowExecutionRequest) {
     let schedule = &state.run.workflow.workflow.as_str()[schedule::PREFIX.len()..];
     start.identity = format!("temporal-scheduler-{namespace}-{schedule}");
     if let Some((_, state)) = read(&state.execution.memo) {
@@ -363,7 +364,7 @@ pub(super) fn complete(state: &MutableState, namespace: &str, start: &mut StartW
 }
 
 /// What a schedule is told of a workflow that is over.
-pub(super) fn report(state: &MutableState, closed: &HistoryEvent) -> Payloads {
+pub(in crate::workflow) fn report(state: &MutableState, closed: &HistoryEvent) -> Payloads {
     let (result, failure) = match &closed.attributes {
         Some(Attributes::WorkflowExecutionCompletedEventAttributes(a)) => (a.result.clone(), None),
         Some(Attributes::WorkflowExecutionFailedEventAttributes(a)) => (None, a.failure.clone()),
@@ -380,7 +381,7 @@ pub(super) fn report(state: &MutableState, closed: &HistoryEvent) -> Payloads {
 }
 
 /// Whether an event that begins a tie is of a schedule. Events of workers name the completion of a workflow task.
-pub(super) fn begins_for_schedule(workflow_task_completed_event_id: i64) -> bool {
+pub(in crate::workflow) fn begins_for_schedule(workflow_task_completed_event_id: i64) -> bool {
     EventId(workflow_task_completed_event_id) == EventId::NONE
 }
 
@@ -400,11 +401,11 @@ const SCHEDULED_BY: &str = "TemporalScheduledById";
 const TIMER: &str = "next";
 
 /// What the core wants with an event that otherwise asks a workflow to cancel itself: that it is terminated.
-pub(super) const TERMINATE: &str = "terminate";
+pub(in crate::workflow) const TERMINATE: &str = "terminate";
 
 /// What the core wants with an event that otherwise signals a workflow: that it tells again when it is over.
-pub(super) const ASK: &str = "ask";
+pub(in crate::workflow) const ASK: &str = "ask";
 
 const CANCELLED: &str = "cancelled by schedule overlap policy";
 /// Why a schedule terminates a workflow.
-pub(super) const TERMINATED: &str = "terminated by schedule overlap policy";
+pub(in crate::workflow) const TERMINATED: &str = "terminated by schedule overlap policy";

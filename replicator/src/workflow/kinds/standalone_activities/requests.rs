@@ -16,11 +16,6 @@ use proto::{
     },
 };
 
-use super::{
-    find,
-    start::{self, Plan},
-    update_options::{attach, is_attached},
-};
 use crate::{
     activity,
     ids::RunId,
@@ -28,12 +23,20 @@ use crate::{
     version::Feature,
     workflow::{
         command::normalized_activity,
-        schedules::payload,
+        kinds::schedules::payload,
+        request::{
+            find,
+            start::{self, Plan},
+            update_options::{attach, is_attached},
+        },
         transaction::draft::{Draft, Transition},
     },
 };
 
-pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartActivityExecutionRequest) -> Result<Response, Failure> {
+pub(in crate::workflow) fn start(
+    draft: &mut Draft<'_>,
+    wanted: &StartActivityExecutionRequest,
+) -> Result<Response, Failure> {
     draft.require_known(Feature::StandaloneActivities)?;
     let attributes = ActivityTaskScheduledEventAttributes {
         activity_id: wanted.activity_id.clone(),
@@ -103,7 +106,7 @@ pub(super) fn start(draft: &mut Draft<'_>, wanted: &StartActivityExecutionReques
 }
 
 /// Start a run without a workflow, or use the one that is there. `begin` gives a new one its work.
-pub(super) fn start_run(
+pub(in crate::workflow) fn start_run(
     draft: &mut Draft<'_>,
     request: &StartWorkflowExecutionRequest,
     begin: impl FnOnce(&mut Transition<'_>),
@@ -126,12 +129,12 @@ pub(super) fn start_run(
     Ok(Response::Started(Box::new(StartWorkflowExecutionResponse { run_id, started, ..Default::default() })))
 }
 
-pub(super) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
+pub(in crate::workflow) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
     let run = found(draft, request)?;
     Ok(Response::DescribedActivity(Box::new(draft.runs[&run].state.describe_activity(draft.now))))
 }
 
-pub(super) fn cancel(
+pub(in crate::workflow) fn cancel(
     draft: &mut Draft<'_>,
     request: &Request,
     wanted: &RequestCancelActivityExecutionRequest,
@@ -153,7 +156,7 @@ pub(super) fn cancel(
     Ok(Response::Done)
 }
 
-pub(super) fn terminate(
+pub(in crate::workflow) fn terminate(
     draft: &mut Draft<'_>,
     request: &Request,
     wanted: &TerminateActivityExecutionRequest,

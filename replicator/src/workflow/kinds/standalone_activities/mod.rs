@@ -1,6 +1,8 @@
 //! Standalone activities are runs without a workflow. The run begins with its activity, and ends with it: no event tells of the
 //! attempts, and the memo has what callers may still ask when it is over.
 
+pub(crate) mod requests;
+
 use alloc::string::{String, ToString};
 
 use prost::Message;
@@ -21,34 +23,34 @@ use proto::{
     },
 };
 
-use super::{
-    MutableState, activities::activity::Activity, request::json_string, schedules::payload,
-    transaction::draft::Transition, views::describe::pending_activity,
-};
+use super::schedules::payload;
 use crate::{
     activity,
     defects::{Defect, planted},
     history::event::Attributes,
     ids::EventId,
     time::{Timestamp, proto_duration},
+    workflow::{
+        ExecutionKind, MutableState, activities::activity::Activity, request::json_string,
+        transaction::draft::Transition, views::describe::pending_activity,
+    },
 };
 
 impl MutableState {
     /// Whether the run is a standalone activity.
     #[must_use]
     pub fn is_activity(&self) -> bool {
-        self.run.workflow.workflow.as_str().starts_with(activity::PREFIX)
-            && self.execution.memo.contains_key(activity::STATE)
+        self.kind() == ExecutionKind::StandaloneActivity
     }
 
     /// What a standalone activity remembers.
-    pub(super) fn remembered(&self) -> State {
+    pub(in crate::workflow) fn remembered(&self) -> State {
         let entry = self.execution.memo.get(activity::STATE);
         entry.and_then(|payload| State::decode(payload.data.clone()).ok()).unwrap_or_default()
     }
 
     /// The activity of the run, while it is pending.
-    pub(super) fn only_activity(&self) -> Option<&Activity> {
+    pub(in crate::workflow) fn only_activity(&self) -> Option<&Activity> {
         self.activities.table.iter().next().map(|(_, activity)| activity)
     }
 
@@ -134,14 +136,19 @@ fn status(status: WorkflowExecutionStatus) -> ActivityExecutionStatus {
 
 impl Transition<'_> {
     /// The run has begun: so does its activity. Its input is that of the run.
-    pub(super) fn begin_standalone(&mut self, attributes: ActivityTaskScheduledEventAttributes) {
+    pub(in crate::workflow) fn begin_standalone(&mut self, attributes: ActivityTaskScheduledEventAttributes) {
         self.run.changes.wants_workflow_task = false;
         self.record(Attributes::ActivityTaskScheduledEventAttributes(attributes));
     }
 
     /// The activity is over, and with it the run. `closing`: what an event of a workflow would say. If no worker had the attempt,
     /// `identity` counts as the worker.
-    pub(super) fn end_standalone(&mut self, scheduled: EventId, identity: Option<&str>, closing: &Attributes) {
+    pub(in crate::workflow) fn end_standalone(
+        &mut self,
+        scheduled: EventId,
+        identity: Option<&str>,
+        closing: &Attributes,
+    ) {
         let activity = self.activity(scheduled).expect("a pending activity");
         let mut info = info(activity, self.now);
         info.run_state = PendingActivityState::Unspecified.into();
@@ -204,7 +211,7 @@ impl Transition<'_> {
     }
 
     /// Somebody asks the activity to stop. One that no worker has is over at once.
-    pub(super) fn cancel_standalone(&mut self, order: proto::meridian::activity::v1::Order) {
+    pub(in crate::workflow) fn cancel_standalone(&mut self, order: proto::meridian::activity::v1::Order) {
         use proto::temporal::api::history::v1::{
             ActivityTaskCancelRequestedEventAttributes, ActivityTaskCanceledEventAttributes,
         };
@@ -231,7 +238,7 @@ impl Transition<'_> {
     }
 
     /// Somebody ends the activity, whatever it is doing.
-    pub(super) fn terminate_standalone(&mut self, order: proto::meridian::activity::v1::Order) {
+    pub(in crate::workflow) fn terminate_standalone(&mut self, order: proto::meridian::activity::v1::Order) {
         let Some(activity) = self.run.state.only_activity() else { return };
         let mut info = info(activity, self.now);
         info.run_state = PendingActivityState::Unspecified.into();
@@ -256,7 +263,7 @@ impl Transition<'_> {
     }
 
     /// Add the links that the activity does not have yet, as far as there is room.
-    pub(super) fn link_standalone(&mut self, links: &[Link]) {
+    pub(in crate::workflow) fn link_standalone(&mut self, links: &[Link]) {
         let mut state = self.run.state.remembered();
         let known = state.links.len();
         for link in links {

@@ -12,16 +12,20 @@ use proto::{
     },
 };
 
-use super::{find, normal_queue, start};
 use crate::{
     batch,
     defects::{Defect, planted},
     history::event::Attributes,
     io::{Failure, Request, Response},
-    workflow::{MutableState, schedules::payload, transaction::draft::Draft},
+    workflow::{
+        ExecutionKind, MutableState,
+        kinds::schedules::payload,
+        request::{find, normal_queue, start},
+        transaction::draft::Draft,
+    },
 };
 
-pub(super) fn begin(
+pub(in crate::workflow) fn begin(
     draft: &mut Draft<'_>,
     wanted: &StartBatchOperationRequest,
     progress: &Progress,
@@ -49,7 +53,7 @@ pub(super) fn begin(
 }
 
 /// A job has come so far, or has come to its end.
-pub(super) fn go_on(
+pub(in crate::workflow) fn go_on(
     draft: &mut Draft<'_>,
     request: &Request,
     progress: &Progress,
@@ -83,8 +87,7 @@ impl MutableState {
     /// How far a batch job has come; `None`: the run is none.
     #[must_use]
     pub fn batch_progress(&self) -> Option<Progress> {
-        let is_job = self.run.workflow.workflow.as_str().starts_with(batch::PREFIX)
-            && self.execution.start.workflow_type() == batch::TYPE;
+        let is_job = self.kind() == ExecutionKind::BatchJob;
         let payload = self.execution.memo.get(batch::PROGRESS).filter(|_| is_job)?;
         Progress::decode(payload.data.clone()).ok()
     }

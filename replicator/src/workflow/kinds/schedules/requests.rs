@@ -10,11 +10,6 @@ use proto::temporal::api::{
     },
 };
 
-use super::{
-    find,
-    signal::{self, Signal},
-    start,
-};
 use crate::{
     history::event::Attributes,
     ids::RunId,
@@ -23,13 +18,18 @@ use crate::{
     search::value,
     version::Feature,
     workflow::{
-        schedules::{self, payload},
+        kinds::schedules::{self, payload},
+        request::{
+            find,
+            signal::{self, Signal},
+            start,
+        },
         state::mutable_state::Payloads as Fields,
         transaction::draft::{Draft, Transition},
     },
 };
 
-pub(super) fn create(draft: &mut Draft<'_>, wanted: &CreateScheduleRequest) -> Result<Response, Failure> {
+pub(in crate::workflow) fn create(draft: &mut Draft<'_>, wanted: &CreateScheduleRequest) -> Result<Response, Failure> {
     draft.require_known(Feature::Schedules)?;
     draft.require_known(Feature::OtherWorkflows)?;
     let current = draft.resolve(None).map(|run| (run, &draft.runs[&run].state));
@@ -71,7 +71,7 @@ pub(super) fn create(draft: &mut Draft<'_>, wanted: &CreateScheduleRequest) -> R
     Ok(Response::Done)
 }
 
-pub(super) fn update(
+pub(in crate::workflow) fn update(
     draft: &mut Draft<'_>,
     request: &Request,
     change: &UpdateScheduleRequest,
@@ -120,7 +120,7 @@ pub(super) fn update(
     Ok(Response::Done)
 }
 
-pub(super) fn patch(
+pub(in crate::workflow) fn patch(
     draft: &mut Draft<'_>,
     request: &Request,
     wanted: &PatchScheduleRequest,

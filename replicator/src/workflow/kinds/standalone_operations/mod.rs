@@ -1,6 +1,8 @@
 //! An operation without a workflow is a run that begins with the operation, and ends with it. Its memo has what callers
 //! may still ask when it is over.
 
+pub(crate) mod requests;
+
 use alloc::string::{String, ToString};
 
 use prost::Message;
@@ -21,19 +23,21 @@ use proto::{
     },
 };
 
-use super::news::failure;
 use crate::{
     history::event::Attributes,
     nexus,
     time::{Timestamp, proto_duration},
-    workflow::{EventMeta, MutableState, schedules::payload, transaction::draft::Transition},
+    workflow::{
+        EventMeta, ExecutionKind, MutableState, kinds::schedules::payload, nexus::news::failure,
+        transaction::draft::Transition,
+    },
 };
 
 impl MutableState {
     /// Whether the run is an operation without a workflow.
     #[must_use]
     pub fn is_operation(&self) -> bool {
-        self.run.workflow.workflow.as_str().starts_with(nexus::PREFIX) && self.execution.memo.contains_key(nexus::STATE)
+        self.kind() == ExecutionKind::StandaloneOperation
     }
 
     /// What such a run remembers.
@@ -42,7 +46,7 @@ impl MutableState {
         entry.and_then(|payload| Standalone::decode(payload.data.clone()).ok()).unwrap_or_default()
     }
 
-    pub(super) fn only_input(&self) -> Option<Payload> {
+    pub(in crate::workflow) fn only_input(&self) -> Option<Payload> {
         self.execution.start.attributes.input.as_ref()?.payloads.first().cloned()
     }
 
@@ -132,7 +136,7 @@ impl MutableState {
 
 impl Transition<'_> {
     /// This event ends the operation, and with it the run.
-    pub(super) fn close_with_operation(&mut self, ended: Attributes, meta: EventMeta) {
+    pub(in crate::workflow) fn close_with_operation(&mut self, ended: Attributes, meta: EventMeta) {
         use Attributes as A;
         let failed = |failure: &Option<Failure>, is_canceled| {
             let cause = failure.as_ref().and_then(|failure| failure.cause.as_deref().cloned());
