@@ -1,9 +1,15 @@
-//! Every method of the services at the public port, and what has to be known of it before its request is decoded.
+//! Every method of the services at the public port: what has to be known of it before its request is decoded, and its handler.
 //!
 //! Whoever builds a method adds a row. A method without a row answers UNIMPLEMENTED with its name, which clients
 //! understand.
 
 use authorization::Role;
+
+use crate::{
+    answer::Answer,
+    errors::Error,
+    handlers::{self, Handler, decode},
+};
 
 /// A method.
 #[derive(Debug)]
@@ -25,9 +31,16 @@ pub(crate) struct Rpc {
     pub(crate) is_for_peers: bool,
     /// Whether witnesses call it. They are no clusters, but share a secret with this one.
     pub(crate) is_for_witnesses: bool,
+    /// What answers it; `None`: a service outside the frontend does.
+    pub(crate) handler: Option<Handler>,
 }
 
 impl Rpc {
+    /// The same, answered by this handler.
+    const fn by(self, handler: Handler) -> Self {
+        Self { handler: Some(handler), ..self }
+    }
+
     /// The same, but workers wait for work with it.
     const fn for_work(self) -> Self {
         Self { is_poll: true, ..self }
@@ -135,13 +148,41 @@ const ADMIN: Option<Role> = Some(Role::ADMIN);
 const ANYBODY: Option<Role> = None;
 
 const fn rpc(name: &'static str, place: Place, scope: Scope, home: Home, role: Option<Role>) -> Rpc {
-    Rpc { name, place, scope, home, role, is_poll: false, is_for_peers: false, is_for_witnesses: false }
+    Rpc { name, place, scope, home, role, is_poll: false, is_for_peers: false, is_for_witnesses: false, handler: None }
 }
 
 /// A method that the host answers that is called.
 const fn here(name: &'static str, scope: Scope, role: Option<Role>) -> Rpc {
     rpc(name, Place::Here, scope, Home::Any, role)
 }
+
+/// The handler of a method on a namespace. Each has a box of its own. Otherwise every call would take, and copy, the memory
+/// of the largest one.
+macro_rules! handler {
+    ($module:ident::$name:ident) => {
+        Handler::Namespace(|frontend, call| {
+            Box::pin(async move {
+                handlers::$module::$name(frontend, call, decode(call.caller)?).await.map(Answer::into_bytes)
+            })
+        })
+    };
+}
+
+/// The handler of a method that needs no existing namespace. With a second argument it is given the caller, too.
+macro_rules! on_cluster {
+    ($module:ident::$name:ident $(, $caller:ident)?) => {
+        Handler::Cluster(|frontend, caller| {
+            $(let $caller = caller;)?
+            Box::pin(async move {
+                handlers::$module::$name(frontend, $($caller,)? decode(caller)?).await.map(Answer::into_bytes)
+            })
+        })
+    };
+}
+
+/// Meridian starts no workers.
+const NO_COMPUTE: Handler =
+    Handler::Namespace(|_, _| Box::pin(async { Err(Error::invalid(handlers::deployment::NO_COMPUTE)) }));
 
 /// The service of applications.
 pub(crate) static WORKFLOW: Service = Service {
@@ -156,120 +197,153 @@ pub(crate) static WORKFLOW: Service = Service {
         const ID: Home = Workflow(&[2]);
         const EXECUTION: Home = Workflow(&[2, 1]);
         &[
-            here("GetSystemInfo", Cluster, ANYBODY),
-            here("GetClusterInfo", Cluster, READ),
-            here("GetSearchAttributes", Cluster, READ),
-            here("RegisterNamespace", Name(1), ADMIN),
-            here("DescribeNamespace", Name(1), READ),
-            here("ListNamespaces", Cluster, READ),
-            here("UpdateNamespace", Name(1), ADMIN),
-            here("DeprecateNamespace", Name(1), ADMIN),
-            rpc("StartWorkflowExecution", ActiveFirst, Begins(1), ID, WRITE),
-            rpc("SignalWithStartWorkflowExecution", ActiveFirst, Begins(1), ID, WRITE),
-            rpc("SignalWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE),
-            rpc("UpdateWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE),
-            rpc("PollWorkflowExecutionUpdate", ActiveFirst, Field(1), Workflow(&[2, 1, 1]), READ),
-            rpc("ExecuteMultiOperation", ActiveFirst, Begins(1), Workflow(&[2, 1, 2]), WRITE),
-            rpc("RequestCancelWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE),
-            rpc("UpdateWorkflowExecutionOptions", Active, Field(1), EXECUTION, WRITE),
-            rpc("PauseWorkflowExecution", ActiveFirst, Field(1), ID, WRITE),
-            rpc("UnpauseWorkflowExecution", ActiveFirst, Field(1), ID, WRITE),
-            rpc("TerminateWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE),
-            rpc("ResetWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE),
-            rpc("DeleteWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE),
-            rpc("QueryWorkflow", ActiveFirst, Field(1), EXECUTION, READ),
-            rpc("DescribeWorkflowExecution", Active, Field(1), EXECUTION, READ),
-            rpc("GetWorkflowExecutionHistory", Active, Field(1), EXECUTION, READ),
-            rpc("GetWorkflowExecutionHistoryReverse", Active, Field(1), EXECUTION, READ),
-            rpc("PollWorkflowTaskQueue", Wherever, Field(1), Queue(2), WRITE).for_work(),
-            rpc("RespondWorkflowTaskCompleted", Active, Token(9), Task, WRITE),
-            rpc("RespondWorkflowTaskFailed", Active, Token(6), Task, WRITE),
-            rpc("RespondQueryTaskCompleted", Wherever, Token(6), Question, WRITE),
-            rpc("PollActivityTaskQueue", Wherever, Field(1), Queue(2), WRITE).for_work(),
-            rpc("RespondActivityTaskCompleted", Active, Token(4), Task, WRITE),
-            rpc("RespondActivityTaskFailed", Active, Token(4), Task, WRITE),
-            rpc("RespondActivityTaskCanceled", Active, Token(4), Task, WRITE),
-            rpc("RecordActivityTaskHeartbeat", Active, Token(4), Task, WRITE),
-            rpc("RespondActivityTaskCompletedById", Active, Field(1), ActivityOf(2, 4), WRITE),
-            rpc("RespondActivityTaskFailedById", Active, Field(1), ActivityOf(2, 4), WRITE),
-            rpc("RespondActivityTaskCanceledById", Active, Field(1), ActivityOf(2, 4), WRITE),
-            rpc("RecordActivityTaskHeartbeatById", Active, Field(1), ActivityOf(2, 4), WRITE),
-            rpc("PauseActivity", Active, Field(1), EXECUTION, WRITE),
-            rpc("UnpauseActivity", Active, Field(1), EXECUTION, WRITE),
-            rpc("ResetActivity", Active, Field(1), EXECUTION, WRITE),
-            rpc("UpdateActivityOptions", Active, Field(1), EXECUTION, WRITE),
-            rpc("PauseActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE),
-            rpc("UnpauseActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE),
-            rpc("ResetActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE),
-            rpc("UpdateActivityExecutionOptions", Active, Field(1), ActivityOf(2, 3), WRITE),
-            rpc("StartActivityExecution", Active, Begins(1), Activity(4), WRITE),
-            rpc("DescribeActivityExecution", Active, Field(1), Activity(2), READ),
-            rpc("PollActivityExecution", Active, Field(1), Activity(2), READ),
-            rpc("RequestCancelActivityExecution", Active, Field(1), Activity(2), WRITE),
-            rpc("TerminateActivityExecution", Active, Field(1), Activity(2), WRITE),
-            rpc("DeleteActivityExecution", Active, Field(1), Activity(2), WRITE),
-            rpc("ListActivityExecutions", Active, Field(1), Any, READ),
-            rpc("CountActivityExecutions", Active, Field(1), Any, READ),
-            rpc("PollNexusTaskQueue", Wherever, Field(1), Root(3), WRITE).for_work(),
-            rpc("RespondNexusTaskCompleted", Wherever, Field(1), NexusTask(3), WRITE),
-            rpc("RespondNexusTaskFailed", Wherever, Field(1), NexusTask(3), WRITE),
-            rpc("StartNexusOperationExecution", ActiveFirst, Begins(1), Operation(4), WRITE),
-            rpc("DescribeNexusOperationExecution", Active, Field(1), Operation(2), READ),
-            rpc("PollNexusOperationExecution", Active, Field(1), Operation(2), READ),
-            rpc("RequestCancelNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE),
-            rpc("TerminateNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE),
-            rpc("DeleteNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE),
-            rpc("ListNexusOperationExecutions", Active, Field(1), Any, READ),
-            rpc("CountNexusOperationExecutions", Active, Field(1), Any, READ),
-            rpc("ResetStickyTaskQueue", Active, Field(1), EXECUTION, WRITE),
-            rpc("ShutdownWorker", Wherever, Field(1), Any, WRITE),
-            rpc("DescribeTaskQueue", Active, Field(1), Queue(2), READ),
-            rpc("ListTaskQueuePartitions", Active, Field(1), Any, READ),
-            rpc("UpdateTaskQueueConfig", Active, Field(1), Any, WRITE),
-            rpc("RecordWorkerHeartbeat", Active, Field(1), Workers, WRITE),
-            rpc("DescribeWorker", Active, Field(1), Workers, READ),
-            rpc("ListWorkers", Active, Field(1), Workers, READ),
-            rpc("CountWorkers", Active, Field(1), Workers, READ),
-            rpc("DescribeWorkerDeployment", Active, Field(1), Any, READ),
-            rpc("DescribeWorkerDeploymentVersion", Active, Field(1), Any, READ),
-            rpc("ListWorkerDeployments", Active, Field(1), Any, READ),
-            rpc("CreateWorkerDeployment", Active, Field(1), Any, WRITE),
-            rpc("CreateWorkerDeploymentVersion", Active, Field(1), Any, WRITE),
-            rpc("DeleteWorkerDeployment", Active, Field(1), Any, WRITE),
-            rpc("DeleteWorkerDeploymentVersion", Active, Field(1), Any, WRITE),
-            rpc("SetWorkerDeploymentCurrentVersion", Active, Field(1), Any, WRITE),
-            rpc("SetWorkerDeploymentRampingVersion", Active, Field(1), Any, WRITE),
-            rpc("SetWorkerDeploymentManager", Active, Field(1), Any, WRITE),
-            rpc("UpdateWorkerDeploymentVersionMetadata", Active, Field(1), Any, WRITE),
-            rpc("UpdateWorkerDeploymentVersionComputeConfig", Active, Field(1), Any, WRITE),
-            rpc("ValidateWorkerDeploymentVersionComputeConfig", Active, Field(1), Any, READ),
-            rpc("GetWorkerBuildIdCompatibility", Active, Field(1), Any, READ),
-            rpc("UpdateWorkerBuildIdCompatibility", Active, Field(1), Any, WRITE),
-            rpc("GetWorkerVersioningRules", Active, Field(1), Any, READ),
-            rpc("UpdateWorkerVersioningRules", Active, Field(1), Any, WRITE),
-            rpc("GetWorkerTaskReachability", Active, Field(1), Any, READ),
-            rpc("CreateWorkflowRule", Active, Field(1), Any, WRITE),
-            rpc("DescribeWorkflowRule", Active, Field(1), Any, READ),
-            rpc("ListWorkflowRules", Active, Field(1), Any, READ),
-            rpc("DeleteWorkflowRule", Active, Field(1), Any, WRITE),
-            rpc("ListArchivedWorkflowExecutions", Active, Field(1), Any, READ),
-            rpc("CreateSchedule", Active, Begins(1), Schedule(2), WRITE),
-            rpc("DescribeSchedule", Active, Field(1), Schedule(2), READ),
-            rpc("UpdateSchedule", Active, Field(1), Schedule(2), WRITE),
-            rpc("PatchSchedule", Active, Field(1), Schedule(2), WRITE),
-            rpc("ListScheduleMatchingTimes", Active, Field(1), Schedule(2), READ),
-            rpc("DeleteSchedule", Active, Field(1), Schedule(2), WRITE),
-            rpc("ListSchedules", Active, Field(1), Any, READ),
-            rpc("CountSchedules", Active, Field(1), Any, READ),
-            rpc("StartBatchOperation", Active, Begins(1), Batch(3), WRITE),
-            rpc("StopBatchOperation", Active, Field(1), Batch(2), WRITE),
-            rpc("DescribeBatchOperation", Active, Field(1), Batch(2), READ),
-            rpc("ListBatchOperations", Active, Field(1), Any, READ),
-            rpc("ListWorkflowExecutions", Active, Field(1), Any, READ),
-            rpc("ListOpenWorkflowExecutions", Active, Field(1), Any, READ),
-            rpc("ListClosedWorkflowExecutions", Active, Field(1), Any, READ),
-            rpc("ScanWorkflowExecutions", Active, Field(1), Any, READ),
-            rpc("CountWorkflowExecutions", Active, Field(1), Any, READ),
+            here("GetSystemInfo", Cluster, ANYBODY).by(on_cluster!(system::get_system_info)),
+            here("GetClusterInfo", Cluster, READ).by(on_cluster!(system::get_cluster_info)),
+            here("GetSearchAttributes", Cluster, READ).by(on_cluster!(system::get_search_attributes)),
+            here("RegisterNamespace", Name(1), ADMIN).by(on_cluster!(namespace::register)),
+            here("DescribeNamespace", Name(1), READ).by(on_cluster!(namespace::describe)),
+            here("ListNamespaces", Cluster, READ).by(on_cluster!(namespace::list)),
+            here("UpdateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::update, caller)),
+            here("DeprecateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::deprecate)),
+            rpc("StartWorkflowExecution", ActiveFirst, Begins(1), ID, WRITE).by(handler!(start::start)),
+            rpc("SignalWithStartWorkflowExecution", ActiveFirst, Begins(1), ID, WRITE)
+                .by(handler!(start::signal_with_start)),
+            rpc("SignalWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE).by(handler!(signal::signal)),
+            rpc("UpdateWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE).by(handler!(update::update)),
+            rpc("PollWorkflowExecutionUpdate", ActiveFirst, Field(1), Workflow(&[2, 1, 1]), READ)
+                .by(handler!(update::poll)),
+            rpc("ExecuteMultiOperation", ActiveFirst, Begins(1), Workflow(&[2, 1, 2]), WRITE)
+                .by(handler!(multi_operation::execute)),
+            rpc("RequestCancelWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE)
+                .by(handler!(cancel::request_cancel)),
+            rpc("UpdateWorkflowExecutionOptions", Active, Field(1), EXECUTION, WRITE)
+                .by(handler!(update_options::update_options)),
+            rpc("PauseWorkflowExecution", ActiveFirst, Field(1), ID, WRITE).by(handler!(pause::pause)),
+            rpc("UnpauseWorkflowExecution", ActiveFirst, Field(1), ID, WRITE).by(handler!(pause::unpause)),
+            rpc("TerminateWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE)
+                .by(handler!(terminate::terminate)),
+            rpc("ResetWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE).by(handler!(reset::reset)),
+            rpc("DeleteWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE).by(handler!(delete::delete)),
+            rpc("QueryWorkflow", ActiveFirst, Field(1), EXECUTION, READ).by(handler!(query::query)),
+            rpc("DescribeWorkflowExecution", Active, Field(1), EXECUTION, READ).by(handler!(describe::describe)),
+            rpc("GetWorkflowExecutionHistory", Active, Field(1), EXECUTION, READ).by(handler!(archived::history)),
+            rpc("GetWorkflowExecutionHistoryReverse", Active, Field(1), EXECUTION, READ).by(handler!(history::reverse)),
+            rpc("PollWorkflowTaskQueue", Wherever, Field(1), Queue(2), WRITE)
+                .by(handler!(poll_workflow_task::poll))
+                .for_work(),
+            rpc("RespondWorkflowTaskCompleted", Active, Token(9), Task, WRITE)
+                .by(handler!(respond_workflow_task::completed)),
+            rpc("RespondWorkflowTaskFailed", Active, Token(6), Task, WRITE).by(handler!(respond_workflow_task::failed)),
+            rpc("RespondQueryTaskCompleted", Wherever, Token(6), Question, WRITE).by(handler!(query::completed)),
+            rpc("PollActivityTaskQueue", Wherever, Field(1), Queue(2), WRITE)
+                .by(handler!(poll_activity::poll))
+                .for_work(),
+            rpc("RespondActivityTaskCompleted", Active, Token(4), Task, WRITE)
+                .by(handler!(respond_activity::completed)),
+            rpc("RespondActivityTaskFailed", Active, Token(4), Task, WRITE).by(handler!(respond_activity::failed)),
+            rpc("RespondActivityTaskCanceled", Active, Token(4), Task, WRITE).by(handler!(respond_activity::canceled)),
+            rpc("RecordActivityTaskHeartbeat", Active, Token(4), Task, WRITE).by(handler!(respond_activity::heartbeat)),
+            rpc("RespondActivityTaskCompletedById", Active, Field(1), ActivityOf(2, 4), WRITE)
+                .by(handler!(respond_activity::completed_by_id)),
+            rpc("RespondActivityTaskFailedById", Active, Field(1), ActivityOf(2, 4), WRITE)
+                .by(handler!(respond_activity::failed_by_id)),
+            rpc("RespondActivityTaskCanceledById", Active, Field(1), ActivityOf(2, 4), WRITE)
+                .by(handler!(respond_activity::canceled_by_id)),
+            rpc("RecordActivityTaskHeartbeatById", Active, Field(1), ActivityOf(2, 4), WRITE)
+                .by(handler!(respond_activity::heartbeat_by_id)),
+            rpc("PauseActivity", Active, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::pause)),
+            rpc("UnpauseActivity", Active, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::unpause)),
+            rpc("ResetActivity", Active, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::reset)),
+            rpc("UpdateActivityOptions", Active, Field(1), EXECUTION, WRITE)
+                .by(handler!(operate_activity::update_options)),
+            rpc("PauseActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
+                .by(handler!(operate_activity::pause_one)),
+            rpc("UnpauseActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
+                .by(handler!(operate_activity::unpause_one)),
+            rpc("ResetActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
+                .by(handler!(operate_activity::reset_one)),
+            rpc("UpdateActivityExecutionOptions", Active, Field(1), ActivityOf(2, 3), WRITE)
+                .by(handler!(operate_activity::update_options_of_one)),
+            rpc("StartActivityExecution", Active, Begins(1), Activity(4), WRITE).by(handler!(standalone::start)),
+            rpc("DescribeActivityExecution", Active, Field(1), Activity(2), READ).by(handler!(standalone::describe)),
+            rpc("PollActivityExecution", Active, Field(1), Activity(2), READ).by(handler!(standalone::poll)),
+            rpc("RequestCancelActivityExecution", Active, Field(1), Activity(2), WRITE)
+                .by(handler!(standalone::request_cancel)),
+            rpc("TerminateActivityExecution", Active, Field(1), Activity(2), WRITE).by(handler!(standalone::terminate)),
+            rpc("DeleteActivityExecution", Active, Field(1), Activity(2), WRITE).by(handler!(standalone::delete)),
+            rpc("ListActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone::list)),
+            rpc("CountActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone::count)),
+            rpc("PollNexusTaskQueue", Wherever, Field(1), Root(3), WRITE).by(handler!(nexus::poll)).for_work(),
+            rpc("RespondNexusTaskCompleted", Wherever, Field(1), NexusTask(3), WRITE).by(handler!(nexus::completed)),
+            rpc("RespondNexusTaskFailed", Wherever, Field(1), NexusTask(3), WRITE).by(handler!(nexus::failed)),
+            rpc("StartNexusOperationExecution", ActiveFirst, Begins(1), Operation(4), WRITE)
+                .by(handler!(standalone_operation::start)),
+            rpc("DescribeNexusOperationExecution", Active, Field(1), Operation(2), READ)
+                .by(handler!(standalone_operation::describe)),
+            rpc("PollNexusOperationExecution", Active, Field(1), Operation(2), READ)
+                .by(handler!(standalone_operation::poll)),
+            rpc("RequestCancelNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE)
+                .by(handler!(standalone_operation::request_cancel)),
+            rpc("TerminateNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE)
+                .by(handler!(standalone_operation::terminate)),
+            rpc("DeleteNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE)
+                .by(handler!(standalone_operation::delete)),
+            rpc("ListNexusOperationExecutions", Active, Field(1), Any, READ).by(handler!(standalone_operation::list)),
+            rpc("CountNexusOperationExecutions", Active, Field(1), Any, READ).by(handler!(standalone_operation::count)),
+            rpc("ResetStickyTaskQueue", Active, Field(1), EXECUTION, WRITE).by(handler!(task_queue::reset_sticky)),
+            rpc("ShutdownWorker", Wherever, Field(1), Any, WRITE).by(handler!(worker::shutdown)),
+            rpc("DescribeTaskQueue", Active, Field(1), Queue(2), READ).by(handler!(task_queue::describe)),
+            rpc("ListTaskQueuePartitions", Active, Field(1), Any, READ).by(handler!(task_queue_parts::list)),
+            rpc("UpdateTaskQueueConfig", Active, Field(1), Any, WRITE).by(handler!(task_queue_config::update)),
+            rpc("RecordWorkerHeartbeat", Active, Field(1), Workers, WRITE).by(handler!(worker::heartbeat)),
+            rpc("DescribeWorker", Active, Field(1), Workers, READ).by(handler!(worker::describe)),
+            rpc("ListWorkers", Active, Field(1), Workers, READ).by(handler!(worker::list)),
+            rpc("CountWorkers", Active, Field(1), Workers, READ).by(handler!(worker::count)),
+            rpc("DescribeWorkerDeployment", Active, Field(1), Any, READ).by(handler!(describe_deployment::describe)),
+            rpc("DescribeWorkerDeploymentVersion", Active, Field(1), Any, READ)
+                .by(handler!(describe_deployment::describe_version)),
+            rpc("ListWorkerDeployments", Active, Field(1), Any, READ).by(handler!(describe_deployment::list)),
+            rpc("CreateWorkerDeployment", Active, Field(1), Any, WRITE).by(handler!(deployment::create)),
+            rpc("CreateWorkerDeploymentVersion", Active, Field(1), Any, WRITE).by(handler!(deployment::create_version)),
+            rpc("DeleteWorkerDeployment", Active, Field(1), Any, WRITE).by(handler!(deployment::delete)),
+            rpc("DeleteWorkerDeploymentVersion", Active, Field(1), Any, WRITE).by(handler!(deployment::delete_version)),
+            rpc("SetWorkerDeploymentCurrentVersion", Active, Field(1), Any, WRITE)
+                .by(handler!(deployment::set_current)),
+            rpc("SetWorkerDeploymentRampingVersion", Active, Field(1), Any, WRITE)
+                .by(handler!(deployment::set_ramping)),
+            rpc("SetWorkerDeploymentManager", Active, Field(1), Any, WRITE).by(handler!(deployment::set_manager)),
+            rpc("UpdateWorkerDeploymentVersionMetadata", Active, Field(1), Any, WRITE)
+                .by(handler!(deployment::update_metadata)),
+            rpc("UpdateWorkerDeploymentVersionComputeConfig", Active, Field(1), Any, WRITE).by(NO_COMPUTE),
+            rpc("ValidateWorkerDeploymentVersionComputeConfig", Active, Field(1), Any, READ).by(NO_COMPUTE),
+            rpc("GetWorkerBuildIdCompatibility", Active, Field(1), Any, READ).by(handler!(build_ids::sets)),
+            rpc("UpdateWorkerBuildIdCompatibility", Active, Field(1), Any, WRITE).by(handler!(build_ids::update_sets)),
+            rpc("GetWorkerVersioningRules", Active, Field(1), Any, READ).by(handler!(build_ids::rules)),
+            rpc("UpdateWorkerVersioningRules", Active, Field(1), Any, WRITE).by(handler!(build_ids::update_rules)),
+            rpc("GetWorkerTaskReachability", Active, Field(1), Any, READ).by(handler!(reachability::of_builds)),
+            rpc("CreateWorkflowRule", Active, Field(1), Any, WRITE).by(handler!(workflow_rule::create)),
+            rpc("DescribeWorkflowRule", Active, Field(1), Any, READ).by(handler!(workflow_rule::describe)),
+            rpc("ListWorkflowRules", Active, Field(1), Any, READ).by(handler!(workflow_rule::list)),
+            rpc("DeleteWorkflowRule", Active, Field(1), Any, WRITE).by(handler!(workflow_rule::delete)),
+            rpc("ListArchivedWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(archived::list)),
+            rpc("CreateSchedule", Active, Begins(1), Schedule(2), WRITE).by(handler!(schedule::create)),
+            rpc("DescribeSchedule", Active, Field(1), Schedule(2), READ).by(handler!(schedule::describe)),
+            rpc("UpdateSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::update)),
+            rpc("PatchSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::patch)),
+            rpc("ListScheduleMatchingTimes", Active, Field(1), Schedule(2), READ)
+                .by(handler!(schedule::matching_times)),
+            rpc("DeleteSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::delete)),
+            rpc("ListSchedules", Active, Field(1), Any, READ).by(handler!(schedule::list)),
+            rpc("CountSchedules", Active, Field(1), Any, READ).by(handler!(schedule::count)),
+            rpc("StartBatchOperation", Active, Begins(1), Batch(3), WRITE).by(handler!(batch::start)),
+            rpc("StopBatchOperation", Active, Field(1), Batch(2), WRITE).by(handler!(batch::stop)),
+            rpc("DescribeBatchOperation", Active, Field(1), Batch(2), READ).by(handler!(batch::describe)),
+            rpc("ListBatchOperations", Active, Field(1), Any, READ).by(handler!(batch::list)),
+            rpc("ListWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::list)),
+            rpc("ListOpenWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::list_open)),
+            rpc("ListClosedWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::list_closed)),
+            rpc("ScanWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::scan)),
+            rpc("CountWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::count)),
         ]
     },
 };
@@ -301,8 +375,11 @@ pub(crate) static OTHERS: [Service; 15] = {
         Service {
             name: NEXUS,
             rpcs: &[
-                rpc("DispatchNexusTask", Place::Always, Scope::Begins(1), Home::Root(2), WRITE).and_peers(),
+                rpc("DispatchNexusTask", Place::Always, Scope::Begins(1), Home::Root(2), WRITE)
+                    .by(handler!(nexus::dispatch))
+                    .and_peers(),
                 rpc("CompleteNexusOperation", Place::Always, Scope::Field(1), Home::Workflow(&[2, 2]), WRITE)
+                    .by(handler!(nexus::complete_operation))
                     .and_peers(),
                 here("TellEndpoints", Cluster, ADMIN).and_peers(),
             ],
@@ -404,7 +481,7 @@ const NEXUS: &str = "meridian.nexus.v1.NexusService";
 
 /// The method of this name, if the frontend has its handler.
 pub(crate) fn handled(name: &str) -> Option<&'static Rpc> {
-    WORKFLOW.find(name).or_else(|| service(NEXUS)?.find(name).filter(|rpc| rpc.place == Place::Always))
+    WORKFLOW.find(name).or_else(|| service(NEXUS)?.find(name).filter(|rpc| rpc.handler.is_some()))
 }
 
 /// The full name of the service that has a method.
@@ -438,6 +515,14 @@ mod tests {
             if service.name.starts_with("meridian.") {
                 assert_eq!(built.len(), methods.len(), "{}", service.name);
             }
+        }
+    }
+
+    #[test]
+    fn every_method_of_applications_has_a_handler_for_its_scope() {
+        for rpc in WORKFLOW.rpcs {
+            let finds_it_itself = matches!(rpc.scope, Scope::Cluster | Scope::Name(_));
+            assert_eq!(matches!(rpc.handler.expect(rpc.name), Handler::Cluster(_)), finds_it_itself, "{}", rpc.name);
         }
     }
 

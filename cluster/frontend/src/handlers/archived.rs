@@ -17,7 +17,7 @@ use crate::{answer::HistoryPage, errors::Error, frontend::Frontend, validation};
 const MARK: &str = "archived ";
 
 /// A history from the store, or else from the archive.
-pub(super) async fn history(
+pub(crate) async fn history(
     frontend: &Frontend,
     call: Call<'_>,
     request: GetWorkflowExecutionHistoryRequest,
@@ -52,7 +52,7 @@ pub(super) async fn history(
     Ok(page)
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListArchivedWorkflowExecutionsRequest,

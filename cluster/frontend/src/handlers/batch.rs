@@ -46,7 +46,7 @@ fn job(call: Call<'_>, id: &str) -> Result<WorkflowKey, Error> {
     Ok(WorkflowKey { namespace: call.id(), workflow: batch::workflow_id(id).as_str().into() })
 }
 
-pub(super) async fn start(
+pub(crate) async fn start(
     frontend: &Frontend,
     call: Call<'_>,
     request: StartBatchOperationRequest,
@@ -109,7 +109,7 @@ fn is_by_build(reset: &proto::temporal::api::batch::v1::BatchOperationReset) -> 
     matches!(reset_options(reset).target, Some(Target::BuildId(_)))
 }
 
-pub(super) async fn stop(
+pub(crate) async fn stop(
     frontend: &Frontend,
     call: Call<'_>,
     request: StopBatchOperationRequest,
@@ -127,7 +127,7 @@ pub(super) async fn stop(
     Ok(StopBatchOperationResponse::default())
 }
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: DescribeBatchOperationRequest,
@@ -158,7 +158,7 @@ pub(super) async fn describe(
     })
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListBatchOperationsRequest,

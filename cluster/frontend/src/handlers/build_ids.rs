@@ -25,7 +25,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn rules(
+pub(crate) async fn rules(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::GetWorkerVersioningRulesRequest,
@@ -39,7 +39,7 @@ pub(super) async fn rules(
     })
 }
 
-pub(super) async fn update_rules(
+pub(crate) async fn update_rules(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::UpdateWorkerVersioningRulesRequest,
@@ -71,7 +71,7 @@ pub(super) async fn update_rules(
     })
 }
 
-pub(super) async fn sets(
+pub(crate) async fn sets(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::GetWorkerBuildIdCompatibilityRequest,
@@ -84,7 +84,7 @@ pub(super) async fn sets(
     Ok(api::GetWorkerBuildIdCompatibilityResponse { major_version_sets: sets })
 }
 
-pub(super) async fn update_sets(
+pub(crate) async fn update_sets(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::UpdateWorkerBuildIdCompatibilityRequest,

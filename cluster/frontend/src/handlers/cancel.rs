@@ -8,7 +8,7 @@ use replicator::io;
 use super::Call;
 use crate::{errors::Error, frontend::Frontend, validation};
 
-pub(super) async fn request_cancel(
+pub(crate) async fn request_cancel(
     frontend: &Frontend,
     call: Call<'_>,
     request: RequestCancelWorkflowExecutionRequest,

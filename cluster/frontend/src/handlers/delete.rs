@@ -6,7 +6,7 @@ use replicator::io;
 use super::Call;
 use crate::{errors::Error, frontend::Frontend, validation};
 
-pub(super) async fn delete(
+pub(crate) async fn delete(
     frontend: &Frontend,
     call: Call<'_>,
     request: DeleteWorkflowExecutionRequest,

@@ -115,7 +115,7 @@ async fn check_unused(
     Ok(())
 }
 
-pub(super) async fn create(
+pub(crate) async fn create(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::CreateWorkerDeploymentRequest,
@@ -127,7 +127,7 @@ pub(super) async fn create(
     Ok(api::CreateWorkerDeploymentResponse { conflict_token: change(frontend, call, create).await? })
 }
 
-pub(super) async fn create_version(
+pub(crate) async fn create_version(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::CreateWorkerDeploymentVersionRequest,
@@ -144,7 +144,7 @@ pub(super) async fn create_version(
     Ok(api::CreateWorkerDeploymentVersionResponse {})
 }
 
-pub(super) async fn delete(
+pub(crate) async fn delete(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DeleteWorkerDeploymentRequest,
@@ -162,7 +162,7 @@ pub(super) async fn delete(
     change(frontend, call, delete).await
 }
 
-pub(super) async fn delete_version(
+pub(crate) async fn delete_version(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DeleteWorkerDeploymentVersionRequest,
@@ -182,7 +182,7 @@ pub(super) async fn delete_version(
     change(frontend, call, delete).await
 }
 
-pub(super) async fn update_metadata(
+pub(crate) async fn update_metadata(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::UpdateWorkerDeploymentVersionMetadataRequest,
@@ -203,7 +203,7 @@ pub(super) async fn update_metadata(
     change(frontend, call, update).await
 }
 
-pub(super) async fn set_manager(
+pub(crate) async fn set_manager(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::SetWorkerDeploymentManagerRequest,
@@ -232,7 +232,7 @@ pub(super) async fn set_manager(
     change(frontend, call, set).await
 }
 
-pub(super) async fn set_current(
+pub(crate) async fn set_current(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::SetWorkerDeploymentCurrentVersionRequest,
@@ -253,7 +253,7 @@ pub(super) async fn set_current(
     })
 }
 
-pub(super) async fn set_ramping(
+pub(crate) async fn set_ramping(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::SetWorkerDeploymentRampingVersionRequest,
@@ -350,4 +350,4 @@ impl Promotion {
 }
 
 /// The server starts no workers.
-pub(super) const NO_COMPUTE: &str = "compute_config names a provider, and this server has none";
+pub(crate) const NO_COMPUTE: &str = "compute_config names a provider, and this server has none";

@@ -10,7 +10,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: DescribeWorkflowExecutionRequest,

@@ -37,7 +37,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DescribeWorkerDeploymentRequest,
@@ -64,7 +64,7 @@ pub(super) async fn describe(
     })
 }
 
-pub(super) async fn describe_version(
+pub(crate) async fn describe_version(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DescribeWorkerDeploymentVersionRequest,
@@ -91,7 +91,7 @@ pub(super) async fn describe_version(
     Ok(api::DescribeWorkerDeploymentVersionResponse { worker_deployment_version_info: Some(info), version_task_queues })
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::ListWorkerDeploymentsRequest,

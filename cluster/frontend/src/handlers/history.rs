@@ -49,7 +49,7 @@ pub(super) async fn forward(
     }
 }
 
-pub(super) async fn reverse(
+pub(crate) async fn reverse(
     frontend: &Frontend,
     call: Call<'_>,
     request: GetWorkflowExecutionHistoryReverseRequest,

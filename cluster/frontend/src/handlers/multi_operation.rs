@@ -12,7 +12,7 @@ use replicator::{
 use super::{Call, update};
 use crate::{errors::Error, frontend::Frontend, validation};
 
-pub(super) async fn execute(
+pub(crate) async fn execute(
     frontend: &Frontend,
     call: Call<'_>,
     request: ExecuteMultiOperationRequest,

@@ -8,14 +8,14 @@ use proto::temporal::api::{
 
 use crate::{caller::Caller, errors::Error, frontend::Frontend, validation::Sizes};
 
-pub(super) async fn register(
+pub(crate) async fn register(
     frontend: &Frontend,
     request: api::RegisterNamespaceRequest,
 ) -> Result<api::RegisterNamespaceResponse, Error> {
     Ok(frontend.namespaces.register(request).await?)
 }
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     request: api::DescribeNamespaceRequest,
 ) -> Result<api::DescribeNamespaceResponse, Error> {
@@ -24,7 +24,7 @@ pub(super) async fn describe(
     Ok(answer)
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     request: api::ListNamespacesRequest,
 ) -> Result<api::ListNamespacesResponse, Error> {
@@ -33,7 +33,7 @@ pub(super) async fn list(
     Ok(answer)
 }
 
-pub(super) async fn update(
+pub(crate) async fn update(
     frontend: &Frontend,
     caller: &Caller,
     request: api::UpdateNamespaceRequest,
@@ -44,7 +44,7 @@ pub(super) async fn update(
     Ok(answer)
 }
 
-pub(super) async fn deprecate(
+pub(crate) async fn deprecate(
     frontend: &Frontend,
     request: api::DeprecateNamespaceRequest,
 ) -> Result<api::DeprecateNamespaceResponse, Error> {

@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{errors::Error, frontend::Frontend, tokens::QueryToken, validation};
 
-pub(super) async fn dispatch(
+pub(crate) async fn dispatch(
     frontend: &Frontend,
     call: Call<'_>,
     wanted: DispatchRequest,
@@ -73,7 +73,7 @@ pub(super) async fn dispatch(
     Ok(DispatchResponse { answer: Some(answer) })
 }
 
-pub(super) async fn poll(
+pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::PollNexusTaskQueueRequest,
@@ -108,7 +108,7 @@ pub(super) async fn poll(
     Ok(Raw(response.encode_to_vec().into()))
 }
 
-pub(super) async fn completed(
+pub(crate) async fn completed(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::RespondNexusTaskCompletedRequest,
@@ -128,7 +128,7 @@ pub(super) async fn completed(
     answer(frontend, call, &request.task_token, Answer::Response(response)).await.map(|()| Default::default())
 }
 
-pub(super) async fn failed(
+pub(crate) async fn failed(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::RespondNexusTaskFailedRequest,
@@ -161,7 +161,7 @@ async fn answer(frontend: &Frontend, call: Call<'_>, token: &[u8], answer: Answe
     Ok(())
 }
 
-pub(super) async fn complete_operation(
+pub(crate) async fn complete_operation(
     frontend: &Frontend,
     call: Call<'_>,
     request: CompleteRequest,

@@ -25,7 +25,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn pause(
+pub(crate) async fn pause(
     frontend: &Frontend,
     call: Call<'_>,
     request: PauseActivityRequest,
@@ -35,7 +35,7 @@ pub(super) async fn pause(
     Ok(PauseActivityResponse::default())
 }
 
-pub(super) async fn unpause(
+pub(crate) async fn unpause(
     frontend: &Frontend,
     call: Call<'_>,
     request: UnpauseActivityRequest,
@@ -45,7 +45,7 @@ pub(super) async fn unpause(
     Ok(UnpauseActivityResponse::default())
 }
 
-pub(super) async fn reset(
+pub(crate) async fn reset(
     frontend: &Frontend,
     call: Call<'_>,
     request: ResetActivityRequest,
@@ -55,7 +55,7 @@ pub(super) async fn reset(
     Ok(ResetActivityResponse::default())
 }
 
-pub(super) async fn update_options(
+pub(crate) async fn update_options(
     frontend: &Frontend,
     call: Call<'_>,
     request: UpdateActivityOptionsRequest,
@@ -67,7 +67,7 @@ pub(super) async fn update_options(
     }
 }
 
-pub(super) async fn pause_one(
+pub(crate) async fn pause_one(
     frontend: &Frontend,
     call: Call<'_>,
     request: PauseActivityExecutionRequest,
@@ -84,7 +84,7 @@ pub(super) async fn pause_one(
     Ok(PauseActivityExecutionResponse::default())
 }
 
-pub(super) async fn unpause_one(
+pub(crate) async fn unpause_one(
     frontend: &Frontend,
     call: Call<'_>,
     request: UnpauseActivityExecutionRequest,
@@ -100,7 +100,7 @@ pub(super) async fn unpause_one(
     Ok(UnpauseActivityExecutionResponse::default())
 }
 
-pub(super) async fn reset_one(
+pub(crate) async fn reset_one(
     frontend: &Frontend,
     call: Call<'_>,
     request: ResetActivityExecutionRequest,
@@ -119,7 +119,7 @@ pub(super) async fn reset_one(
     Ok(ResetActivityExecutionResponse::default())
 }
 
-pub(super) async fn update_options_of_one(
+pub(crate) async fn update_options_of_one(
     frontend: &Frontend,
     call: Call<'_>,
     request: UpdateActivityExecutionOptionsRequest,

@@ -12,7 +12,7 @@ use replicator::io;
 use super::Call;
 use crate::{errors::Error, frontend::Frontend, validation};
 
-pub(super) async fn pause(
+pub(crate) async fn pause(
     frontend: &Frontend,
     call: Call<'_>,
     request: PauseWorkflowExecutionRequest,
@@ -24,7 +24,7 @@ pub(super) async fn pause(
     Ok(PauseWorkflowExecutionResponse::default())
 }
 
-pub(super) async fn unpause(
+pub(crate) async fn unpause(
     frontend: &Frontend,
     call: Call<'_>,
     request: UnpauseWorkflowExecutionRequest,

@@ -27,7 +27,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn poll(
+pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: PollActivityTaskQueueRequest,

@@ -35,7 +35,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn poll(
+pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: PollWorkflowTaskQueueRequest,
@@ -76,7 +76,7 @@ pub(super) async fn poll(
 
 /// An answer that is already encoded.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Raw(pub Bytes);
+pub(crate) struct Raw(pub Bytes);
 
 impl Answer for Raw {
     fn into_bytes(self) -> Bytes {

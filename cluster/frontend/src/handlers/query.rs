@@ -35,7 +35,7 @@ use crate::{
     validation::{self, Sizes},
 };
 
-pub(super) async fn query(
+pub(crate) async fn query(
     frontend: &Frontend,
     call: Call<'_>,
     request: QueryWorkflowRequest,
@@ -173,7 +173,7 @@ fn told(answer: QueryAnswer) -> Result<QueryWorkflowResponse, Error> {
 
 /// A worker answers a query, perhaps through another cluster than the one that sent it. So if the query is not known
 /// here, the answer is forwarded.
-pub(super) async fn completed(
+pub(crate) async fn completed(
     frontend: &Frontend,
     call: Call<'_>,
     request: RespondQueryTaskCompletedRequest,

@@ -64,7 +64,7 @@ pub(super) async fn of_build(
     })
 }
 
-pub(super) async fn of_builds(
+pub(crate) async fn of_builds(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::GetWorkerTaskReachabilityRequest,

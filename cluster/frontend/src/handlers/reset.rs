@@ -10,7 +10,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn reset(
+pub(crate) async fn reset(
     frontend: &Frontend,
     call: Call<'_>,
     request: ResetWorkflowExecutionRequest,

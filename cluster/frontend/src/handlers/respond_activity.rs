@@ -27,7 +27,7 @@ use crate::{
     validation::{self, CANCEL_TOO_LARGE, HEARTBEAT_TOO_LARGE, RESULT_TOO_LARGE, Sizes},
 };
 
-pub(super) async fn completed(
+pub(crate) async fn completed(
     frontend: &Frontend,
     call: Call<'_>,
     request: RespondActivityTaskCompletedRequest,
@@ -37,7 +37,7 @@ pub(super) async fn completed(
     Ok(RespondActivityTaskCompletedResponse::default())
 }
 
-pub(super) async fn completed_by_id(
+pub(crate) async fn completed_by_id(
     frontend: &Frontend,
     call: Call<'_>,
     request: RespondActivityTaskCompletedByIdRequest,
@@ -48,7 +48,7 @@ pub(super) async fn completed_by_id(
     Ok(RespondActivityTaskCompletedByIdResponse::default())
 }
 
-pub(super) async fn failed(
+pub(crate) async fn failed(
     frontend: &Frontend,
     call: Call<'_>,
     request: RespondActivityTaskFailedRequest,
@@ -59,7 +59,7 @@ pub(super) async fn failed(
     Ok(RespondActivityTaskFailedResponse { failures })
 }
 
-pub(super) async fn failed_by_id(
+pub(crate) async fn failed_by_id(
     frontend: &Frontend,
     call: Call<'_>,
     request: RespondActivityTaskFailedByIdRequest,
@@ -71,7 +71,7 @@ pub(super) async fn failed_by_id(
     Ok(RespondActivityTaskFailedByIdResponse { failures })
 }
 
-pub(super) async fn canceled(
+pub(crate) async fn canceled(
     frontend: &Frontend,
     call: Call<'_>,
     request: RespondActivityTaskCanceledRequest,
@@ -81,7 +81,7 @@ pub(super) async fn canceled(
     Ok(RespondActivityTaskCanceledResponse::default())
 }
 
-pub(super) async fn canceled_by_id(
+pub(crate) async fn canceled_by_id(
     frontend: &Frontend,
     call: Call<'_>,
     request: RespondActivityTaskCanceledByIdRequest,
@@ -92,7 +92,7 @@ pub(super) async fn canceled_by_id(
     Ok(RespondActivityTaskCanceledByIdResponse::default())
 }
 
-pub(super) async fn heartbeat(
+pub(crate) async fn heartbeat(
     frontend: &Frontend,
     call: Call<'_>,
     request: RecordActivityTaskHeartbeatRequest,
@@ -101,7 +101,7 @@ pub(super) async fn heartbeat(
     activity.heartbeat(frontend, request.details).await
 }
 
-pub(super) async fn heartbeat_by_id(
+pub(crate) async fn heartbeat_by_id(
     frontend: &Frontend,
     call: Call<'_>,
     request: RecordActivityTaskHeartbeatByIdRequest,

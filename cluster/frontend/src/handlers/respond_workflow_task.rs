@@ -18,7 +18,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn completed(
+pub(crate) async fn completed(
     frontend: &Frontend,
     call: Call<'_>,
     request: RespondWorkflowTaskCompletedRequest,
@@ -48,7 +48,7 @@ pub(super) async fn completed(
     }
 }
 
-pub(super) async fn failed(
+pub(crate) async fn failed(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: RespondWorkflowTaskFailedRequest,

@@ -47,7 +47,7 @@ fn workflow(call: Call<'_>, id: &str) -> WorkflowKey {
     WorkflowKey { namespace: call.id(), workflow: schedule::workflow_id(id).as_str().into() }
 }
 
-pub(super) async fn create(
+pub(crate) async fn create(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: CreateScheduleRequest,
@@ -98,7 +98,7 @@ fn token(number: i64) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-pub(super) async fn update(
+pub(crate) async fn update(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: UpdateScheduleRequest,
@@ -114,7 +114,7 @@ pub(super) async fn update(
     Ok(UpdateScheduleResponse::default())
 }
 
-pub(super) async fn patch(
+pub(crate) async fn patch(
     frontend: &Frontend,
     call: Call<'_>,
     request: PatchScheduleRequest,
@@ -134,7 +134,7 @@ pub(super) async fn patch(
     Ok(PatchScheduleResponse::default())
 }
 
-pub(super) async fn delete(
+pub(crate) async fn delete(
     frontend: &Frontend,
     call: Call<'_>,
     request: DeleteScheduleRequest,
@@ -173,7 +173,7 @@ impl Known {
     }
 }
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: DescribeScheduleRequest,
@@ -205,7 +205,7 @@ fn own_attributes(mut attributes: SearchAttributes) -> SearchAttributes {
     attributes
 }
 
-pub(super) async fn matching_times(
+pub(crate) async fn matching_times(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListScheduleMatchingTimesRequest,
@@ -219,7 +219,7 @@ pub(super) async fn matching_times(
     Ok(ListScheduleMatchingTimesResponse { start_time: matching.map(|time| time.due.into()).collect() })
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListSchedulesRequest,
@@ -232,7 +232,7 @@ pub(super) async fn list(
     Ok(ListSchedulesResponse { schedules: records.into_iter().map(entry).collect(), next_page_token: next })
 }
 
-pub(super) async fn count(
+pub(crate) async fn count(
     frontend: &Frontend,
     call: Call<'_>,
     request: CountSchedulesRequest,

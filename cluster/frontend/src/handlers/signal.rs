@@ -23,7 +23,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn signal(
+pub(crate) async fn signal(
     frontend: &Frontend,
     call: Call<'_>,
     request: SignalWorkflowExecutionRequest,

@@ -35,7 +35,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn start(
+pub(crate) async fn start(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: StartActivityExecutionRequest,
@@ -58,7 +58,7 @@ pub(super) async fn start(
     Ok(StartActivityExecutionResponse { run_id, started: started.started, link })
 }
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: DescribeActivityExecutionRequest,
@@ -87,7 +87,7 @@ pub(super) async fn describe(
 }
 
 /// Wait until it is over.
-pub(super) async fn poll(
+pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: PollActivityExecutionRequest,
@@ -103,7 +103,7 @@ pub(super) async fn poll(
     }))
 }
 
-pub(super) async fn request_cancel(
+pub(crate) async fn request_cancel(
     frontend: &Frontend,
     call: Call<'_>,
     request: RequestCancelActivityExecutionRequest,
@@ -114,7 +114,7 @@ pub(super) async fn request_cancel(
     Ok(RequestCancelActivityExecutionResponse::default())
 }
 
-pub(super) async fn terminate(
+pub(crate) async fn terminate(
     frontend: &Frontend,
     call: Call<'_>,
     request: TerminateActivityExecutionRequest,
@@ -125,7 +125,7 @@ pub(super) async fn terminate(
     Ok(TerminateActivityExecutionResponse::default())
 }
 
-pub(super) async fn delete(
+pub(crate) async fn delete(
     frontend: &Frontend,
     call: Call<'_>,
     request: DeleteActivityExecutionRequest,
@@ -135,7 +135,7 @@ pub(super) async fn delete(
     Ok(DeleteActivityExecutionResponse::default())
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListActivityExecutionsRequest,
@@ -148,7 +148,7 @@ pub(super) async fn list(
     Ok(ListActivityExecutionsResponse { executions, next_page_token: next })
 }
 
-pub(super) async fn count(
+pub(crate) async fn count(
     frontend: &Frontend,
     call: Call<'_>,
     request: CountActivityExecutionsRequest,

@@ -34,7 +34,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn start(
+pub(crate) async fn start(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: api::StartNexusOperationExecutionRequest,
@@ -54,7 +54,7 @@ pub(super) async fn start(
     }
 }
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DescribeNexusOperationExecutionRequest,
@@ -72,7 +72,7 @@ pub(super) async fn describe(
 }
 
 /// Wait until it has started, or is over.
-pub(super) async fn poll(
+pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::PollNexusOperationExecutionRequest,
@@ -99,7 +99,7 @@ pub(super) async fn poll(
     })
 }
 
-pub(super) async fn request_cancel(
+pub(crate) async fn request_cancel(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::RequestCancelNexusOperationExecutionRequest,
@@ -109,7 +109,7 @@ pub(super) async fn request_cancel(
     frontend.tell(workflow, run, io::Call::CancelOperation(order)).await.map(|()| Default::default())
 }
 
-pub(super) async fn terminate(
+pub(crate) async fn terminate(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::TerminateNexusOperationExecutionRequest,
@@ -119,7 +119,7 @@ pub(super) async fn terminate(
     frontend.tell(workflow, run, io::Call::TerminateOperation(order)).await.map(|()| Default::default())
 }
 
-pub(super) async fn delete(
+pub(crate) async fn delete(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DeleteNexusOperationExecutionRequest,
@@ -128,7 +128,7 @@ pub(super) async fn delete(
     frontend.tell(workflow, run, io::Call::Delete).await.map(|()| Default::default())
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::ListNexusOperationExecutionsRequest,
@@ -140,7 +140,7 @@ pub(super) async fn list(
     Ok(api::ListNexusOperationExecutionsResponse { operations, next_page_token: page.next })
 }
 
-pub(super) async fn count(
+pub(crate) async fn count(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::CountNexusOperationExecutionsRequest,

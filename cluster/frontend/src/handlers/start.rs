@@ -16,7 +16,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn start(
+pub(crate) async fn start(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: StartWorkflowExecutionRequest,
@@ -39,7 +39,7 @@ pub(super) async fn start(
     }
 }
 
-pub(super) async fn signal_with_start(
+pub(crate) async fn signal_with_start(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: SignalWithStartWorkflowExecutionRequest,

@@ -12,11 +12,11 @@ use crate::{
     versions::{SERVER_VERSION, SUPPORTED_CLIENTS},
 };
 
-pub(super) async fn get_system_info(_: &Frontend, _: GetSystemInfoRequest) -> Result<GetSystemInfoResponse, Error> {
+pub(crate) async fn get_system_info(_: &Frontend, _: GetSystemInfoRequest) -> Result<GetSystemInfoResponse, Error> {
     Ok(GetSystemInfoResponse { server_version: SERVER_VERSION.into(), capabilities: Some(capabilities::of_system()) })
 }
 
-pub(super) async fn get_cluster_info(
+pub(crate) async fn get_cluster_info(
     frontend: &Frontend,
     _: GetClusterInfoRequest,
 ) -> Result<GetClusterInfoResponse, Error> {
@@ -36,7 +36,7 @@ pub(super) async fn get_cluster_info(
     })
 }
 
-pub(super) async fn get_search_attributes(
+pub(crate) async fn get_search_attributes(
     _: &Frontend,
     _: GetSearchAttributesRequest,
 ) -> Result<GetSearchAttributesResponse, Error> {

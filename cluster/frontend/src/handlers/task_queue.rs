@@ -26,7 +26,7 @@ use replicator::{
 use super::{Call, reachability, task_queue_parts};
 use crate::{deployments::views, errors::Error, frontend::Frontend, validation};
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: DescribeTaskQueueRequest,
@@ -213,7 +213,7 @@ fn count(backlog: usize) -> i64 {
     i64::try_from(backlog).unwrap_or(i64::MAX)
 }
 
-pub(super) async fn reset_sticky(
+pub(crate) async fn reset_sticky(
     frontend: &Frontend,
     call: Call<'_>,
     request: ResetStickyTaskQueueRequest,

@@ -14,7 +14,7 @@ use replicator::routing::later;
 use super::{Call, deployment::change};
 use crate::{errors::Error, frontend::Frontend, validation};
 
-pub(super) async fn update(
+pub(crate) async fn update(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::UpdateTaskQueueConfigRequest,

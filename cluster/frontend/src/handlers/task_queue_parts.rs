@@ -23,7 +23,7 @@ use crate::{
 
 /// The partitions of a queue and their hosts, by the addresses that `meridian cluster members` shows. If there is only
 /// one host, it has all of them.
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListTaskQueuePartitionsRequest,

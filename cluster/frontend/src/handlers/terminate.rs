@@ -8,7 +8,7 @@ use replicator::io;
 use super::Call;
 use crate::{errors::Error, frontend::Frontend, validation};
 
-pub(super) async fn terminate(
+pub(crate) async fn terminate(
     frontend: &Frontend,
     call: Call<'_>,
     request: TerminateWorkflowExecutionRequest,

@@ -34,7 +34,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn update(
+pub(crate) async fn update(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: UpdateWorkflowExecutionRequest,
@@ -50,7 +50,7 @@ pub(super) async fn update(
     answer(frontend, call, &workflow, named, updated).await
 }
 
-pub(super) async fn poll(
+pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: PollWorkflowExecutionUpdateRequest,

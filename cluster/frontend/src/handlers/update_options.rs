@@ -12,7 +12,7 @@ use crate::{
     validation,
 };
 
-pub(super) async fn update_options(
+pub(crate) async fn update_options(
     frontend: &Frontend,
     call: Call<'_>,
     request: UpdateWorkflowExecutionOptionsRequest,

@@ -31,7 +31,7 @@ use crate::{
     frontend::Frontend,
 };
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListWorkflowExecutionsRequest,
@@ -41,7 +41,7 @@ pub(super) async fn list(
     Ok(ListWorkflowExecutionsResponse { executions, next_page_token })
 }
 
-pub(super) async fn scan(
+pub(crate) async fn scan(
     frontend: &Frontend,
     call: Call<'_>,
     request: ScanWorkflowExecutionsRequest,
@@ -51,7 +51,7 @@ pub(super) async fn scan(
     Ok(ScanWorkflowExecutionsResponse { executions, next_page_token })
 }
 
-pub(super) async fn list_open(
+pub(crate) async fn list_open(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListOpenWorkflowExecutionsRequest,
@@ -62,7 +62,7 @@ pub(super) async fn list_open(
     Ok(ListOpenWorkflowExecutionsResponse { executions, next_page_token })
 }
 
-pub(super) async fn list_closed(
+pub(crate) async fn list_closed(
     frontend: &Frontend,
     call: Call<'_>,
     request: ListClosedWorkflowExecutionsRequest,
@@ -73,7 +73,7 @@ pub(super) async fn list_closed(
     Ok(ListClosedWorkflowExecutionsResponse { executions, next_page_token })
 }
 
-pub(super) async fn count(
+pub(crate) async fn count(
     frontend: &Frontend,
     call: Call<'_>,
     request: CountWorkflowExecutionsRequest,

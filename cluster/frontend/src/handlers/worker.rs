@@ -15,7 +15,7 @@ use store::visibility::filter::{self, Value};
 use super::Call;
 use crate::{errors::Error, frontend::Frontend, validation};
 
-pub(super) async fn heartbeat(
+pub(crate) async fn heartbeat(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::RecordWorkerHeartbeatRequest,
@@ -42,7 +42,7 @@ pub(super) fn ends_polls(frontend: &Frontend, namespace: &str) -> bool {
 
 /// A worker shuts down. It has polled on any host, here and in the active cluster, so all are told. Its polls of normal queues
 /// here end last: a task may be on its way to them.
-pub(super) async fn shutdown(
+pub(crate) async fn shutdown(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::ShutdownWorkerRequest,
@@ -72,7 +72,7 @@ pub(super) async fn shutdown(
     Ok(api::ShutdownWorkerResponse {})
 }
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DescribeWorkerRequest,
@@ -86,7 +86,7 @@ pub(super) async fn describe(
 }
 
 #[allow(deprecated, reason = "tools still read the whole reports")]
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::ListWorkersRequest,
@@ -102,7 +102,7 @@ pub(super) async fn list(
     })
 }
 
-pub(super) async fn count(
+pub(crate) async fn count(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::CountWorkersRequest,

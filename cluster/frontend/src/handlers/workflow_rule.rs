@@ -17,7 +17,7 @@ use replicator::{
 use super::{Call, deployment::change};
 use crate::{errors::Error, frontend::Frontend, rule_texts};
 
-pub(super) async fn create(
+pub(crate) async fn create(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::CreateWorkflowRuleRequest,
@@ -70,7 +70,7 @@ fn test_of(call: Call<'_>, spec: &WorkflowRuleSpec) -> Result<Test, Error> {
     }
 }
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DescribeWorkflowRuleRequest,
@@ -81,7 +81,7 @@ pub(super) async fn describe(
     Ok(api::DescribeWorkflowRuleResponse { rule: entry.ok_or_else(unknown)?.rule.clone() })
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
     _: api::ListWorkflowRulesRequest,
@@ -92,7 +92,7 @@ pub(super) async fn list(
     Ok(api::ListWorkflowRulesResponse { rules, ..Default::default() })
 }
 
-pub(super) async fn delete(
+pub(crate) async fn delete(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::DeleteWorkflowRuleRequest,
