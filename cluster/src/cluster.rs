@@ -27,14 +27,14 @@ use tonic_health::ServingStatus;
 use tracing::warn;
 
 use crate::{
-    archiving::Archiving,
-    lists::Lists,
-    metrics::Metrics,
-    operations::Operations,
-    quorum_member::Quorum,
+    failover::quorum_member::Quorum,
+    observability::{metrics::Metrics, telemetry},
+    operations::{
+        Operations,
+        status::{Lags, count},
+    },
     services::Health,
-    status::{Lags, count},
-    telemetry,
+    storage::{archiving::Archiving, lists::Lists},
 };
 
 /// One running cluster. It ends when it is stopped, or when the tasks that it spawned are dropped.

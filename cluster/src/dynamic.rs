@@ -15,7 +15,7 @@ use system::Failed;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use crate::{metrics::Metrics, ports::Spawner};
+use crate::{observability::metrics::Metrics, ports::Spawner};
 
 /// The latest valid contents of the file.
 #[derive(Clone, Default)]

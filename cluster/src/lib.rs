@@ -6,46 +6,23 @@
 
 pub mod ports;
 
-pub mod logs;
-pub mod metrics;
-pub mod telemetry;
+pub mod failover;
+pub mod network;
+pub mod observability;
 
-mod archiving;
-mod counted_store;
-mod draining;
-mod drills;
-mod dynamic;
-mod entrance;
-mod errands;
-mod failover;
-mod joining;
-mod lists;
-mod nexus_calls;
-mod notifications;
+mod multi_host;
 mod operations;
-mod promotion;
-mod quorum_member;
-mod reflection;
-mod removals;
-mod security;
-mod status;
+mod outbound;
 mod storage;
-mod web;
 
 mod cluster;
+mod dynamic;
 mod services;
 mod starting;
 
-mod http;
-pub mod listen;
-mod multi_host;
-
+pub mod commands;
 pub mod dev;
 pub mod process;
-pub mod witness;
-
-pub mod commands;
-
 pub mod program;
 
 pub use crate::{cluster::Cluster, ports::Ports};

@@ -23,7 +23,7 @@ pub use system::dial::{Connector, LARGEST_HEADERS, endpoint};
 use system::wall_clock;
 use tracing::{Instrument, Span};
 
-pub use crate::quorum_member::SteadyClock;
+pub use crate::failover::quorum_member::SteadyClock;
 
 /// Returns the present time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;

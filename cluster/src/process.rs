@@ -34,13 +34,15 @@ use crate::{
     cluster::{Cluster, Whereabouts},
     dev,
     dynamic::DynamicConfig,
-    entrance,
-    http::{self as pages, Api, Pages, Site, TEXT},
-    listen::Listeners,
-    nexus_calls::NexusService,
+    network::{
+        entrance,
+        http::{self as pages, Api, Pages, Site, TEXT},
+        listen::Listeners,
+        security::{self, Security},
+    },
+    outbound::nexus_calls::NexusService,
     ports::{LARGEST_HEADERS, Ports},
-    promotion,
-    security::{self, Security},
+    storage::promotion,
 };
 
 /// Run one cluster until the system asks the process to stop.
@@ -61,7 +63,7 @@ pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
     }
     signals.stop_requested().await;
     stop(vec![member]).await;
-    crate::telemetry::end().await;
+    crate::observability::telemetry::end().await;
     Ok(())
 }
 
@@ -86,7 +88,7 @@ pub async fn run_connected(
         signals.stop_requested().await;
     }
     stop(running).await;
-    crate::telemetry::end().await;
+    crate::observability::telemetry::end().await;
     told
 }
 

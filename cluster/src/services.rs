@@ -38,19 +38,13 @@ use tonic::{
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
-    draining::Draining,
-    drills::Drills,
-    errands::Errands,
-    failover::{Failovers, running::Driver},
+    failover::{Failovers, quorum_member, running::Driver},
     multi_host::{AllShards, Everywhere, Inside, PassedOn, ShardsHere},
-    nexus_calls::NexusService,
-    notifications::Notifications,
-    operations::Operations,
+    network::{draining::Draining, reflection, security::Introduced},
+    operations::{Operations, drills::Drills, status::Lags},
+    outbound::{errands::Errands, nexus_calls::NexusService, notifications::Notifications},
     ports::Ports,
-    quorum_member, reflection,
-    security::Introduced,
     starting::{Engine, Ground},
-    status::Lags,
     storage,
 };
 

@@ -32,27 +32,30 @@ use tracing::warn;
 use uuid::Uuid;
 
 use crate::{
-    archiving::{self, Archiving},
     cluster::Cluster,
-    counted_store::{Counted, Counts, Throttle},
-    entrance,
-    errands::call_elsewhere,
     failover::{
         Failovers,
         keeper::{self, Drivers},
+        quorum_member::{self, Author, Quorum, Ways},
         running::Running,
     },
-    joining,
-    lists::Lists,
-    metrics::Metrics,
-    multi_host::{self as inside, AllShards, Claims, Follower, Offers, Wants},
-    nexus_calls::Courier,
-    notifications::{self, Notifications},
+    multi_host::{self as inside, AllShards, Claims, Follower, Offers, Wants, joining},
+    network::entrance,
+    observability::metrics::Metrics,
+    outbound::{
+        errands::call_elsewhere,
+        nexus_calls::Courier,
+        notifications::{self, Notifications},
+    },
     ports::Ports,
-    quorum_member::{self, Author, Quorum, Ways},
-    removals::{self, Removals},
     services::Services,
-    storage,
+    storage::{
+        self,
+        archiving::{self, Archiving},
+        counted_store::{Counted, Counts, Throttle},
+        lists::Lists,
+        removals::{self, Removals},
+    },
 };
 
 /// Why a cluster did not start. Nothing runs.

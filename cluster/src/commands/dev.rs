@@ -13,8 +13,9 @@ use system::Failed;
 
 use crate::{
     dev::{NAMESPACE, Plan},
-    listen::Listeners,
-    logs, process,
+    network::listen::Listeners,
+    observability::logs,
+    process,
 };
 
 /// Run connected development clusters in this process, on 127.0.0.1.

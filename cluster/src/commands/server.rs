@@ -7,7 +7,7 @@ use config::{Service, Services};
 use system::Failed;
 use tracing::warn;
 
-use crate::{listen::Listeners, logs, process};
+use crate::{network::listen::Listeners, observability::logs, process};
 
 /// Run a cluster, or some of its services, from a configuration file.
 #[derive(Debug, clap::Args)]

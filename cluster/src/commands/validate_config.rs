@@ -11,7 +11,10 @@ use serde::Serialize;
 use system::Failed;
 
 use super::server::Chosen;
-use crate::{dynamic::DynamicConfig, entrance, security::Security};
+use crate::{
+    dynamic::DynamicConfig,
+    network::{entrance, security::Security},
+};
 
 /// Validate a configuration file without starting a server.
 #[derive(Debug, clap::Args)]

@@ -1,7 +1,10 @@
-//! `meridian.failover.v1.FailoverService`: operators' calls about failovers of a namespace.
+//! `meridian.failover.v1.FailoverService`: operators' calls about failovers of a namespace. The quorum's member, which
+//! fails namespaces over by itself, is here too.
 
 pub(crate) mod keeper;
+pub(crate) mod quorum_member;
 pub(crate) mod running;
+pub mod witness;
 
 mod outage;
 mod plan;
@@ -34,8 +37,7 @@ use tonic::{
     transport::Channel,
 };
 
-use self::running::Driver;
-use crate::quorum_member::Author;
+use self::{quorum_member::Author, running::Driver};
 
 /// Answers operators. Clones share everything.
 #[derive(Clone)]

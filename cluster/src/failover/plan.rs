@@ -13,7 +13,7 @@ use replicator::{
 };
 
 use super::{Failovers, readiness, wire::named};
-use crate::status::count;
+use crate::operations::status::count;
 
 impl Failovers {
     /// The plan, as the active cluster knows it.

@@ -22,10 +22,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::readiness;
 use crate::{
-    metrics::Metrics,
+    failover::quorum_member::{Author, Quorum},
     multi_host::AllShards,
+    observability::metrics::Metrics,
     ports::Clock,
-    quorum_member::{Author, Quorum},
 };
 
 /// What can happen to a handover.

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, async_trait};
 use uuid::Uuid;
 
 use super::offers::{MOST, normal_queue};
-use crate::errands;
+use crate::outbound::errands;
 
 /// Answers other hosts. Clones share everything.
 #[derive(Clone)]

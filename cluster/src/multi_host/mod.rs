@@ -8,6 +8,7 @@ mod claims;
 mod follow;
 mod host_service;
 mod idle_pollers;
+pub(crate) mod joining;
 mod news;
 mod offers;
 mod peer_streams;

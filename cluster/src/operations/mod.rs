@@ -14,18 +14,20 @@ use replicator::{
 use store::Store;
 use tonic::Status;
 
+use self::status::Lags;
 use crate::{
     multi_host::AllShards,
     ports::{Clock, Spawner},
-    status::Lags,
 };
 
 mod comparison;
 mod digests;
 mod divergence;
+pub(crate) mod drills;
 mod members;
 mod quarantine;
 mod routing;
+pub(crate) mod status;
 mod verification;
 
 /// Answers operators. Clones share everything.

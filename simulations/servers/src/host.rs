@@ -15,8 +15,8 @@ use std::{
 
 use cluster::{
     Cluster, Ports,
+    failover::witness,
     ports::{Connector, LARGEST_HEADERS},
-    witness,
 };
 use config::Config;
 use futures_util::FutureExt;

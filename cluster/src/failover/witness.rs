@@ -1,0 +1,133 @@
+//! A member of a quorum that has no cluster. So two regions and a small third place make three members.
+
+use std::sync::Arc;
+
+use authorization::ClusterTokens;
+use config::Witness;
+use proto::meridian::quorum::v1::member_service_server::MemberServiceServer;
+use quorum::{MemberId, Peer};
+use replicator::entropy::Entropy;
+use store::{Store, Unavailable, sqlite};
+use system::{Failed, Signals};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tonic::{
+    Request, Status,
+    metadata::MetadataValue,
+    service::{Interceptor, Routes, interceptor::InterceptedService},
+    transport::server::TcpIncoming,
+};
+use tonic_health::ServingStatus;
+use tracing::{Instrument, info, info_span};
+
+use crate::{
+    failover::quorum_member::{self, Parts, Service, Ways},
+    network::{
+        entrance::cluster_tokens,
+        security::{self, Security},
+    },
+    observability::metrics::Metrics,
+    ports::Ports,
+    process, starting,
+};
+
+/// Run a witness until the system asks the process to stop.
+///
+/// # Errors
+///
+/// [`Failed`] when it cannot start.
+pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> {
+    let mut signals = Signals::listen();
+    let span = info_span!("witness", witness = witness.name);
+    let security = Security::of(&witness.tls, None).map_err(|problems| {
+        let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
+        Failed(format!("the certificates of witness {} are refused{}", witness.name, lines.concat()))
+    })?;
+    let mut ports = Ports::real(span.clone());
+    ports.connect = security.to_peers();
+    let tokens =
+        cluster_tokens::keep(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
+    let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
+    let store = store.map_err(|failed| Failed(failed.to_string()))?;
+    let routes = start_on(Arc::new(store), &witness.name, &witness.rpc_address, tokens, &ports);
+    let routes = routes.instrument(span.clone()).await;
+    let routes = routes.map_err(|cause| Failed(format!("cannot start witness {}: {cause}", witness.name)))?;
+    let (closing, metrics) = (CancellationToken::new(), Metrics::new(&witness.name));
+    span.in_scope(|| security.watch(&ports, &metrics));
+    let stop = closing.clone();
+    let answering = async {
+        match security.frontend.clone() {
+            None => {
+                let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+                process::answer(routes, incoming, None, stop, span.clone()).await;
+            }
+            Some(server) => {
+                let incoming =
+                    security::accept(listener, server, "witness", ports.spawn.clone(), &metrics, span.clone());
+                process::answer(routes, incoming, None, stop, span.clone()).await;
+            }
+        }
+    };
+    span.in_scope(|| info!("started"));
+    tokio::select! {
+        () = answering => {}
+        () = signals.stop_requested() => span.in_scope(|| info!("stopping")),
+    }
+    Ok(())
+}
+
+/// Start a witness without its socket, so that a simulator can run it. Answers its services.
+///
+/// # Errors
+///
+/// When the store does not answer, or what it has cannot be read.
+pub async fn start_on(
+    store: Arc<dyn Store>,
+    name: &str,
+    address: &str,
+    tokens: ClusterTokens,
+    ports: &Ports,
+) -> Result<Routes, Unavailable> {
+    let mut entropy = Entropy::new(ports.seed);
+    let id = MemberId(entropy.next_u64() | 1);
+    let ways = Ways::new(None, ports.connect.clone(), starting::sign(name, tokens.clone()), ports.spawn.clone());
+    let parts = Parts {
+        store,
+        me: Peer { id, name: name.into(), address: address.to_owned(), versions: None, joined: 0 },
+        clock: ports.now.clone(),
+        steady: ports.steady.clone(),
+        spawn: ports.spawn.clone(),
+        seed: entropy.next_u64(),
+        ways: ways.clone(),
+        namespaces: None,
+        hand_over: Arc::new(|_, _| {}),
+    };
+    let service =
+        Service { quorum: quorum_member::start(parts).await?, ways, metadata: None, is_one_of_several: false };
+    (ports.spawn)(Box::pin(service.clone().keep_company()));
+    let (health, health_service) = tonic_health::server::health_reporter();
+    health.set_service_status("", ServingStatus::Serving).await;
+    let members = InterceptedService::new(MemberServiceServer::new(service), Known { tokens, name: name.to_owned() });
+    Ok(Routes::new(members).add_service(health_service))
+}
+
+/// Refuses callers that do not show the secret of a cluster, if there are any.
+#[derive(Clone)]
+struct Known {
+    tokens: ClusterTokens,
+    /// The witness's own. A refusal has it, because a caller chooses its secret by that name.
+    name: String,
+}
+
+impl Interceptor for Known {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        let shown = request.metadata().get(ClusterTokens::HEADER).and_then(|shown| shown.to_str().ok());
+        if self.tokens.is_empty() || shown.is_some_and(|shown| self.tokens.caller(shown).is_some()) {
+            return Ok(request);
+        }
+        let text = format!("the caller does not show a secret that it shares with witness {}", self.name);
+        let mut refusal = Status::permission_denied(text);
+        refusal.metadata_mut().insert_bin(Ways::WITNESS_NAME, MetadataValue::from_bytes(self.name.as_bytes()));
+        Err(refusal)
+    }
+}

@@ -1,0 +1,67 @@
+//! Fetches the keys that sign tokens, at the start and again and again.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use authorization::{Guard, Wanted};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::{
+    network::web::{fetch, shown},
+    ports::{Clock, Ports},
+};
+
+/// Ask the sources of a guard now, and from time to time.
+pub(crate) async fn keep(guard: Guard, ports: &Ports) {
+    let mut asker = Asker { guard, clock: ports.now.clone(), failing: BTreeMap::new() };
+    asker.ask().await;
+    (ports.spawn)(Box::pin(async move {
+        loop {
+            sleep(LOOK_EVERY).await;
+            asker.ask().await;
+        }
+    }));
+}
+
+struct Asker {
+    guard: Guard,
+    clock: Clock,
+    /// What was wrong with sources when they were asked last.
+    failing: BTreeMap<usize, String>,
+}
+
+impl Asker {
+    /// Ask the sources that are due.
+    async fn ask(&mut self) {
+        for Wanted { source, address } in self.guard.wanted(self.now()) {
+            let answer = fetch(&address, PATIENCE).await;
+            match self.guard.on_answer(source, answer, self.now()) {
+                Ok(()) => {
+                    if self.failing.remove(&source).is_some() {
+                        info!(source = shown(&address), "keys that sign tokens are read again");
+                    }
+                }
+                Err(problem) => {
+                    // Log the same problem only once.
+                    if self.failing.get(&source) != Some(&problem) {
+                        warn!(
+                            source = shown(&address),
+                            problem, "no keys that sign tokens; if the source is away, known ones count for a day"
+                        );
+                        self.failing.insert(source, problem);
+                    }
+                }
+            }
+        }
+    }
+
+    fn now(&self) -> i64 {
+        (self.clock)().seconds()
+    }
+}
+
+/// How often it is looked whether a source is due.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a source may take.
+const PATIENCE: Duration = Duration::from_secs(5);

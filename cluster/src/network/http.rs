@@ -1,0 +1,152 @@
+//! HTTP endpoints: the pages for machines that watch (`/healthz`, `/readyz` and `/metrics`), and the public API.
+
+use std::{convert::Infallible, future::Future, sync::Arc};
+
+use console::{Answer, Console};
+use futures_util::future::BoxFuture;
+use http::{Method, Request, Response, StatusCode, header::CONTENT_TYPE};
+use http_api::{HttpApi, refusal};
+use http_body_util::{BodyExt as _, Full};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::TokioIo;
+use nexus::serving::Route;
+use tls::{Refused, Secured, Server};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    select,
+    time::timeout,
+};
+use tokio_util::task::TaskTracker;
+use tonic::{Code, service::Routes, transport::server::Connected};
+
+use crate::{
+    outbound::nexus_calls::{self, NexusService},
+    ports::Spawner,
+};
+
+/// What GET of a path answers: a status, a content type and a text.
+pub(crate) type Page = (StatusCode, &'static str, String);
+
+/// Returns the page at a path; `None` if there is none.
+pub(crate) type Pages = Arc<dyn Fn(&str) -> Option<BoxFuture<'static, Page>> + Send + Sync>;
+
+/// The public API over HTTP.
+#[derive(Clone)]
+pub(crate) struct Api {
+    pub(crate) methods: HttpApi<Routes>,
+    /// If gRPC has TLS, the API has it here, too; the pages have none.
+    pub(crate) tls: Option<(Server, Refused)>,
+    /// Calls under way. When it is closed, there are no new ones.
+    pub(crate) calls: TaskTracker,
+    /// Answers the callers of Nexus handlers, and callbacks.
+    pub(crate) nexus: NexusService,
+    /// Pages for operators.
+    pub(crate) console: Console,
+}
+
+/// What is answered on a socket.
+#[derive(Clone)]
+pub(crate) struct Site {
+    pub(crate) pages: Pages,
+    /// `None`: only the pages.
+    pub(crate) api: Option<Api>,
+}
+
+/// Answer on a socket until `stop`. Then open connections are dropped: monitoring systems connect again.
+pub(crate) async fn serve(listener: TcpListener, site: Site, spawn: Spawner, stop: impl Future<Output = ()>) {
+    let mut stop = std::pin::pin!(stop);
+    loop {
+        let accepted = select! {
+            () = &mut stop => return,
+            accepted = listener.accept() => accepted,
+        };
+        let Ok((stream, from)) = accepted else {
+            // The caller may have gone, or there are too many connections. In neither case does this stop listening.
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+        let site = site.clone();
+        spawn(Box::pin(async move {
+            let tls = site.api.as_ref().and_then(|api| api.tls.clone());
+            match tls {
+                Some((server, refused)) if asks_for_tls(&stream).await => {
+                    match Secured::by_http1(stream, from, &server).await {
+                        Ok(stream) => site.converse(stream, true).await,
+                        Err(reason) => refused(from, reason),
+                    }
+                }
+                tls => site.converse(stream, tls.is_none()).await,
+            }
+        }));
+    }
+}
+
+impl Site {
+    /// Answer the requests of a connection. `has_api`: also those for the API.
+    async fn converse<S>(self, stream: S, has_api: bool)
+    where
+        S: AsyncRead + AsyncWrite + Connected + Unpin + Send,
+    {
+        let (site, caller) = (&self, stream.connect_info());
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(caller.clone());
+            async move { Ok::<_, Infallible>(site.answer(request, has_api).await) }
+        });
+        // A caller that breaks off is its own affair.
+        let _broken = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+    }
+
+    async fn answer(&self, request: Request<Incoming>, has_api: bool) -> Answer {
+        let (status, kind, text) = match ((self.pages)(request.uri().path()), &self.api) {
+            (Some(page), _) if [Method::GET, Method::HEAD].contains(request.method()) => page.await,
+            (Some(_), _) => (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET\n".to_owned()),
+            (None, Some(api)) if has_api && Console::has(&request) => {
+                return api.console.answer(request).await;
+            }
+            (None, Some(api)) if has_api => return api.answer(request).await.map(|body| body.boxed_unsync()),
+            (None, Some(_)) => {
+                let refused = refusal(Code::PermissionDenied, "the API is answered by TLS alone: use https");
+                return refused.map(|body| body.boxed_unsync());
+            }
+            (None, None) => (StatusCode::NOT_FOUND, TEXT, "not found\n".to_owned()),
+        };
+        let response = Response::builder().status(status).header(CONTENT_TYPE, kind);
+        response.body(Full::from(text).boxed_unsync()).expect("the parts are constants")
+    }
+}
+
+impl Api {
+    async fn answer(&self, request: Request<Incoming>) -> http_api::Answer {
+        if self.calls.is_closed() {
+            return refusal(Code::Unavailable, "the server is stopping");
+        }
+        let Some(route) = Route::of(request.uri().path()) else {
+            return self.calls.track_future(self.methods.answer(request)).await;
+        };
+        let (head, body) = request.into_parts();
+        let answer = match self.methods.admit(&head, false) {
+            Ok(()) => self.calls.track_future(self.nexus.answer(route, head, body)).await,
+            Err(status) => Err(nexus_calls::error_of(&status).into()),
+        };
+        answer.unwrap_or_else(|error| nexus::serving::refusal(&error)).map(Full::new)
+    }
+}
+
+/// Whether a caller begins with a handshake of TLS, and not with a request.
+async fn asks_for_tls(stream: &TcpStream) -> bool {
+    let mut first = [0];
+    matches!(timeout(PATIENCE, stream.peek(&mut first)).await, Ok(Ok(1))) && first == [HANDSHAKE]
+}
+
+/// Plain text.
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
+
+/// The first byte of TLS. No request begins with it.
+const HANDSHAKE: u8 = 22;
+
+/// How long a caller may take to say anything.
+const PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// After an accept that failed.
+const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);

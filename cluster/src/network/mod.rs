@@ -1,0 +1,9 @@
+//! Sockets and what stands before the services: TLS, authorization, HTTP endpoints, reflection.
+
+pub(crate) mod draining;
+pub(crate) mod entrance;
+pub(crate) mod http;
+pub mod listen;
+pub(crate) mod reflection;
+pub(crate) mod security;
+pub(crate) mod web;

@@ -1,0 +1,65 @@
+//! Where log entries are written.
+
+use std::io::{self, IsTerminal};
+
+use config::{Format, Level, Log};
+use tracing_subscriber::{
+    EnvFilter, Layer as _, fmt::writer::BoxMakeWriter, layer::SubscriberExt as _, util::SubscriberInitExt as _,
+};
+
+/// Write log entries as a configuration says. Only the first call in a process has an effect.
+pub fn begin(log: &Log) {
+    if let Some(endpoint) = crate::observability::telemetry::endpoint() {
+        return begin_followed(log, &endpoint);
+    }
+    let (writer, is_terminal) = output(log);
+    let subscriber =
+        tracing_subscriber::fmt().with_env_filter(filter(log.level)).with_ansi(is_terminal).with_writer(writer);
+    // Only fails when something else logs already.
+    let _second = match log.format {
+        Format::Json => subscriber.json().flatten_event(true).with_current_span(false).try_init(),
+        Format::Text => subscriber.with_target(false).try_init(),
+    };
+}
+
+/// The same, and calls are followed.
+fn begin_followed(log: &Log, endpoint: &str) {
+    let (writer, is_terminal) = output(log);
+    let layer = tracing_subscriber::fmt::layer().with_ansi(is_terminal).with_writer(writer);
+    let layer = match log.format {
+        Format::Json => layer.json().flatten_event(true).with_current_span(false).boxed(),
+        Format::Text => layer.with_target(false).boxed(),
+    };
+    let (followed, trouble) = match crate::observability::telemetry::layer(endpoint) {
+        Ok(layer) => (Some(layer), None),
+        Err(trouble) => (None, Some(trouble)),
+    };
+    // Only fails when something else logs already.
+    let _second = tracing_subscriber::registry().with(layer.with_filter(filter(log.level))).with(followed).try_init();
+    if let Some(trouble) = trouble {
+        tracing::error!(endpoint, trouble, "calls are not followed");
+    }
+}
+
+/// Where entries go, and whether that is a terminal.
+fn output(log: &Log) -> (BoxMakeWriter, bool) {
+    match log.stdout {
+        true => (BoxMakeWriter::new(io::stdout), io::stdout().is_terminal()),
+        false => (BoxMakeWriter::new(io::stderr), io::stderr().is_terminal()),
+    }
+}
+
+/// Our own entries at the configured level, others only when they are warnings. Spans of calls are never logged.
+fn filter(level: Level) -> EnvFilter {
+    let (ours, others) = match level {
+        Level::Error => ("error", "error"),
+        Level::Warn => ("warn", "warn"),
+        Level::Info => ("info", "warn"),
+        Level::Debug => ("debug", "info"),
+    };
+    let ours = OURS.map(|target| format!("{target}={ours}")).join(",");
+    EnvFilter::new(format!("{others},{ours},{}=off", hosts::calls::TARGET))
+}
+
+/// The crates that make up a cluster.
+const OURS: [&str; 8] = ["cluster", "meridian", "config", "frontend", "history", "matching", "metadata", "store"];

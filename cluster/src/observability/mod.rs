@@ -1,0 +1,5 @@
+//! Logs, metrics and traces.
+
+pub mod logs;
+pub mod metrics;
+pub mod telemetry;

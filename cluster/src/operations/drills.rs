@@ -1,0 +1,196 @@
+//! `meridian.drill.v1.DrillService`: keeps what drills left. Who runs `meridian drill` carries them out.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use metadata::{Clusters, PeerChannel};
+use prost::Message as _;
+use proto::meridian::drill::v1::{
+    AbortDrillRequest, AbortDrillResponse, Drill, GetDrillRequest, GetDrillResponse, Kept, ListDrillsRequest,
+    ListDrillsResponse, Place, State, TellDrillRequest, TellDrillResponse, drill_service_client::DrillServiceClient,
+    drill_service_server::DrillService,
+};
+use store::{Store, Unavailable};
+use tokio::{sync::Mutex, time::timeout};
+use tonic::{Request, Response, Status, async_trait};
+
+use crate::{
+    failover::{PASSED_ON, passed_on},
+    outbound::notifications::{News, Notifications},
+};
+
+/// Answers whoever carries out drills, or asks for them. Clones share everything.
+#[derive(Clone)]
+pub(crate) struct Drills {
+    store: Arc<dyn Store>,
+    clusters: Clusters,
+    notifications: Notifications,
+    /// Held while drills are written. Other hosts of the cluster are seen by the versions of documents.
+    writing: Arc<Mutex<()>>,
+}
+
+impl Drills {
+    pub(crate) fn new(store: Arc<dyn Store>, clusters: Clusters, notifications: Notifications) -> Self {
+        Self { store, clusters, notifications, writing: Arc::default() }
+    }
+
+    async fn kept(&self) -> Result<(Option<i64>, Kept), Unavailable> {
+        let Some((version, bytes)) = self.store.document(KEPT).await? else { return Ok((None, Kept::default())) };
+        let kept = Kept::decode(bytes).map_err(|error| Unavailable(format!("the list of drills: {error}")))?;
+        Ok((Some(version), kept))
+    }
+
+    /// The drill at a place, unless that belongs to another one since a moment.
+    async fn read(&self, place: &Place) -> Result<Option<(i64, Drill)>, Unavailable> {
+        let Some((version, bytes)) = self.store.document(&name(place.number)).await? else { return Ok(None) };
+        let drill = Drill::decode(bytes).map_err(|error| Unavailable(format!("drill {}: {error}", place.id)))?;
+        Ok(Some((version, drill)).filter(|(_, drill)| drill.id == place.id))
+    }
+
+    async fn find(&self, id: &str) -> Result<Drill, Status> {
+        let (_, kept) = self.kept().await.map_err(unavailable)?;
+        let place = kept.places.iter().find(|place| place.id == id);
+        let found = match place {
+            Some(place) => self.read(place).await.map_err(unavailable)?,
+            None => None,
+        };
+        found.map(|(_, drill)| drill).ok_or_else(|| Status::not_found(format!("there is no drill {id}")))
+    }
+
+    /// Replace a drill by what `change` makes of it. Answers it.
+    async fn write(
+        &self,
+        id: &str,
+        change: impl Fn(Option<Drill>) -> Option<Drill> + Send,
+    ) -> Result<Option<Drill>, Unavailable> {
+        let _alone = self.writing.lock().await;
+        loop {
+            let (listed, mut kept) = self.kept().await?;
+            let known = kept.places.iter().find(|place| place.id == id).cloned();
+            let is_known = known.is_some();
+            let place = known.unwrap_or_else(|| {
+                let number =
+                    if kept.places.len() < MOST { kept.places.len() } else { kept.places.remove(0).number as usize };
+                Place { id: id.to_owned(), number: u32::try_from(number).unwrap_or_default() }
+            });
+            let written = self.store.document(&name(place.number)).await?;
+            let before = self.read(&place).await?.map(|(_, drill)| drill);
+            let Some(drill) = change(before) else { return Ok(None) };
+            let bytes = Bytes::from(drill.encode_to_vec());
+            if self.store.put_document(&name(place.number), written.map(|(version, _)| version), bytes).await?.is_none()
+            {
+                continue;
+            }
+            if is_known {
+                return Ok(Some(drill));
+            }
+            kept.places.push(place);
+            if self.store.put_document(KEPT, listed, kept.encode_to_vec().into()).await?.is_some() {
+                return Ok(Some(drill));
+            }
+        }
+    }
+
+    /// Tell every connected cluster. One that does not answer hears of the next drill.
+    async fn pass_on<F>(&self, call: impl Fn(DrillServiceClient<PeerChannel>) -> F)
+    where
+        F: Future<Output = ()>,
+    {
+        let view = self.clusters.view();
+        let calls =
+            view.peers.values().map(|peer| timeout(PATIENCE, call(DrillServiceClient::new(peer.channel.clone()))));
+        join_all(calls).await;
+    }
+}
+
+#[async_trait]
+impl DrillService for Drills {
+    async fn tell_drill(&self, request: Request<TellDrillRequest>) -> Result<Response<TellDrillResponse>, Status> {
+        let is_passed_on = request.metadata().contains_key(PASSED_ON);
+        let drill = request.into_inner().drill.ok_or_else(|| Status::invalid_argument("drill is missing"))?;
+        if drill.id.is_empty() || LONGEST_ID < drill.id.len() {
+            return Err(Status::invalid_argument(format!("drill.id must have 1 to {LONGEST_ID} bytes")));
+        }
+        if LARGEST < drill.evidence.len() {
+            return Err(Status::invalid_argument(format!("drill.evidence is larger than {LARGEST} bytes")));
+        }
+        let told = drill.clone();
+        let written = self.write(&drill.id, move |before| {
+            let is_to_abort = told.is_to_abort || before.is_some_and(|before| before.is_to_abort);
+            Some(Drill { is_to_abort, ..told.clone() })
+        });
+        let written = written.await.map_err(unavailable)?;
+        if !is_passed_on {
+            if drill.state() == State::Failed {
+                self.notifications.tell(News::Drill(Box::new(drill.clone())));
+            }
+            self.pass_on(|mut peer| {
+                let request = passed_on(TellDrillRequest { drill: Some(drill.clone()) });
+                async move { drop(peer.tell_drill(request).await) }
+            })
+            .await;
+        }
+        Ok(Response::new(TellDrillResponse { is_to_abort: written.is_some_and(|drill| drill.is_to_abort) }))
+    }
+
+    async fn list_drills(&self, _: Request<ListDrillsRequest>) -> Result<Response<ListDrillsResponse>, Status> {
+        let (_, kept) = self.kept().await.map_err(unavailable)?;
+        let mut drills = Vec::new();
+        for place in kept.places.iter().rev().take(LISTED) {
+            if let Some((_, drill)) = self.read(place).await.map_err(unavailable)? {
+                drills.push(Drill { evidence: Bytes::new(), ..drill });
+            }
+        }
+        Ok(Response::new(ListDrillsResponse { drills }))
+    }
+
+    async fn get_drill(&self, request: Request<GetDrillRequest>) -> Result<Response<GetDrillResponse>, Status> {
+        let drill = self.find(&request.into_inner().id).await?;
+        Ok(Response::new(GetDrillResponse { drill: Some(drill) }))
+    }
+
+    async fn abort_drill(&self, request: Request<AbortDrillRequest>) -> Result<Response<AbortDrillResponse>, Status> {
+        let is_passed_on = request.metadata().contains_key(PASSED_ON);
+        let id = request.into_inner().id;
+        if self.find(&id).await?.state() != State::Running {
+            return Err(Status::failed_precondition(format!("drill {id} is over")));
+        }
+        let abort = |before: Option<Drill>| before.map(|drill| Drill { is_to_abort: true, ..drill });
+        self.write(&id, abort).await.map_err(unavailable)?;
+        if !is_passed_on {
+            self.pass_on(|mut peer| {
+                let request = passed_on(AbortDrillRequest { id: id.clone() });
+                async move { drop(peer.abort_drill(request).await) }
+            })
+            .await;
+        }
+        Ok(Response::new(AbortDrillResponse {}))
+    }
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "it is called with what went wrong")]
+fn unavailable(cause: Unavailable) -> Status {
+    Status::unavailable(format!("the store cannot be read or written now: {cause}"))
+}
+
+fn name(number: u32) -> String {
+    format!("drill {number}")
+}
+
+/// The document that lists drills.
+const KEPT: &str = "drills";
+
+/// How many drills are kept.
+const MOST: usize = 500;
+
+/// How many are listed.
+const LISTED: usize = 100;
+
+const LONGEST_ID: usize = 100;
+
+/// Bytes of the evidence of a drill.
+const LARGEST: usize = 1 << 20;
+
+/// How long another cluster may take to write a drill down.
+const PATIENCE: Duration = Duration::from_secs(1);

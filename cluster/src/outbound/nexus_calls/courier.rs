@@ -1,0 +1,205 @@
+//! Carries the requests of runs to Nexus handlers and to the receivers of callbacks.
+
+use std::{
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use config::{Config, Destinations};
+use frontend::{Allowed, Asker, Frontend};
+use futures_util::future::BoxFuture;
+use metadata::Metadata;
+use nexus::{breaker::Breakers, calling, failures::handler_error, tasks};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use proto::{
+    meridian::nexus::v1::{Completion, dispatch_response::Answer},
+    temporal::api::{
+        common::v1::callback,
+        history::v1::NexusOperationScheduledEventAttributes as Scheduled,
+        nexus::v1::{Request, endpoint_target::Variant as Target},
+    },
+};
+use replicator::{
+    ids::NamespaceId,
+    io::{Delivery, Outbound},
+    namespace::Namespace,
+    nexus::{Endpoints, SYSTEM_ENDPOINT, SYSTEM_URL, origin},
+};
+
+use super::{NexusService, outside::Outside, system};
+use crate::{
+    network::web,
+    observability::metrics::Metrics,
+    ports::{Clock, Ports},
+};
+
+/// The courier of all shards of a host.
+pub(crate) struct Courier {
+    /// Shards begin before the frontend does.
+    inside: OnceLock<NexusService>,
+    metadata: Metadata,
+    metrics: Metrics,
+    allowed: Allowed,
+    clock: Clock,
+    /// The URL of this cluster's HTTP port.
+    own: Option<String>,
+    client: web::Client,
+    breakers: Mutex<Breakers>,
+}
+
+impl history::Courier for Courier {
+    fn endpoints(&self) -> Arc<Endpoints> {
+        self.metadata.nexus_endpoints().table().names().clone()
+    }
+
+    fn send(self: Arc<Self>, from: NamespaceId, request: Box<Outbound>) -> BoxFuture<'static, Delivery> {
+        Box::pin(async move {
+            let (Some(inside), Some(from)) = (self.inside.get(), self.metadata.namespaces().get_by_id(from)) else {
+                return Delivery::Blocked("the server is starting".into(), Duration::from_secs(1));
+            };
+            let trip = Trip { courier: &self, inside, from: &from, allowed: (self.allowed)() };
+            let (method, delivery) = match &*request {
+                Outbound::Start { operation, link, .. } if operation.endpoint == SYSTEM_ENDPOINT => {
+                    let started = system::start(&inside.frontend, &from.name, operation, link, PATIENCE);
+                    ("StartOperation", Box::pin(started).await)
+                }
+                Outbound::Start { operation, reference, link, timeout } => {
+                    let start = |callback| tasks::start(operation, reference, link, *timeout, callback);
+                    ("StartOperation", trip.ask_handler(operation, true, &start).await)
+                }
+                Outbound::Cancel { operation, token } => {
+                    ("CancelOperation", trip.ask_handler(operation, false, &|_| tasks::cancel(operation, token)).await)
+                }
+                Outbound::Callback { to, completion } => ("Callback", trip.call_back(to, completion).await),
+            };
+            let outcome = match &delivery {
+                Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => "answered",
+                Delivery::Refused(_) => "refused",
+                Delivery::Failed(_) => "failed",
+                Delivery::Blocked(..) => "blocked",
+            };
+            self.metrics.nexus_request(&from.name, method, outcome);
+            delivery
+        })
+    }
+}
+
+impl Courier {
+    pub(crate) fn new(metadata: Metadata, metrics: Metrics, config: &Config, ports: &Ports) -> Self {
+        let scheme = if config.tls.frontend.is_some() { "https" } else { "http" };
+        Self {
+            inside: OnceLock::new(),
+            metadata,
+            metrics,
+            allowed: ports.allowed.clone(),
+            clock: ports.now.clone(),
+            own: config.cluster.http_address.as_ref().map(|address| format!("{scheme}://{address}")),
+            client: web::Client::default(),
+            breakers: Mutex::default(),
+        }
+    }
+
+    /// From now on requests are sent.
+    pub(crate) fn begin(&self, frontend: Frontend) {
+        self.inside.get_or_init(|| NexusService { frontend, metadata: self.metadata.clone() });
+    }
+}
+
+/// One request on its way.
+struct Trip<'a> {
+    courier: &'a Courier,
+    inside: &'a NexusService,
+    from: &'a Namespace,
+    allowed: Arc<Destinations>,
+}
+
+impl Trip<'_> {
+    /// `request` gets the URL at which the handler is to call back.
+    async fn ask_handler(
+        &self,
+        operation: &Scheduled,
+        is_start: bool,
+        request: &(dyn Fn(String) -> Request + Sync),
+    ) -> Delivery {
+        let (table, name) = (self.courier.metadata.nexus_endpoints().table(), &operation.endpoint);
+        // An endpoint may have been deleted and created again.
+        let spec = table.spec(&operation.endpoint_id).or_else(|| table.spec(table.names().get(name)?));
+        match spec.and_then(|spec| spec.target.as_ref()?.variant.as_ref()) {
+            None if table.was_deleted(&operation.endpoint_id) => {
+                Delivery::Refused(handler_error(404, "endpoint not registered"))
+            }
+            None => Delivery::Failed(handler_error(503, format!("this cluster has not heard of endpoint {name} yet"))),
+            Some(Target::Worker(workers)) => {
+                let asked = async {
+                    let answer = self.inside.dispatch(Asker::Run(PATIENCE), workers, request(SYSTEM_URL.into())).await;
+                    // Errors of one operation's code, and a namespace that moves, hold up no other operation.
+                    let is_down = matches!(answer, Ok(Answer::Silence(_)));
+                    (
+                        answer.map_or_else(|error| tasks::failed(*error), |answer| tasks::delivery(answer, is_start)),
+                        is_down,
+                    )
+                };
+                self.guarded(name, asked).await
+            }
+            Some(Target::External(handler)) => {
+                let namespace = utf8_percent_encode(&self.from.name, NON_ALPHANUMERIC).to_string();
+                match self.allowed.callback_url(self.courier.own.as_deref(), &namespace, &self.from.id.to_string()) {
+                    Ok(callback) => {
+                        self.send_out(name, calling::request(&handler.url, &request(callback), PATIENCE), is_start)
+                            .await
+                    }
+                    Err(why) => Delivery::Failed(handler_error(500, why)),
+                }
+            }
+        }
+    }
+
+    async fn call_back(&self, to: &callback::Nexus, completion: &Completion) -> Delivery {
+        if to.url == SYSTEM_URL {
+            let told = async {
+                self.inside.complete(Asker::Run(PATIENCE), tasks::reference(&to.header)?, completion.clone()).await
+            };
+            return told.await.map_or_else(|error| tasks::failed(*error), |()| Delivery::Accepted);
+        }
+        // It was allowed when it came, but that may have been long ago, or in another cluster.
+        match self.allowed.check_url(&self.from.name, &to.url) {
+            Ok(()) => self.send_out(origin(&to.url), calling::callback(to, completion), false).await,
+            Err(why) => Delivery::Failed(handler_error(503, why)),
+        }
+    }
+
+    async fn send_out(
+        &self,
+        destination: &str,
+        request: Result<http::Request<bytes::Bytes>, String>,
+        is_start: bool,
+    ) -> Delivery {
+        let outside = Outside {
+            client: &self.courier.client,
+            allowed: &self.allowed,
+            namespace: &self.from.name,
+            patience: PATIENCE,
+        };
+        let sent = async {
+            let delivery = Box::pin(outside.send(request, is_start)).await;
+            let is_down = matches!(delivery, Delivery::Failed(_));
+            (delivery, is_down)
+        };
+        self.guarded(destination, sent).await
+    }
+
+    /// Send a request, unless its destination has failed too often. `sent` also says whether it has failed again.
+    async fn guarded(&self, destination: &str, sent: impl Future<Output = (Delivery, bool)>) -> Delivery {
+        let (to, now) = ((self.from.id, destination.to_owned()), &self.courier.clock);
+        let breakers = || self.courier.breakers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(rest) = breakers().admit(now(), &to) {
+            return Delivery::Blocked("The circuit breaker is open.".into(), rest);
+        }
+        let (delivery, is_down) = sent.await;
+        breakers().note(now(), to, is_down);
+        delivery
+    }
+}
+
+/// How long one attempt may take.
+const PATIENCE: Duration = Duration::from_secs(10);

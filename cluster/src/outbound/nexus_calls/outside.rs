@@ -1,0 +1,82 @@
+//! Requests that leave the cluster. They go only where the operator allows it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::Destinations;
+use http::{
+    Request, StatusCode,
+    header::{AUTHORIZATION, COOKIE, LOCATION},
+};
+use nexus::{calling, failures::handler_error};
+use replicator::{io::Delivery, nexus::origin};
+use tokio::time::timeout;
+
+use super::LARGEST_BODY;
+use crate::network::web::{self, Broken};
+
+/// The way out for one request of a namespace.
+pub(crate) struct Outside<'a> {
+    pub(crate) client: &'a web::Client,
+    pub(crate) allowed: &'a Destinations,
+    pub(crate) namespace: &'a str,
+    /// For all of it: names, connections, redirects and the body.
+    pub(crate) patience: Duration,
+}
+
+impl Outside<'_> {
+    /// Send a request whose URL is allowed, if it could be written. What is forbidden is tried again later, because the
+    /// operator may allow it by then.
+    pub(crate) async fn send(&self, request: Result<Request<Bytes>, String>, is_start: bool) -> Delivery {
+        let request = match request {
+            Ok(request) => request,
+            Err(why) => return Delivery::Refused(handler_error(400, format!("the request cannot be sent: {why}"))),
+        };
+        let to = origin(&request.uri().to_string()).to_owned();
+        match timeout(self.patience, self.follow(request, is_start)).await {
+            Ok(Ok(delivery)) => delivery,
+            Ok(Err(large @ Broken::TooLarge(_))) => Delivery::Refused(handler_error(400, format!("{to} {large}"))),
+            Ok(Err(Broken::Other(why))) => Delivery::Failed(handler_error(503, format!("{to}: {why}"))),
+            Err(_) => Delivery::Failed(handler_error(
+                520,
+                format!("{to} does not answer within {} s", self.patience.as_secs()),
+            )),
+        }
+    }
+
+    async fn follow(&self, mut request: Request<Bytes>, is_start: bool) -> Result<Delivery, Broken> {
+        for _ in 0..=MOST_REDIRECTS {
+            // Exactly the addresses that were checked are dialled. A name may mean others a moment later.
+            let mut addresses = web::resolve(request.uri()).await.map_err(Broken::Other)?;
+            let mut forbidden = "it has no address".to_owned();
+            addresses.retain(|address| self.allowed.check_address(*address).map_err(|why| forbidden = why).is_ok());
+            if addresses.is_empty() {
+                return Err(Broken::Other(forbidden));
+            }
+            let response = self.client.exchange(request.clone(), &addresses, LARGEST_BODY).await?;
+            // The other redirects would make it a GET.
+            if ![StatusCode::TEMPORARY_REDIRECT, StatusCode::PERMANENT_REDIRECT].contains(&response.status()) {
+                return Ok(calling::delivery(&response, is_start));
+            }
+            let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+            self.redirect(&mut request, location.unwrap_or_default())
+                .map_err(|why| Broken::Other(format!("a redirect is not followed: {why}")))?;
+        }
+        Err(Broken::Other(format!("it redirects more than {MOST_REDIRECTS} times")))
+    }
+
+    fn redirect(&self, request: &mut Request<Bytes>, location: &str) -> Result<(), String> {
+        let from = request.uri().to_string();
+        let to = if location.starts_with('/') { format!("{}{location}", origin(&from)) } else { location.to_owned() };
+        if origin(&to) != origin(&from) {
+            self.allowed.check_url(self.namespace, &to)?;
+            for secret in [AUTHORIZATION, COOKIE] {
+                request.headers_mut().remove(secret);
+            }
+        }
+        *request.uri_mut() = to.parse().map_err(|error| format!("it names no URL: {error}"))?;
+        Ok(())
+    }
+}
+
+const MOST_REDIRECTS: usize = 3;

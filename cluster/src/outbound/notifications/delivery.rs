@@ -1,0 +1,108 @@
+//! How one message reaches one receiver.
+
+use std::{fs, process::Stdio, time::Duration};
+
+use aws_lc_rs::hmac;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use config::Receiver;
+use proto::meridian::persistence::v1::Notice;
+use replicator::time::Timestamp;
+use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
+
+use crate::network::web::{self, Question};
+
+/// What the log says of the receiver with a [`name`]: no more than an origin or a program.
+pub(crate) fn shown(name: &str) -> String {
+    web::shown(name.split(' ').next().unwrap_or_default())
+}
+
+/// What a receiver is called in the outbox.
+pub(crate) fn name(receiver: &Receiver) -> String {
+    match receiver {
+        Receiver::Url { url, .. } => url.clone(),
+        Receiver::Command(words) => words.join(" "),
+    }
+}
+
+/// Have a message taken.
+///
+/// # Errors
+///
+/// Why it was not. It may have been.
+pub(crate) async fn deliver(receiver: &Receiver, notice: &Notice, now: Timestamp) -> Result<(), String> {
+    match receiver {
+        Receiver::Url { url, secret } => {
+            let time = now.seconds().to_string();
+            let mut headers = vec![("webhook-id", notice.id.clone()), ("webhook-timestamp", time.clone())];
+            if let Some(file) = secret {
+                let secret = fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
+                headers.push(("webhook-signature", sign(&secret, &notice.id, &time, &notice.body)?));
+            }
+            let question = Question { headers, body: notice.body.to_vec() };
+            web::ask(url, Some(question), PATIENCE).await.map(drop)
+        }
+        Receiver::Command(words) => {
+            let outcome = timeout(PATIENCE, run(words, &notice.body)).await;
+            outcome.unwrap_or_else(|_| Err(format!("does not end within {} s", PATIENCE.as_secs())))
+        }
+    }
+}
+
+/// A signature as Standard Webhooks has it.
+fn sign(secret: &str, id: &str, time: &str, body: &[u8]) -> Result<String, String> {
+    let secret = secret.trim();
+    let key = match secret.strip_prefix("whsec_") {
+        Some(encoded) => STANDARD.decode(encoded).map_err(|error| format!("the secret is no base64: {error}"))?,
+        None => secret.as_bytes().to_vec(),
+    };
+    let mut signed = format!("{id}.{time}.").into_bytes();
+    signed.extend_from_slice(body);
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), &signed);
+    Ok(format!("v1,{}", STANDARD.encode(tag)))
+}
+
+/// Start a program that reads a message. It has taken it when it ends with 0.
+async fn run(words: &[String], body: &[u8]) -> Result<(), String> {
+    let (program, arguments) = words.split_first().ok_or("names no program")?;
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut child = command.spawn().map_err(|error| format!("cannot be started: {error}"))?;
+    if let Some(mut stdin) = child.stdin.take() {
+        // A program that does not read may still have done its work.
+        let _unread = stdin.write_all(body).await;
+    }
+    let output = child.wait_with_output().await.map_err(|error| error.to_string())?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    Err(format!("ends with {}: {}", output.status, said.trim().lines().next_back().unwrap_or_default()))
+}
+
+/// How long a receiver may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The example in the documents of the scheme.
+    #[test]
+    fn signatures_are_those_that_others_check() {
+        let secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";
+        let signature = sign(secret, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", b"{\"test\": 2432232314}");
+        assert_eq!(signature.as_deref(), Ok("v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="));
+        assert!(sign("whsec_?", "a", "1", b"").is_err());
+    }
+
+    #[tokio::test]
+    async fn a_program_that_fails_has_not_taken_the_message() {
+        let notice = Notice { body: "{}".into(), ..Notice::default() };
+        let shell = |script: &str| Receiver::Command(vec!["sh".into(), "-c".into(), script.into()]);
+        let told = async |script| deliver(&shell(script), &notice, Timestamp::ZERO).await;
+        assert_eq!(told("test \"$(cat)\" = {}").await, Ok(()));
+        assert_eq!(told("echo no >&2; exit 3").await, Err("ends with exit status: 3: no".to_owned()));
+        let nothing = deliver(&Receiver::Command(vec!["/no/such/program".into()]), &notice, Timestamp::ZERO).await;
+        assert!(nothing.is_err_and(|problem| problem.starts_with("cannot be started: ")));
+    }
+}

@@ -1,0 +1,125 @@
+//! What is still to be told, and what was noticed already. Everything here is data.
+
+use std::time::Duration;
+
+use proto::meridian::persistence::v1::{Notice, Outbox};
+use replicator::time::Timestamp;
+use serde::Serialize;
+
+/// What happened, for people and programs.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Message {
+    /// The same whenever this is told again.
+    pub(crate) id: String,
+    /// What happened: `moved`, `should-move` or `drill-failed`.
+    pub(crate) event: &'static str,
+    /// A sentence. Chats show it.
+    pub(crate) text: String,
+    pub(crate) time: String,
+    /// The cluster that tells it.
+    pub(crate) cluster: String,
+    pub(crate) namespaces: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) from: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) to: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failover_version: Option<i64>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) who: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) why: String,
+}
+
+/// Remember an id, so that no later message has it. Answers whether it is new.
+pub(crate) fn notice(outbox: &mut Outbox, id: &str) -> bool {
+    if outbox.noticed.iter().any(|known| known == id) {
+        return false;
+    }
+    outbox.noticed.push(id.into());
+    let surplus = outbox.noticed.len().saturating_sub(NOTICED);
+    outbox.noticed.drain(..surplus);
+    true
+}
+
+/// Add a message for all receivers. Answers whether it is new.
+pub(crate) fn add(outbox: &mut Outbox, message: &Message, at: Timestamp, receivers: &[String]) -> bool {
+    if !notice(outbox, &message.id) {
+        return false;
+    }
+    let body = serde_json::to_vec(message).expect("texts become JSON").into();
+    outbox.notices.push(Notice { id: message.id.clone(), at: Some(at.into()), body, receivers: receivers.to_vec() });
+    let surplus = outbox.notices.len().saturating_sub(MOST);
+    outbox.notices.drain(..surplus);
+    true
+}
+
+/// A receiver has taken these.
+pub(crate) fn taken(outbox: &mut Outbox, receiver: &str, ids: &[String]) {
+    for notice in outbox.notices.iter_mut().filter(|notice| ids.contains(&notice.id)) {
+        notice.receivers.retain(|waiting| waiting != receiver);
+    }
+    outbox.notices.retain(|notice| !notice.receivers.is_empty());
+}
+
+/// Forget receivers that nobody names any more, and what is too old for anybody. Answers what nobody took.
+pub(crate) fn tidy(outbox: &mut Outbox, receivers: &[String], now: Timestamp) -> Vec<Notice> {
+    for notice in &mut outbox.notices {
+        notice.receivers.retain(|waiting| receivers.contains(waiting));
+    }
+    outbox.notices.retain(|notice| !notice.receivers.is_empty());
+    let is_old = |notice: &mut Notice| now.since(notice.at.as_ref().map(Timestamp::from).unwrap_or_default()) > OLDEST;
+    outbox.notices.extract_if(.., is_old).collect()
+}
+
+/// How many ids are remembered.
+const NOTICED: usize = 200;
+
+/// How many messages may wait. Beyond that the oldest go.
+const MOST: usize = 1_000;
+
+/// What is older interests nobody.
+const OLDEST: Duration = Duration::from_secs(24 * 3600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(id: &str) -> Message {
+        Message {
+            id: id.into(),
+            event: "moved",
+            text: "Namespace shop moved from a to b.".into(),
+            time: String::new(),
+            cluster: "b".into(),
+            namespaces: vec!["shop".into()],
+            from: None,
+            to: None,
+            failover_version: None,
+            who: String::new(),
+            why: String::new(),
+        }
+    }
+
+    #[test]
+    fn a_message_stays_until_everybody_has_taken_it() {
+        let (mut outbox, both) = (Outbox::default(), ["one".to_owned(), "two".to_owned()]);
+        assert!(add(&mut outbox, &message("1"), Timestamp::ZERO, &both));
+        assert!(!add(&mut outbox, &message("1"), Timestamp::ZERO, &both), "it is told once");
+        taken(&mut outbox, "one", &["1".into()]);
+        assert_eq!(outbox.notices[0].receivers, ["two"]);
+        taken(&mut outbox, "two", &["1".into()]);
+        assert_eq!(outbox.notices, []);
+    }
+
+    #[test]
+    fn what_nobody_takes_goes_after_a_day() {
+        let (mut outbox, both) = (Outbox::default(), ["one".to_owned(), "two".to_owned()]);
+        let _ = add(&mut outbox, &message("1"), Timestamp::ZERO, &both[1..]);
+        let _ = add(&mut outbox, &message("2"), Timestamp::ZERO, &both[..1]);
+        assert_eq!(tidy(&mut outbox, &both[..1], Timestamp::ZERO + OLDEST), []);
+        assert_eq!(outbox.notices.len(), 1, "one has no receiver any more");
+        let late = Timestamp::ZERO + OLDEST + Duration::from_secs(1);
+        assert_eq!(tidy(&mut outbox, &both, late)[0].id, "2");
+    }
+}

@@ -1,0 +1,111 @@
+//! Connects shards and namespaces to the archives, and counts what becomes of runs there.
+
+use std::sync::Arc;
+
+use archive::Archives;
+use config::Config;
+use history::{Archiver, History};
+use metadata::Metadata;
+use prometheus::{GaugeVec, IntCounterVec, IntGaugeVec};
+use proto::temporal::api::enums::v1::ArchivalState;
+use replicator::{
+    ids::{RunKey, ShardId},
+    namespace::{Archival, archival::Offer},
+};
+use store::Store;
+use tls::Quiet;
+use tokio::sync::oneshot;
+
+use crate::{
+    observability::metrics::{self, Metrics},
+    ports::Ports,
+};
+
+/// The archives of a cluster that has some.
+pub(crate) struct Archiving {
+    pub(crate) archives: Arc<Archives>,
+    metadata: Metadata,
+    ports: Ports,
+    quiet: Quiet,
+    attempts: IntCounterVec,
+    backlog: IntGaugeVec,
+    lag: GaugeVec,
+}
+
+impl Archiving {
+    pub(crate) fn new(
+        config: &Config,
+        store: &Arc<dyn Store>,
+        metadata: &Metadata,
+        metrics: &Metrics,
+        ports: &Ports,
+    ) -> Option<Arc<Self>> {
+        config.archival.history.as_ref().or(config.archival.visibility.as_ref())?;
+        let registry = metrics.registry();
+        Some(Arc::new(Self {
+            archives: Arc::new(Archives::new(config.archival.clone(), store.clone())),
+            metadata: metadata.clone(),
+            ports: ports.clone(),
+            quiet: Quiet::default(),
+            attempts: metrics::counter(
+                registry,
+                "archival_attempts",
+                "Attempts to archive a run",
+                &["namespace", "outcome"],
+            ),
+            backlog: metrics::gauge(registry, "archival_backlog", "Runs that are due for the archives", &["namespace"]),
+            lag: metrics::seconds(
+                registry,
+                "archival_lag_seconds",
+                "How long the oldest of them is due",
+                &["namespace"],
+            ),
+        }))
+    }
+
+    /// Each run gets a task of its own, so that no shard waits while JSON is written.
+    pub(crate) fn archiver(self: Arc<Self>) -> Archiver {
+        Arc::new(move |shard, run| {
+            let (archiving, (done, outcome)) = (self.clone(), oneshot::channel());
+            (self.ports.spawn)(Box::pin(async move { _ = done.send(archiving.keep(shard, &run).await) }));
+            Box::pin(async { outcome.await.unwrap_or(false) })
+        })
+    }
+
+    async fn keep(&self, shard: ShardId, run: &RunKey) -> bool {
+        let Some(namespace) = self.metadata.namespaces().get_by_id(run.workflow.namespace) else { return false };
+        if namespace.is_removed() {
+            return true;
+        }
+        let is_standby = !namespace.is_active_in(&self.metadata.clusters().own().name);
+        let kept = self.archives.keep(&namespace, shard, run, is_standby).await;
+        let outcome = kept.as_ref().map_or("failed", |is_new| if *is_new { "written" } else { "found" });
+        self.attempts.with_label_values(&[namespace.name.as_str(), outcome]).inc();
+        if let Err(cause) = &kept
+            && let Some(withheld) = self.quiet.may_say(outcome)
+        {
+            tracing::warn!(namespace = namespace.name, run = %run.run, %cause, withheld, "a run is not archived yet");
+        }
+        kept.is_ok()
+    }
+
+    /// Bring the gauges up to date.
+    pub(crate) async fn measure(&self, history: &History) {
+        let all = history.unarchived().await;
+        self.backlog.reset();
+        self.lag.reset();
+        for (namespace, runs, since) in all {
+            let Some(namespace) = self.metadata.namespaces().get_by_id(namespace) else { continue };
+            self.backlog.with_label_values(&[&namespace.name]).add(i64::try_from(runs).unwrap_or(i64::MAX));
+            let lag = self.lag.with_label_values(&[&namespace.name]);
+            lag.set(lag.get().max((self.ports.now)().since(since).as_secs_f64()));
+        }
+    }
+}
+
+/// What namespaces may choose.
+pub(crate) fn offer(archive: Option<&config::Archive>) -> Offer {
+    let Some(archive) = archive else { return Offer::default() };
+    let state = if archive.is_default { ArchivalState::Enabled } else { ArchivalState::Disabled };
+    Offer { schemes: archive.schemes(), default: Archival { state, uri: archive.default_uri.clone() } }
+}

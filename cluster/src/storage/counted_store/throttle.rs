@@ -1,0 +1,64 @@
+//! Limits of operations a second. One that is beyond its limit waits: a shard would answer a refusal with more reads.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use config::Setting;
+use frontend::Limits;
+use store::Answer;
+use tokio::time::{Instant, sleep_until};
+
+/// Spaces operations out, after a burst of as many as a second may have.
+pub(crate) struct Throttle {
+    limits: Limits,
+    /// By limit: when the operations so far are paid for.
+    paid: Mutex<BTreeMap<Setting, Instant>>,
+}
+
+impl Throttle {
+    pub(crate) fn new(limits: Limits) -> Self {
+        Self { limits, paid: Mutex::default() }
+    }
+
+    /// Begin an operation as soon as a limit allows it.
+    pub(crate) fn pass<'a, T: 'a>(
+        &self,
+        limit: Setting,
+        begin: impl FnOnce() -> Answer<'a, T> + Send + 'a,
+    ) -> Answer<'a, T> {
+        let Some(rate) = (self.limits)(limit, "").filter(|rate| *rate > 0) else { return begin() };
+        let (now, mut all) = (Instant::now(), self.paid.lock().unwrap_or_else(PoisonError::into_inner));
+        let paid = all.entry(limit).or_insert(now);
+        // Callers that gave up have left their places unused, so the wait has a bound.
+        *paid = (*paid).clamp(now, now + BURST + LONGEST_WAIT) + BURST / rate;
+        let Some(turn) = paid.checked_sub(BURST).filter(|turn| now < *turn) else { return begin() };
+        Box::pin(async move {
+            sleep_until(turn).await;
+            begin().await
+        })
+    }
+}
+
+const BURST: Duration = Duration::from_secs(1);
+const LONGEST_WAIT: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_second_at_once_and_then_one_after_the_other() {
+        let throttle = Throttle::new(Arc::new(|limit, _| (limit == Setting::HistoryQps).then_some(2)));
+        let began = Instant::now();
+        let pass = |limit| throttle.pass(limit, move || Box::pin(async move { began.elapsed().as_millis() }));
+        assert_eq!(join_all([Setting::HistoryQps; 4].map(pass)).await, [0, 0, 500, 1000]);
+        assert_eq!(join_all([Setting::FrontendQps; 3].map(pass)).await, [1000; 3]);
+    }
+}

@@ -1,0 +1,114 @@
+//! Visibility stores apart from the store: opens them, measures them, and answers `VisibilityService`.
+
+use std::sync::Arc;
+
+use config::{Config, ListsIn};
+use prometheus::{GaugeVec, IntCounterVec};
+use proto::meridian::visibility::v1::{
+    DescribeRebuildRequest, Rebuild, RebuildVisibilityRequest, visibility_service_server::VisibilityService,
+};
+use store::{Failed, Store};
+use tonic::{Request, Response, Status};
+use visibility::{Index, Queued, SqlIndex, rebuild, search::SearchIndex};
+
+use crate::{
+    observability::metrics::{self, Metrics},
+    ports::{Clock, Ports},
+    storage,
+};
+
+/// The visibility stores of a cluster. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Lists {
+    /// `None`: lists are in the store alone.
+    pub(crate) queued: Option<Arc<Queued>>,
+    shards: u32,
+    now: Clock,
+    lag: GaugeVec,
+    failures: IntCounterVec,
+    written: IntCounterVec,
+}
+
+impl Lists {
+    pub(crate) fn start(
+        store: &Arc<dyn Store>,
+        config: &Config,
+        metrics: &Metrics,
+        ports: &Ports,
+    ) -> Result<Self, Failed> {
+        let indexes =
+            config.persistence.lists.iter().map(|lists| Ok((lists.name.clone(), index(&lists.place, ports)?)));
+        let (indexes, shards) = (indexes.collect::<Result<Vec<_>, Failed>>()?, config.persistence.num_history_shards);
+        let parts = visibility::Parts { store: store.clone(), indexes, shards, clock: ports.now.clone() };
+        let (registry, by) = (metrics.registry(), &["index"]);
+        Ok(Self {
+            queued: (!parts.indexes.is_empty()).then(|| Arc::new(Queued::start(parts, &ports.spawn))),
+            shards,
+            now: ports.now.clone(),
+            lag: metrics::seconds(
+                registry,
+                "visibility_lag_seconds",
+                "Age of the oldest change that an index lacks",
+                by,
+            ),
+            failures: metrics::counter(registry, "visibility_index_failures", "Rounds of writes that failed", by),
+            written: metrics::counter(registry, "visibility_index_writes", "Changes that an index took", by),
+        })
+    }
+
+    /// Bring the metrics up to date.
+    pub(crate) fn measure(&self) {
+        for (name, health) in self.queued.iter().flat_map(|queued| queued.health()) {
+            let lag = health.behind_since.map(|since| (self.now)().since(since)).unwrap_or_default();
+            self.lag.with_label_values(&[name]).set(lag.as_secs_f64());
+            for (counters, total) in [(&self.failures, health.failures), (&self.written, health.written)] {
+                let counter = counters.with_label_values(&[name]);
+                counter.inc_by(total.saturating_sub(counter.get()));
+            }
+        }
+    }
+
+    fn apart(&self) -> Result<&Queued, Status> {
+        self.queued
+            .as_deref()
+            .ok_or_else(|| Status::failed_precondition("lists are in the default store alone, and need no rebuild"))
+    }
+}
+
+fn index(place: &ListsIn, ports: &Ports) -> Result<Option<Arc<dyn Index>>, Failed> {
+    Ok(match place.clone() {
+        ListsIn::Store => None,
+        ListsIn::Search(index) => Some(Arc::new(SearchIndex::new(index)?)),
+        ListsIn::Sql(location) => {
+            let spawn = ports.spawn.clone();
+            Some(Arc::new(SqlIndex::new(Box::new(move || {
+                let (location, spawn) = (location.clone(), spawn.clone());
+                Box::pin(async move { storage::open(&location, false, None, &spawn).await })
+            }))))
+        }
+    })
+}
+
+#[tonic::async_trait]
+impl VisibilityService for Lists {
+    async fn rebuild_visibility(
+        &self,
+        request: Request<RebuildVisibilityRequest>,
+    ) -> Result<Response<Rebuild>, Status> {
+        let (queued, wanted) = (self.apart()?, request.into_inner().index);
+        let all: Vec<_> = queued.health().map(|(name, _)| name.to_owned()).collect();
+        let names = match wanted {
+            _ if wanted.is_empty() => all,
+            _ if all.contains(&wanted) => vec![wanted],
+            _ => return Err(Status::invalid_argument(format!("index is {wanted:?}; there are: {}", all.join(", ")))),
+        };
+        rebuild::begin(queued, &names, self.shards)
+            .await
+            .map(Response::new)
+            .map_err(|cause| Status::unavailable(cause.0))
+    }
+
+    async fn describe_rebuild(&self, _: Request<DescribeRebuildRequest>) -> Result<Response<Rebuild>, Status> {
+        rebuild::describe(self.apart()?).await.map(Response::new).map_err(|cause| Status::unavailable(cause.0))
+    }
+}

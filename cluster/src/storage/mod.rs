@@ -1,0 +1,103 @@
+//! Which store a cluster keeps everything in, and what works beside it: archives, visibility, the removal of namespaces.
+
+pub(crate) mod archiving;
+pub(crate) mod counted_store;
+pub(crate) mod lists;
+pub(crate) mod promotion;
+pub(crate) mod removals;
+
+use std::sync::Arc;
+
+use config::{Keyspace, ListsIn, Location, Persistence};
+use store::{Address, Failed, Fence, Spawner, Store, Tls, cassandra, copy, mysql, postgres, sqlite};
+
+/// Open the store of a configuration.
+///
+/// `exclusive`: only this process may have it open. `fence`: what happens when another server becomes its primary.
+pub(crate) async fn open(
+    location: &Location,
+    exclusive: bool,
+    fence: Option<Fence>,
+    spawner: &Spawner,
+) -> Result<Arc<dyn Store>, Failed> {
+    let store: Arc<dyn Store> = match location {
+        Location::Memory => Arc::new(sqlite::open(&sqlite::Location::Memory, spawner).await?),
+        Location::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), spawner).await?),
+        Location::Postgres(database) => {
+            let mut options = postgres::Options::from_address(&address(database));
+            options.max_connections = database.max_connections;
+            options.max_lifetime = database.max_connection_lifetime;
+            // Another server that does not know of this one would only take its shards away.
+            options.exclusive = exclusive;
+            options.fence = fence;
+            Arc::new(postgres::open(&options, spawner).await?)
+        }
+        Location::Mysql(database) => {
+            let mut options = mysql::Options::from_address(&address(database));
+            options.max_connections = database.max_connections;
+            options.max_lifetime = database.max_connection_lifetime;
+            options.exclusive = exclusive;
+            options.fence = fence;
+            Arc::new(mysql::open(&options, spawner).await?)
+        }
+        Location::Cassandra(place) => Arc::new(cassandra::open(&keyspace(place)?, spawner).await?),
+    };
+    copy::check_finished(&*store).await?;
+    Ok(store)
+}
+
+/// How a keyspace is used.
+pub(crate) fn keyspace(keyspace: &Keyspace) -> Result<cassandra::Options, Failed> {
+    let usual = cassandra::Options::new(keyspace.nodes.clone(), keyspace.name.clone());
+    Ok(cassandra::Options {
+        datacenter: keyspace.datacenter.clone(),
+        login: keyspace.login.clone().map(|login| (login.user, login.password)),
+        tls: keyspace.tls.as_ref().map(tls::Client::settings).transpose().map_err(Failed)?.map(Arc::new),
+        consistency: if keyspace.is_quorum_global { cassandra::Consistency::Quorum } else { usual.consistency },
+        serial_consistency: if keyspace.is_serial_global {
+            cassandra::SerialConsistency::Serial
+        } else {
+            usual.serial_consistency
+        },
+        connections: keyspace.connections.unwrap_or(usual.connections),
+        connect_timeout: keyspace.connect_timeout.unwrap_or(usual.connect_timeout),
+        timeout: keyspace.timeout.unwrap_or(usual.timeout),
+        ..usual
+    })
+}
+
+/// The name that clients get, as for Temporal's plugins.
+pub(crate) fn name(location: &Location) -> &'static str {
+    match location {
+        Location::Memory | Location::File(_) => "sqlite",
+        Location::Postgres(_) => "postgres12",
+        Location::Mysql(_) => "mysql8",
+        Location::Cassandra(_) => "cassandra",
+    }
+}
+
+/// The same of the visibility store that is read.
+pub(crate) fn name_of_lists(persistence: &Persistence) -> String {
+    String::from(match persistence.lists.first().map(|lists| &lists.place) {
+        None | Some(ListsIn::Store) => name(&persistence.location),
+        Some(ListsIn::Sql(location)) => name(location),
+        Some(ListsIn::Search(_)) => "elasticsearch",
+    })
+}
+
+fn address(database: &config::Database) -> Address {
+    let tls = database.tls.as_ref().map(|tls| Tls {
+        authorities: tls.authorities.clone(),
+        is_verified: tls.verify_host || tls.authorities.is_some(),
+        verify_host: tls.verify_host,
+        client: tls.client.clone(),
+    });
+    Address {
+        host: database.host.clone(),
+        port: database.port,
+        database: database.database.clone(),
+        user: database.user.clone(),
+        password: database.password.clone(),
+        tls,
+    }
+}
