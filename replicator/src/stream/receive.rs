@@ -313,35 +313,7 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
     let batches = &history.batches;
     let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(Received::Duplicate) };
     let new_run = history.new_run.as_ref().filter(|new| !draft.runs.contains_key(&new.run));
-    let waits = |draft: &Draft<'_>| {
-        let new_run_waits = |new: &IncomingRun| placement::must_wait(draft, new.run, RunClock::after(&new.batch));
-        placement::must_wait(draft, id, RunClock::after(last)) || new_run.is_some_and(new_run_waits)
-    };
-    let Some(run) = draft.runs.get(&id) else {
-        let base = history.base.as_ref().and_then(|base| shared(draft, history, base));
-        if first.first() > EventId::FIRST && base.is_none() {
-            let before = VersionHistoryItem { event_id: first.first(), version: first.version() };
-            return Ok(Received::Missing { after: None, before: Some(before) });
-        }
-        if waits(draft) {
-            return Ok(Received::Later);
-        }
-        if let Some(unheard) = unheard(draft, id, RunClock::after(last)) {
-            return Ok(unheard);
-        }
-        match base {
-            None => begin(draft, id, batches, &history.start_request_id, &history.reset_request_id)?,
-            Some((_, stretch)) if !draft.read.contains_key(&stretch) => return Ok(Received::Needs(stretch)),
-            Some((branch, stretch)) => begin_reset(draft, id, history, branch, &stretch)?,
-        }
-        let mut digest_differs = differs(draft, id, history.digest);
-        digest_differs |= begin_next(draft, id, new_run)?;
-        if is_left_to_us(draft, id, history) {
-            return Ok(Received::Later);
-        }
-        return Ok(Received::Applied { digest_differs, conflict: None, lost: Lost::default() });
-    };
-
+    let Some(run) = draft.runs.get(&id) else { return receive_new_run(draft, id, history, (first, last), new_run) };
     let resolution = resolution::resolve(run, &history.versions, batches)?;
     match &resolution {
         Resolution::Gap { after, before } => {
@@ -358,12 +330,64 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
         Resolution::Backfill(place) if place.fork.is_some() && run.changes.is_touched() => return Ok(Received::Later),
         _ => {}
     }
-    if waits(draft) || flush(draft, id) {
+    if must_wait(draft, id, last, new_run) || flush(draft, id) {
         return Ok(Received::Later);
     }
     if let Some(unheard) = unheard(draft, id, RunClock::after(last)) {
         return Ok(unheard);
     }
+    apply_resolution(draft, id, history, &resolution, last, new_run)
+}
+
+/// Whether the events, or the run that they start, have to wait for the next turn.
+fn must_wait(draft: &Draft<'_>, id: RunId, last: &HistoryBatch, new_run: Option<&IncomingRun>) -> bool {
+    let new_run_waits = |new: &IncomingRun| placement::must_wait(draft, new.run, RunClock::after(&new.batch));
+    placement::must_wait(draft, id, RunClock::after(last)) || new_run.is_some_and(new_run_waits)
+}
+
+/// Events of a run that is not here yet.
+fn receive_new_run(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    history: &IncomingHistory,
+    (first, last): (&HistoryBatch, &HistoryBatch),
+    new_run: Option<&IncomingRun>,
+) -> Result<Received, String> {
+    let batches = &history.batches;
+    let base = history.base.as_ref().and_then(|base| shared(draft, history, base));
+    if first.first() > EventId::FIRST && base.is_none() {
+        let before = VersionHistoryItem { event_id: first.first(), version: first.version() };
+        return Ok(Received::Missing { after: None, before: Some(before) });
+    }
+    if must_wait(draft, id, last, new_run) {
+        return Ok(Received::Later);
+    }
+    if let Some(unheard) = unheard(draft, id, RunClock::after(last)) {
+        return Ok(unheard);
+    }
+    match base {
+        None => begin(draft, id, batches, &history.start_request_id, &history.reset_request_id)?,
+        Some((_, stretch)) if !draft.read.contains_key(&stretch) => return Ok(Received::Needs(stretch)),
+        Some((branch, stretch)) => begin_reset(draft, id, history, branch, &stretch)?,
+    }
+    let mut digest_differs = differs(draft, id, history.digest);
+    digest_differs |= begin_next(draft, id, new_run)?;
+    if is_left_to_us(draft, id, history) {
+        return Ok(Received::Later);
+    }
+    Ok(Received::Applied { digest_differs, conflict: None, lost: Lost::default() })
+}
+
+/// Put events where the version histories say that they belong.
+fn apply_resolution(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    history: &IncomingHistory,
+    resolution: &Resolution,
+    last: &HistoryBatch,
+    new_run: Option<&IncomingRun>,
+) -> Result<Received, String> {
+    let batches = &history.batches;
     let read = draft.read;
     let current = draft.current.filter(|current| *current != id).and_then(|current| draft.runs.get(&current));
     // A current run that is about to give way has no successor that counts.
@@ -378,7 +402,7 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
     let mut conflict = None;
     let mut lost = Lost::default();
     let mut digest_differs = false;
-    match &resolution {
+    match resolution {
         Resolution::Gap { .. } | Resolution::Duplicate => {}
         Resolution::Extend { skip } => {
             resolution::extend(run, batches.get(*skip..).unwrap_or_default())?;

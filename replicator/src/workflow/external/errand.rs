@@ -33,7 +33,7 @@ use proto::{
 
 use super::ties::{Child, Tie, What};
 use crate::{
-    history::event::Attributes,
+    history::event::{Attributes, HistoryEvent},
     ids::{EventId, NamespaceId, RunId, WorkflowKey},
     io::{Answer, Call, Request, Why},
     namespace::Namespace,
@@ -72,21 +72,7 @@ pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &T
         What::Child(Child { attributes, started: Some((_, run)), .. }) => {
             (execution(&attributes.workflow_id, &run.to_string()), errand::What::AskChild(AskChild {}))
         }
-        What::Child(child) => {
-            let mut request = start(name, child, request_id);
-            if schedules::begins_for_schedule(child.attributes.workflow_task_completed_event_id) {
-                request.request_id.clone_from(&child.attributes.control);
-                schedules::complete(state, name, &mut request);
-            }
-            request.priority = inherit_priority(child.attributes.priority.as_ref(), state.execution.priority());
-            let start = StartChild {
-                request: Some(request),
-                root: Some(state.root_execution()),
-                versioning: state.execution.versioning_for(&child.attributes).filter(|_| namespace_id == namespace.id),
-                parent_task_queue: state.execution.start.task_queue().into(),
-            };
-            (execution(&child.attributes.workflow_id, ""), errand::What::StartChild(start))
-        }
+        What::Child(child) => start_child(state, child, name, request_id, namespace_id == namespace.id),
         What::Signal(signal)
             if signal.control == schedules::ASK
                 && schedules::begins_for_schedule(signal.workflow_task_completed_event_id) =>
@@ -129,37 +115,68 @@ pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &T
             (to, errand::What::Cancel(Cancel { request: Some(request), child_only }))
         }
         What::Closed(closed) if state.execution.start.attributes.parent_workflow_execution.is_none() => {
-            let to = execution(&state.scheduled_by().unwrap_or_default(), "");
-            let request = SignalWorkflowExecutionRequest {
-                namespace: name.into(),
-                workflow_execution: Some(to.clone()),
-                signal_name: schedule::CLOSED.into(),
-                input: Some(schedules::report(state, closed)),
-                identity: request::SERVER.into(),
-                request_id,
-                ..SignalWorkflowExecutionRequest::default()
-            };
-            (to, errand::What::Signal(Signal { request: Some(request), child_only: false }))
+            report_to_schedule(state, closed, name, request_id)
         }
-        What::Closed(closed) => {
-            let start = &state.execution.start;
-            let closed = ChildClosed {
-                initiated_event_id: start.attributes.parent_initiated_event_id,
-                // The end of a run that lost is not that of the child. Without one, the parent asks what became of it.
-                event: state.execution.close().is_none_or(|close| !close.lost).then(|| closed.as_ref().clone()),
-                workflow_type: start.attributes.workflow_type.clone(),
-                first_run_id: start.first_run.to_string(),
-                initiated_event_version: start.attributes.parent_initiated_event_version,
-            };
-            let parent = start.attributes.parent_workflow_execution.clone().unwrap_or_default();
-            (parent, errand::What::ChildClosed(closed))
-        }
+        What::Closed(closed) => report_to_parent(state, closed),
     };
     Request {
         workflow: WorkflowKey { namespace: namespace_id, workflow: to.workflow_id.as_str().into() },
         run: RunId::parse(&to.run_id).ok(),
         call: Call::Errand(Box::new(Errand { from: Some(from), what: Some(what) })),
     }
+}
+
+/// The workflow that is called, and what it is asked.
+type Addressed = (WorkflowExecution, errand::What);
+
+fn start_child(
+    state: &MutableState,
+    child: &Child,
+    name: &str,
+    request_id: String,
+    is_same_namespace: bool,
+) -> Addressed {
+    let mut request = start(name, child, request_id);
+    if schedules::begins_for_schedule(child.attributes.workflow_task_completed_event_id) {
+        request.request_id.clone_from(&child.attributes.control);
+        schedules::complete(state, name, &mut request);
+    }
+    request.priority = inherit_priority(child.attributes.priority.as_ref(), state.execution.priority());
+    let start = StartChild {
+        request: Some(request),
+        root: Some(state.root_execution()),
+        versioning: state.execution.versioning_for(&child.attributes).filter(|_| is_same_namespace),
+        parent_task_queue: state.execution.start.task_queue().into(),
+    };
+    (execution(&child.attributes.workflow_id, ""), errand::What::StartChild(start))
+}
+
+fn report_to_schedule(state: &MutableState, closed: &HistoryEvent, name: &str, request_id: String) -> Addressed {
+    let to = execution(&state.scheduled_by().unwrap_or_default(), "");
+    let request = SignalWorkflowExecutionRequest {
+        namespace: name.into(),
+        workflow_execution: Some(to.clone()),
+        signal_name: schedule::CLOSED.into(),
+        input: Some(schedules::report(state, closed)),
+        identity: request::SERVER.into(),
+        request_id,
+        ..SignalWorkflowExecutionRequest::default()
+    };
+    (to, errand::What::Signal(Signal { request: Some(request), child_only: false }))
+}
+
+fn report_to_parent(state: &MutableState, closed: &HistoryEvent) -> Addressed {
+    let start = &state.execution.start;
+    let closed = ChildClosed {
+        initiated_event_id: start.attributes.parent_initiated_event_id,
+        // The end of a run that lost is not that of the child. Without one, the parent asks what became of it.
+        event: state.execution.close().is_none_or(|close| !close.lost).then(|| closed.clone()),
+        workflow_type: start.attributes.workflow_type.clone(),
+        first_run_id: start.first_run.to_string(),
+        initiated_event_version: start.attributes.parent_initiated_event_version,
+    };
+    let parent = start.attributes.parent_workflow_execution.clone().unwrap_or_default();
+    (parent, errand::What::ChildClosed(closed))
 }
 
 /// The namespace that a tie leads to.
