@@ -12,6 +12,7 @@ use serde_json::Value;
 mod documents;
 mod labels;
 mod order;
+mod structure;
 
 /// Which packages of ours a package may depend on, for whatever purpose. ARCHITECTURE.md says why.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[

@@ -35,7 +35,7 @@ fn one_line(file: &Path) -> String {
     text.lines().map_while(|line| line.strip_prefix("//!")).map(str::trim).collect::<Vec<_>>().join(" ")
 }
 
-fn is_test(file: &Path) -> bool {
+pub(super) fn is_test(file: &Path) -> bool {
     let is_tests = |part: &std::ffi::OsStr| part == "tests" || part == "fake.rs";
     file.iter().any(is_tests) || file.to_string_lossy().ends_with("tests.rs")
 }
