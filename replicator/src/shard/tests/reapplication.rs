@@ -59,6 +59,34 @@ fn from_a_to_b_and_back_to_a_nothing_is_lost() {
     assert_eq!(world.signals(B, run), "two one~");
 }
 
+/// `b` has applied the input to its run, which continued as new. `a` gets the last run first.
+#[test]
+fn inputs_wait_for_a_run_that_is_being_fetched() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.signal(A, "one");
+    world.failover(B, &[B]);
+    let middle = world.start(B, 0);
+    world.flush();
+    world.deliver_to(B);
+    assert_eq!(world.signals(B, middle), "one~");
+    world.work(B, vec![go_on()]);
+    world.signal(B, "two");
+    let last = world.current(B).unwrap().run.run;
+    world.flush();
+    let wires = std::mem::take(&mut world.wires);
+    world.failover(A, &[A, B]);
+    world.delay_fetches(A, Some(middle));
+    // The tasks that end the middle run and signal the last one. Each needs a fetch.
+    wires[wires.len() - 2..].iter().for_each(|wire| world.deliver(wire));
+    assert!(world.has(A, last) && !world.has(A, middle));
+    world.delay_fetches(A, None);
+    wires.iter().for_each(|wire| world.deliver(wire));
+    world.deliver_all();
+    world.agree();
+    assert_eq!((world.signals(A, middle), world.signals(A, last)), ("one~".into(), "two".into()));
+}
+
 /// Applied inputs are known after a restart, and when another cluster is active.
 #[test]
 fn nothing_is_given_twice_across_restarts_and_failovers() {

@@ -85,6 +85,8 @@ pub(super) struct Cluster {
     /// Runs that it wants archived.
     pub(super) archiving: Vec<crate::task::TaskKey>,
     loads: VecDeque<(crate::io::LoadId, Load)>,
+    /// Fetches of this run are not answered, and those that wait.
+    slow_fetches: (Option<RunId>, Vec<(crate::io::LoadId, Load)>),
     /// Highest watermark that it acknowledged, by peer.
     pub(super) acked: BTreeMap<usize, i64>,
     /// Whether writes take long, and those that do.
@@ -139,6 +141,7 @@ impl World {
                 outbound: Vec::new(),
                 archiving: Vec::new(),
                 loads,
+                slow_fetches: (None, Vec::new()),
                 acked,
                 slow,
                 progress,
@@ -254,6 +257,10 @@ impl World {
                 continue;
             };
             match output {
+                Output::Load(id, load) if matches!(&load, Load::PeerHistory { run, .. } if cluster.slow_fetches.0 == Some(run.run)) =>
+                {
+                    cluster.slow_fetches.1.push((id, load));
+                }
                 Output::Load(id, load) => cluster.loads.push_back((id, load)),
                 Output::Commit(transaction) if cluster.held.is_some() => {
                     cluster.held.get_or_insert_default().push(*transaction);
@@ -392,6 +399,14 @@ impl World {
     /// Whether writes of a cluster take until [`World::written`] is called, from now on.
     pub(super) fn slow(&mut self, cluster: usize, is_slow: bool) {
         self.clusters[cluster].slow.0 = is_slow;
+    }
+
+    /// From now on a cluster's fetches of this run wait. Those that waited so far are answered.
+    pub(super) fn delay_fetches(&mut self, index: usize, run: Option<RunId>) {
+        let cluster = &mut self.clusters[index];
+        let (_, waited) = std::mem::replace(&mut cluster.slow_fetches, (run, Vec::new()));
+        cluster.loads.extend(waited);
+        self.carry_out(index);
     }
 
     /// Writes that took long are durable, the last first.

@@ -158,9 +158,12 @@ impl Turn {
             if !work.runs().iter().all(is_here) || !passes(&work) || ids_run_low(draft) {
                 return parked.push_front(work);
             }
-            match work {
-                Work::Incoming(arrival) => self.receive(draft, arrival, fetching, inbound),
-                work => self.decide(draft, work),
+            match (work, fetching.values_mut().next()) {
+                (Work::Incoming(arrival), _) => self.receive(draft, arrival, fetching, inbound),
+                (Work::Task(task), Some(fetch)) if task.kind == TaskKind::Transfer(TransferTask::Reapply) => {
+                    fetch.reapplications.push(*task);
+                }
+                (work, _) => self.decide(draft, work),
             }
             // The rest of the work is decided after the removal was written.
             if self.stop.is_some() || !self.deleted.is_empty() {

@@ -3,6 +3,7 @@
 use alloc::{
     boxed::Box,
     string::{String, ToString},
+    vec::Vec,
 };
 
 use proto::{
@@ -60,7 +61,7 @@ impl Shard {
     fn ask_peer(&mut self, workflow: &WorkflowKey, arrival: Arrival, run: RunId, gap: Gap) {
         let from = arrival.stream.cluster;
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
-        slot.fetching.insert(run, Fetch { gap, waiting: [arrival].into() });
+        slot.fetching.insert(run, Fetch { gap, waiting: [arrival].into(), reapplications: Vec::new() });
         let wanted = Wanted::PeerHistory(workflow.clone(), run);
         let (run, (after, before)) = (RunKey { workflow: workflow.clone(), run }, gap);
         // Of a run that is not here, the branch that won has to come first. The task may belong to another one.
@@ -71,7 +72,7 @@ impl Shard {
     /// A peer answered, or will not. What waited for the answer goes on.
     pub(in crate::shard) fn on_fetched(&mut self, now: Timestamp, workflow: &WorkflowKey, run: RunId, loaded: Loaded) {
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
-        let Some(Fetch { gap, mut waiting }) = slot.fetching.remove(&run) else { return };
+        let Some(Fetch { gap, mut waiting, reapplications }) = slot.fetching.remove(&run) else { return };
         slot.fetched.insert(run, gap);
         let Some(first) = waiting.front() else { return };
         let waits = first.incoming.run.run;
@@ -122,6 +123,7 @@ impl Shard {
             Some((arrival, reason)) => self.give_up(now, arrival, reason),
             None => {}
         }
+        reapplications.into_iter().for_each(|task| self.offer(now, task));
         self.advance(now, workflow);
     }
 

@@ -15,6 +15,7 @@ use crate::{
     ids::{EventId, RunId, WorkflowKey},
     io::{Load, LoadId, TransactionId},
     shard::work::{Arrival, Work},
+    task::HistoryTask,
     version::Gap,
     workflow::transaction::draft::Run,
 };
@@ -171,7 +172,8 @@ impl Slot {
         self.unload();
     }
 
-    /// Reads and fetches that are not under way any more: park what waited for them, so that it asks again.
+    /// Reads and fetches that are not under way any more: park what waited for them, so that it asks again. Reapplications
+    /// stay in their queue, which the shard reads again.
     pub(super) fn forget_fetches(&mut self) {
         self.fetched.clear();
         for fetch in core::mem::take(&mut self.fetching).into_values() {
@@ -189,6 +191,8 @@ pub(super) struct Fetch {
     pub(super) gap: Gap,
     /// The tasks that wait for them, oldest first.
     pub(super) waiting: VecDeque<Arrival>,
+    /// Tasks that reapply inputs of losing branches. The fetched events may show that the winner has those already.
+    pub(super) reapplications: Vec<HistoryTask>,
 }
 
 /// A stretch of history that is being read.
