@@ -16,7 +16,7 @@ impl Shard {
     pub(super) fn fire_timers(&mut self, now: Timestamp) {
         while let Some(task) = self.queues.pop_due(now) {
             if task.kind == TaskKind::Timer(TimerTask::Archive) {
-                self.archive(task.run.workflow.namespace, task.key);
+                self.archive(now, task.run.workflow.namespace, task.key);
             } else if self.is_active(task.run.workflow.namespace) || is_local(&task.kind) {
                 self.park(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
             }

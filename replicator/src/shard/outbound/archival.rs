@@ -1,102 +1,105 @@
-//! Closed runs on their way to the archives.
+//! Archival of closed runs.
 //!
 //! A timer of the run says when. It stays in its queue until the driver has archived the run, so a restart loses nothing.
-//! Each namespace has a limit of its own, so a bucket that refuses delays no other namespace.
+//! Each namespace has its own lane, so a failing bucket delays no other namespace. A run that fails goes to the end of
+//! the lane's queue, so it blocks no other run.
 
-use alloc::{
-    collections::{BTreeMap, BTreeSet},
-    vec::Vec,
-};
-use core::{ops::Bound, time::Duration};
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::time::Duration;
 
+use super::dispatcher::Dispatcher;
 use crate::{ids::NamespaceId, io::Output, queue::Queues, task::TaskKey, time::Timestamp};
 
-/// The timers for archival that are due, by namespace.
+/// The archival timers that are due.
 #[derive(Debug, Default)]
-pub(super) struct Archiving(BTreeMap<NamespaceId, Lane>);
+pub(super) struct Archiving {
+    due: BTreeMap<NamespaceId, BTreeMap<TaskKey, State>>,
+    dispatcher: Dispatcher<NamespaceId, (NamespaceId, TaskKey), MAX_IN_FLIGHT>,
+}
 
 impl Archiving {
-    /// A timer for archival is due.
-    pub(super) fn add(&mut self, namespace: NamespaceId, key: TaskKey) {
-        let lane = self.0.entry(namespace).or_default();
-        if !lane.under_way.contains(&key) {
-            lane.waiting.insert(key);
-        }
+    /// An archival timer is due. Returns the attempt, if it begins now.
+    pub(super) fn add(
+        &mut self,
+        now: Timestamp,
+        namespace: NamespaceId,
+        key: TaskKey,
+        queues: &Queues,
+    ) -> Option<Output> {
+        let is_new = self.due.get(&namespace).is_none_or(|due| !due.contains_key(&key));
+        is_new.then(|| self.begin(now, namespace, key, queues))?
     }
 
-    /// An attempt is over. Answers whether the namespace has anything to archive.
+    /// An attempt has ended. Returns `false` if none was in flight.
     pub(super) fn end(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey, is_archived: bool) -> bool {
-        let Some(lane) = self.0.get_mut(&namespace) else { return false };
-        lane.under_way.remove(&key);
-        if !is_archived {
-            lane.waiting.insert(key);
-            lane.rests_until.get_or_insert(now + REST);
+        if self.due.get(&namespace).and_then(|due| due.get(&key)) != Some(&State::InFlight) {
+            return false;
+        }
+        self.dispatcher.release(&namespace);
+        if is_archived {
+            self.remove(namespace, key);
+        } else {
+            self.dispatcher.back_off(namespace, now + BACKOFF);
+            let is_admitted = self.try_acquire(now, namespace, key);
+            assert!(!is_admitted, "the lane is backing off");
         }
         true
     }
 
-    /// The attempts of a namespace that begin now.
-    pub(super) fn begin(&mut self, namespace: NamespaceId, queues: &Queues) -> Vec<Output> {
+    /// The queued attempts of a namespace for which there is capacity.
+    pub(super) fn resume(&mut self, now: Timestamp, namespace: NamespaceId, queues: &Queues) -> Vec<Output> {
         let mut attempts = Vec::new();
-        let Some(lane) = self.0.get_mut(&namespace) else { return attempts };
-        while let Some(key) = lane.next() {
-            // Otherwise the run is gone. Or the queues are being read again, and then the timer is due again.
-            if let Some(task) = queues.timer(key) {
-                lane.under_way.insert(key);
-                attempts.push(Output::Archive(key, task.run.clone()));
-            }
-        }
-        if lane.waiting.is_empty() && lane.under_way.is_empty() {
-            self.0.remove(&namespace);
+        while let Some((_, key)) = self.dispatcher.next_waiter(&namespace) {
+            attempts.extend(self.begin(now, namespace, key, queues));
         }
         attempts
     }
 
-    /// The namespaces whose backoff is over.
-    pub(super) fn take_due(&mut self, now: Timestamp) -> Vec<NamespaceId> {
-        let due = |(namespace, lane): (&NamespaceId, &mut Lane)| {
-            lane.rests_until.take_if(|until| *until <= now).map(|_| *namespace)
-        };
-        self.0.iter_mut().filter_map(due).collect()
+    /// The attempts whose backoff is over.
+    pub(super) fn take_due(&mut self, now: Timestamp, queues: &Queues) -> Vec<Output> {
+        let due = self.dispatcher.take_due(now);
+        due.into_iter().filter_map(|(namespace, key)| self.begin(now, namespace, key, queues)).collect()
     }
 
     /// See [`crate::shard::Shard::unarchived`].
     pub(super) fn backlog(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
-        self.0.iter().filter_map(|(namespace, lane)| {
-            let oldest = lane.waiting.first().into_iter().chain(lane.under_way.first()).min()?;
-            Some((*namespace, lane.waiting.len() + lane.under_way.len(), oldest.fire_time))
-        })
+        self.due.iter().filter_map(|(namespace, due)| Some((*namespace, due.len(), due.keys().next()?.fire_time)))
     }
 
-    /// When a rest ends.
+    /// When [`Self::take_due`] has to be called next.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
-        self.0.values().filter_map(|lane| lane.rests_until).min()
+        self.dispatcher.next_due()
     }
-}
 
-#[derive(Debug, Default)]
-struct Lane {
-    waiting: BTreeSet<TaskKey>,
-    pub(super) under_way: BTreeSet<TaskKey>,
-    /// The last one that began. Those after it come first, so runs that always fail hold up no others.
-    last: Option<TaskKey>,
-    /// Nothing begins before this time, because something failed.
-    rests_until: Option<Timestamp>,
-}
-
-impl Lane {
-    fn next(&mut self) -> Option<TaskKey> {
-        if self.rests_until.is_some() || MOST <= self.under_way.len() {
+    fn begin(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey, queues: &Queues) -> Option<Output> {
+        let Some(task) = queues.timer(key) else {
+            // The run is gone. Or the queues are being reloaded, and then the timer becomes due again.
+            self.remove(namespace, key);
             return None;
+        };
+        self.try_acquire(now, namespace, key).then(|| Output::Archive(key, task.run.clone()))
+    }
+
+    fn try_acquire(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey) -> bool {
+        let is_admitted = self.dispatcher.try_acquire(now, namespace, &(namespace, key));
+        self.due.entry(namespace).or_default().insert(key, if is_admitted { State::InFlight } else { State::Queued });
+        is_admitted
+    }
+
+    fn remove(&mut self, namespace: NamespaceId, key: TaskKey) {
+        if self.due.get_mut(&namespace).is_some_and(|due| due.remove(&key).is_some() && due.is_empty()) {
+            self.due.remove(&namespace);
         }
-        let later = (self.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let key = *self.waiting.range(later).next().or(self.waiting.first())?;
-        self.last = self.waiting.take(&key);
-        self.last
     }
 }
 
-/// Runs of one namespace that a shard has under way.
-const MOST: usize = 16;
+#[derive(Debug, Eq, PartialEq)]
+enum State {
+    Queued,
+    InFlight,
+}
+
+/// Attempts in flight for one namespace on one shard.
+const MAX_IN_FLIGHT: usize = 16;
 /// How long a namespace waits after a failure.
-const REST: Duration = Duration::from_secs(1);
+const BACKOFF: Duration = Duration::from_secs(1);

@@ -1,8 +1,7 @@
-//! Calls of workflows on other ones: which are under way, and which are repeated after a while.
+//! Calls from one workflow to another: starting a child, signalling, cancelling, notifying a parent.
 //!
-//! A run's state says what it wants of others. After each turn of its workflow, the active cluster makes the calls that
-//! are not under way. There are only so many at once for a run and for a shard, so a run with thousands of children
-//! delays no other one.
+//! A run's state says which calls it needs. After each turn of its workflow, the active cluster makes those that are not
+//! in flight. Calls are limited per run and per shard, so a run with thousands of children delays no other run.
 
 use alloc::{
     boxed::Box,
@@ -11,6 +10,7 @@ use alloc::{
 };
 use core::time::Duration;
 
+use super::dispatcher::Dispatcher;
 use crate::{
     defects::{Defect, planted},
     ids::RunKey,
@@ -20,22 +20,17 @@ use crate::{
     workflow::{MutableState, external::errand},
 };
 
-/// The calls of a shard.
+/// The calls of a shard. They share one lane.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
-    /// By the run that calls.
+    /// By the calling run.
     runs: BTreeMap<RunKey, BTreeMap<CallId, State>>,
-    /// How many are under way.
-    under_way: usize,
-    /// Calls that rest, by when they are repeated.
-    resting: BTreeSet<(Timestamp, CallId)>,
-    /// Runs that want more calls than the shard had room for.
-    crowded: BTreeSet<RunKey>,
+    dispatcher: Dispatcher<(), RunKey, MAX_IN_FLIGHT>,
 }
 
 impl Calls {
-    /// The calls that a run wants, and that are to be made now.
-    pub(super) fn begin(&mut self, state: &MutableState, namespace: &Namespace) -> Vec<Output> {
+    /// The calls of a run that are to be made now.
+    pub(super) fn begin(&mut self, now: Timestamp, state: &MutableState, namespace: &Namespace) -> Vec<Output> {
         let mut calls = Vec::new();
         if planted(Defect::CallsAreForgotten) && state.last_write_version() < namespace.failover_version {
             return calls;
@@ -46,90 +41,93 @@ impl Calls {
         for (event, tie) in state.ties.wanting() {
             let known = self.runs.get(&state.run);
             let id = CallId { run: state.run.clone(), event: *event, is_left: tie.is_left };
-            let tries = match known.and_then(|known| known.get(&id)) {
-                Some(State::UnderWay(_) | State::Rests(..)) => continue,
-                Some(State::Rested(tries)) => *tries,
-                None if known.is_some_and(|known| known.len() >= MOST_OF_RUN) => break,
+            let failures = match known.and_then(|known| known.get(&id)) {
+                Some(State::InFlight(_) | State::Backoff(..)) => continue,
+                Some(State::Ready(failures)) => *failures,
+                None if known.is_some_and(|known| known.len() >= MAX_PER_RUN) => break,
                 None => 0,
             };
-            if self.under_way >= MOST {
-                self.crowded.insert(state.run.clone());
+            if !self.dispatcher.try_acquire(now, (), &state.run) {
                 break;
             }
-            self.under_way += 1;
-            self.runs.entry(state.run.clone()).or_default().insert(id.clone(), State::UnderWay(tries));
+            self.runs.entry(state.run.clone()).or_default().insert(id.clone(), State::InFlight(failures));
             calls.push(Output::Call(id, Box::new(errand::call(state, namespace, *event, tie))));
         }
         calls
     }
 
-    /// A call is over, or was never made.
+    /// A call has ended, or was never made.
     pub(super) fn end(&mut self, id: &CallId) {
         let Some(calls) = self.runs.get_mut(&id.run) else { return };
         match calls.remove(id) {
-            Some(State::Rests(until, _)) => drop(self.resting.remove(&(until, id.clone()))),
-            Some(State::UnderWay(_)) => self.under_way -= 1,
-            Some(State::Rested(_)) | None => {}
+            Some(State::InFlight(_)) => self.dispatcher.release(&()),
+            // Calls of a run that are retried at the same time share one wake-up.
+            Some(State::Backoff(until, _)) if !calls.values().any(|other| other.retry_time() == Some(until)) => {
+                self.dispatcher.cancel_retry(until, id.run.clone());
+            }
+            Some(State::Backoff(..) | State::Ready(_)) | None => {}
         }
         if calls.is_empty() {
             self.runs.remove(&id.run);
         }
     }
 
-    /// A call was not answered, or not yet: repeat it, after a longer wait each time.
-    pub(super) fn rest(&mut self, now: Timestamp, id: CallId) {
-        let state = self.runs.get_mut(&id.run).and_then(|calls| calls.get_mut(&id));
-        let Some(State::UnderWay(tries)) = state.as_deref().copied() else { return };
-        let until = now + (SHORTEST * 2u32.pow(tries.min(10))).min(LONGEST);
-        if let Some(state) = state {
-            *state = State::Rests(until, tries + 1);
-        }
-        self.under_way -= 1;
-        self.resting.insert((until, id));
+    /// A call got no final response: retry it with exponential backoff.
+    pub(super) fn retry(&mut self, now: Timestamp, id: CallId) {
+        // The call may be from before the shard was reacquired.
+        let Some(state) = self.runs.get_mut(&id.run).and_then(|calls| calls.get_mut(&id)) else { return };
+        let State::InFlight(failures) = *state else { return };
+        let until = now + (INITIAL_BACKOFF * 2u32.pow(failures.min(10))).min(MAX_BACKOFF);
+        *state = State::Backoff(until, failures + 1);
+        self.dispatcher.release(&());
+        self.dispatcher.retry_at(until, id.run);
     }
 
-    /// Runs with calls whose rest is over.
-    pub(super) fn take_rested(&mut self, now: Timestamp) -> BTreeSet<RunKey> {
-        let mut rested = BTreeSet::new();
-        while let Some((_, id)) = self.resting.first().filter(|(due, _)| *due <= now).cloned() {
-            self.resting.pop_first();
-            if let Some(state) = self.runs.get_mut(&id.run).and_then(|calls| calls.get_mut(&id))
-                && let State::Rests(_, tries) = *state
-            {
-                *state = State::Rested(tries);
+    /// The runs that can make calls now.
+    pub(super) fn take_due(&mut self, now: Timestamp) -> BTreeSet<RunKey> {
+        let due: BTreeSet<RunKey> = self.dispatcher.take_due(now).into_iter().collect();
+        for run in &due {
+            for state in self.runs.get_mut(run).into_iter().flat_map(BTreeMap::values_mut) {
+                if let State::Backoff(until, failures) = *state
+                    && until <= now
+                {
+                    *state = State::Ready(failures);
+                }
             }
-            rested.insert(id.run);
         }
-        rested
+        due
     }
 
-    /// When something is to be repeated.
+    /// When [`Self::take_due`] has to be called next.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
-        self.resting.first().map(|(due, _)| *due)
+        self.dispatcher.next_due()
     }
 
-    /// The next run that wanted more calls than the shard had room for, if there is room now.
-    pub(super) fn next_crowded(&mut self) -> Option<RunKey> {
-        if self.under_way < MOST { self.crowded.pop_first() } else { None }
+    /// The next run that found the shard at its limit, if there is capacity now.
+    pub(super) fn next_waiter(&mut self) -> Option<RunKey> {
+        self.dispatcher.next_waiter(&())
     }
 }
 
-/// How a call stands.
+/// The state of a call, with its number of failed attempts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum State {
-    /// It was made, after so many tries in vain.
-    UnderWay(u32),
-    /// It is repeated at this time, after so many tries in vain.
-    Rests(Timestamp, u32),
-    /// It may be repeated now.
-    Rested(u32),
+    InFlight(u32),
+    /// Until this time.
+    Backoff(Timestamp, u32),
+    /// The backoff is over.
+    Ready(u32),
 }
 
-/// Calls of one run that are under way or rest.
-const MOST_OF_RUN: usize = 20;
-/// Calls of a shard that are under way.
-const MOST: usize = 200;
-/// How long a call rests that was not answered for the first time.
-const SHORTEST: Duration = Duration::from_millis(50);
-/// How long it rests at most.
-const LONGEST: Duration = Duration::from_secs(10);
+impl State {
+    fn retry_time(self) -> Option<Timestamp> {
+        if let Self::Backoff(until, _) = self { Some(until) } else { None }
+    }
+}
+
+/// Calls of one run that are in flight or wait for a retry.
+const MAX_PER_RUN: usize = 20;
+/// Calls of a shard that are in flight.
+const MAX_IN_FLIGHT: usize = 200;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);

@@ -1,11 +1,12 @@
 //! Outbound work: what runs ask of other workflows, of Nexus handlers and callback receivers, and of the archives.
 //!
-//! Each kind limits what is under way, queues the rest, and retries.
+//! Each kind says what is to be sent. Limits, queueing and retry times are in `dispatcher.rs`.
 
 mod archival;
 mod calls;
-mod dispatching;
+mod dispatcher;
 mod nexus;
+mod routing;
 
 use alloc::vec::Vec;
 
@@ -33,7 +34,7 @@ impl Outbound {
         runs: impl Iterator<Item = &'a MutableState> + Clone,
         namespace: &Namespace,
     ) -> Vec<Output> {
-        let mut outputs: Vec<Output> = runs.clone().flat_map(|run| self.calls.begin(run, namespace)).collect();
+        let mut outputs: Vec<Output> = runs.clone().flat_map(|run| self.calls.begin(now, run, namespace)).collect();
         outputs.extend(runs.flat_map(|run| self.nexus.begin(now, run, namespace)));
         outputs
     }
@@ -60,4 +61,4 @@ impl Outbound {
 }
 
 #[cfg(test)]
-pub(crate) use self::nexus::MOST;
+pub(crate) use self::nexus::MAX_IN_FLIGHT;

@@ -3,14 +3,9 @@
 //! A run's state says what it wants to send, and from when on. After each turn of its workflow, the active cluster sends
 //! what is due. Each destination has a limit of its own, so one that hangs delays nobody else.
 
-use alloc::{
-    boxed::Box,
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    string::String,
-    vec::Vec,
-};
-use core::time::Duration;
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
+use super::dispatcher::Dispatcher;
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, RunKey},
@@ -28,11 +23,7 @@ type Destination = (NamespaceId, String);
 pub(super) struct NexusRequests {
     /// Requests whose runs have not taken the answer yet. The destination is there until the answer comes.
     sent: BTreeMap<OutboundId, Option<Destination>>,
-    lanes: BTreeMap<Destination, Lane>,
-    /// Runs that want to send something later.
-    resting: BTreeSet<(Timestamp, RunKey)>,
-    /// When the lanes are looked at. A run that was given room may have had no more use for it.
-    look: Option<Timestamp>,
+    dispatcher: Dispatcher<Destination, RunKey, MAX_IN_FLIGHT>,
 }
 
 impl NexusRequests {
@@ -49,89 +40,43 @@ impl NexusRequests {
                 continue;
             }
             if now < wanted.due {
-                self.resting.insert((wanted.due, id.run));
+                self.dispatcher.retry_at(wanted.due, id.run);
                 continue;
             }
             let destination = (namespace.id, String::from(wanted.destination));
-            let lane = self.lanes.entry(destination.clone()).or_default();
-            if MOST <= lane.under_way {
-                if lane.queued.insert(id.run.clone()) {
-                    lane.queue.push_back(id.run);
-                }
-                self.look.get_or_insert(now + LOOK);
+            if !self.dispatcher.try_acquire(now, destination.clone(), &id.run) {
                 continue;
             }
-            lane.under_way += 1;
             self.sent.insert(id.clone(), Some(destination));
             requests.push(Output::Outbound(id, Box::new(nexus::request(state, namespace, wanted.purpose, now))));
         }
         requests
     }
 
-    /// The run has taken the answer to a request, or that was never sent.
+    /// The run has applied the response to a request, or the request was never sent.
     pub(super) fn end(&mut self, id: &OutboundId) {
-        self.make_room(id);
-        self.sent.remove(id);
+        if let Some(destination) = self.sent.remove(id).flatten() {
+            self.dispatcher.release(&destination);
+        }
     }
 
-    /// A request was answered. Answers the run that gets its place.
+    /// A request got its response. Returns the run that gets the freed capacity.
     pub(super) fn on_answered(&mut self, id: &OutboundId) -> Option<RunKey> {
-        self.make_room(id).and_then(Lane::next)
-    }
-
-    /// A request is no longer under way. Answers its lane, if others use that.
-    fn make_room(&mut self, id: &OutboundId) -> Option<&mut Lane> {
         let destination = self.sent.get_mut(id)?.take()?;
-        let lane = self.lanes.get_mut(&destination)?;
-        lane.under_way -= 1;
-        if lane.is_unused() {
-            self.lanes.remove(&destination);
-        }
-        self.lanes.get_mut(&destination)
+        self.dispatcher.release(&destination);
+        self.dispatcher.next_waiter(&destination)
     }
 
-    /// Runs whose rest is over, or for which there is room now.
+    /// The runs that can send now.
     pub(super) fn take_due(&mut self, now: Timestamp) -> Vec<RunKey> {
-        let mut due = Vec::new();
-        while self.resting.first().is_some_and(|(until, _)| *until <= now) {
-            due.extend(self.resting.pop_first().map(|(_, run)| run));
-        }
-        if self.look.is_some_and(|look| look <= now) {
-            self.lanes.retain(|_, lane| {
-                due.extend((lane.under_way..MOST).map_while(|_| lane.next()));
-                !lane.is_unused()
-            });
-            self.look = self.lanes.values().any(|lane| !lane.queue.is_empty()).then(|| now + LOOK);
-        }
-        due
+        self.dispatcher.take_due(now)
     }
 
-    /// When a run is to be looked at.
+    /// When [`Self::take_due`] has to be called next.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
-        self.resting.first().map(|(until, _)| *until).into_iter().chain(self.look).min()
+        self.dispatcher.next_due()
     }
 }
 
-/// The way to one destination.
-#[derive(Debug, Default)]
-struct Lane {
-    pub(super) under_way: usize,
-    /// Runs that found no room, in the order in which they came, and the same to look them up.
-    queue: VecDeque<RunKey>,
-    queued: BTreeSet<RunKey>,
-}
-
-impl Lane {
-    fn next(&mut self) -> Option<RunKey> {
-        self.queue.pop_front().inspect(|run| _ = self.queued.remove(run))
-    }
-
-    fn is_unused(&self) -> bool {
-        self.under_way == 0 && self.queue.is_empty()
-    }
-}
-
-/// Requests of a shard to one destination that are under way.
-pub(crate) const MOST: usize = 32;
-/// How often lanes are looked at while runs wait for room.
-const LOOK: Duration = Duration::from_millis(100);
+/// Requests in flight from one shard to one destination.
+pub(crate) const MAX_IN_FLIGHT: usize = 32;

@@ -13,10 +13,10 @@ use proto::temporal::api::{
     workflowservice::v1 as api,
 };
 
-use super::world::{A, B, World, command, done, go_on, workflow};
+use super::world::{A, B, World, command, done, go_on, signal_call, workflow};
 use crate::{
     ids::{RunKey, WorkflowKey},
-    io::{Answer, Call, Request, Response},
+    io::{Answer, Call, CallId, Failure, Request, Response},
     workflow::{MutableState, external::errand},
 };
 
@@ -53,9 +53,9 @@ fn current(world: &World, cluster: usize, workflow: &WorkflowKey) -> Option<Muta
     store.state(&RunKey { workflow: workflow.clone(), run })
 }
 
-/// A worker takes the child's workflow task and completes it.
-fn work_on_child(world: &mut World, cluster: usize, commands: Vec<Command>) {
-    let state = current(world, cluster, &child_key()).expect("the child is there");
+/// A worker takes a workflow's task and completes it.
+fn work_on(world: &mut World, cluster: usize, workflow: &WorkflowKey, commands: Vec<Command>) {
+    let state = current(world, cluster, workflow).expect("it was started");
     let scheduled = state.workflow_task.pending.as_ref().expect("a task waits").scheduled;
     let poll = api::PollWorkflowTaskQueueRequest {
         task_queue: Some(TaskQueue { name: "orders".into(), ..TaskQueue::default() }),
@@ -63,11 +63,11 @@ fn work_on_child(world: &mut World, cluster: usize, commands: Vec<Command>) {
     };
     let call = Call::StartWorkflowTask { scheduled, request_id: "child poll".into(), poll: poll.into() };
     let run = Some(state.run.run);
-    let asked = world.ask(cluster, Request { workflow: child_key(), run, call });
+    let asked = world.ask(cluster, Request { workflow: workflow.clone(), run, call });
     let Some(Ok(Response::WorkflowTask(task))) = world.reply(cluster, asked) else { panic!("no task") };
     let completion = api::RespondWorkflowTaskCompletedRequest { commands, ..Default::default() };
     let call = Call::CompleteWorkflowTask(task.claim, completion.into());
-    let asked = world.ask(cluster, Request { workflow: child_key(), run, call });
+    let asked = world.ask(cluster, Request { workflow: workflow.clone(), run, call });
     world.reply(cluster, asked).expect("it is answered").expect("the completion is taken");
 }
 
@@ -87,7 +87,7 @@ fn a_parent_hears_of_its_child_once_and_in_every_cluster() {
     world.work(A, vec![start_child(ParentClosePolicy::Terminate), signal_child("go")]);
     world.tick(100);
     assert_eq!(current(&world, A, &child_key()).map(|child| child.signals.count), Some(1));
-    work_on_child(&mut world, A, vec![done()]);
+    work_on(&mut world, A, &child_key(), vec![done()]);
     world.deliver_all();
     world.agree();
     let expected = "StartChildWorkflowExecutionInitiated SignalExternalWorkflowExecutionInitiated \
@@ -158,7 +158,7 @@ fn a_reset_parent_hears_of_a_child_that_has_ended() {
     world.work(A, vec![start_child(ParentClosePolicy::Terminate)]);
     world.tick(100);
     world.work(A, vec![]);
-    work_on_child(&mut world, A, vec![done()]);
+    work_on(&mut world, A, &child_key(), vec![done()]);
     world.tick(100);
     let _ = world.reset(A, run, 9);
     world.tick(100);
@@ -184,7 +184,7 @@ fn a_reset_parent_hears_of_a_child_that_ended_after_it() {
         world.terminate(A);
         world.tick(100);
         if policy == Abandon {
-            work_on_child(&mut world, A, vec![done()]);
+            work_on(&mut world, A, &child_key(), vec![done()]);
         }
         if is_deleted {
             let asked = world.ask(A, Request { workflow: child_key(), run: None, call: Call::Delete });
@@ -213,7 +213,7 @@ fn a_reset_parent_hears_of_a_child_that_goes_on() {
     let _ = world.reset(A, run, 9);
     world.tick(100);
     assert!(world.current(A).is_some_and(|parent| parent.ties.wanting().next().is_none()));
-    work_on_child(&mut world, A, vec![done()]);
+    work_on(&mut world, A, &child_key(), vec![done()]);
     world.tick(100);
     assert!(news(&world, A).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
     world.deliver_all();
@@ -233,7 +233,7 @@ fn a_reset_parent_hears_of_a_child_that_ends_in_another_cluster() {
     world.poll(A);
     world.deliver_all();
     world.failover(B, &[A, B]);
-    work_on_child(&mut world, B, vec![done()]);
+    work_on(&mut world, B, &child_key(), vec![done()]);
     world.tick(100);
     assert!(news(&world, B).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
     world.deliver_all();
@@ -251,7 +251,7 @@ fn a_parent_hears_of_a_child_whose_end_only_a_losing_branch_has() {
     world.deliver_all();
     world.failover(B, &[B]);
     world.signal(B, "won");
-    work_on_child(&mut world, A, vec![done()]);
+    work_on(&mut world, A, &child_key(), vec![done()]);
     world.tick(100);
     assert!(news(&world, A).ends_with("ChildWorkflowExecutionCompleted"), "{}", news(&world, A));
     world.hear(&[A]);
@@ -274,7 +274,7 @@ fn a_cluster_that_has_not_heard_of_the_parents_failover_lets_the_child_try_again
     world.work(B, vec![start_child(ParentClosePolicy::Terminate)]);
     world.tick(100);
     world.clusters[B].loses_answers = true;
-    work_on_child(&mut world, B, vec![done()]);
+    work_on(&mut world, B, &child_key(), vec![done()]);
     let child = current(&world, B, &child_key()).expect("the child");
     let (event, tie) = child.ties.wanting().next().expect("it has to tell its end");
     let asked = world.ask(A, errand::call(&child, &world.namespace, *event, tie));
@@ -290,7 +290,7 @@ fn a_child_is_kept_until_its_parent_has_heard_of_its_end() {
     world.work(A, vec![start_child(ParentClosePolicy::Abandon)]);
     world.tick(100);
     world.clusters[A].loses_answers = true;
-    work_on_child(&mut world, A, vec![done()]);
+    work_on(&mut world, A, &child_key(), vec![done()]);
     let days = |world: &mut World, days: u64| (0..days).for_each(|_| world.tick_far(24 * 3600));
     days(&mut world, 40);
     assert!(current(&world, A, &child_key()).is_some(), "nobody has answered");
@@ -311,4 +311,34 @@ fn a_child_is_described_with_the_namespace_of_its_parent() {
     std::sync::Arc::make_mut(&mut child.execution.start).attributes.parent_workflow_namespace_id = "another".into();
     let described = crate::workflow::views::describe::describe(&child, &world.namespace, world.now);
     assert_eq!(described.workflow_execution_info.expect("it has one").parent_namespace_id, "another");
+}
+
+/// Ten runs use up the shard's limit of 200 calls, and the eleventh is throttled. All responses arrive while their runs
+/// are being written, so none of them frees capacity on arrival.
+#[test]
+fn a_throttled_run_makes_its_calls_when_capacity_is_freed_later() {
+    let mut world = World::new(1);
+    world.clusters[A].loses_answers = true;
+    let keys: Vec<_> =
+        (0..11).map(|n| WorkflowKey { workflow: format!("{n}").as_str().into(), ..workflow() }).collect();
+    for key in &keys {
+        let call = world.start_call(0);
+        world.ask(A, Request { workflow: key.clone(), run: None, call });
+        work_on(&mut world, A, key, vec![signal_child("go"); 20]);
+    }
+    world.clusters[A].loses_answers = false;
+    world.clusters[A].held = Some(Vec::new());
+    for key in &keys[..10] {
+        world.ask(A, Request { workflow: key.clone(), run: None, call: signal_call("busy") });
+        let caller = current(&world, A, key).expect("it was started");
+        for (event, _) in caller.ties.wanting() {
+            let id = CallId { run: caller.run.clone(), event: *event, is_left: false };
+            let answer = Answer::of(&Err(Failure::NotFound("no such workflow".into())));
+            world.clusters[A].shard.handle_called(world.now, id, answer);
+        }
+    }
+    world.release(A);
+    world.tick(1_000);
+    let pending = keys.iter().map(|key| current(&world, A, key).map(|caller| caller.ties.wanting().count()));
+    assert_eq!(pending.collect::<Vec<_>>(), [Some(0); 11]);
 }

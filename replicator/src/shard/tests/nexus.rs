@@ -15,7 +15,7 @@ use super::world::{A, B, World, command, done, go_on};
 use crate::{
     ids::RunId,
     io::{Call, Delivery, Failure, Outbound, Reply},
-    shard::outbound::MOST,
+    shard::outbound::MAX_IN_FLIGHT,
     workflow::transaction::limits::{Limits, RunLimits},
 };
 
@@ -144,12 +144,12 @@ fn an_end_reaches_the_new_run_of_a_reset_whether_it_came_before_or_after() {
 
 #[test]
 fn a_destination_that_hangs_holds_up_no_other() {
-    let mut world = calling([vec![operation("slow"); MOST + 5], vec![operation("shop")]].concat());
+    let mut world = calling([vec![operation("slow"); MAX_IN_FLIGHT + 5], vec![operation("shop")]].concat());
     let is_shop = |(_, request): &(_, Outbound)| matches!(request, Outbound::Start { operation, .. } if operation.endpoint == "shop");
     assert!(world.clusters[A].outbound.iter().any(is_shop));
-    assert_eq!(world.clusters[A].outbound.len(), MOST + 1);
+    assert_eq!(world.clusters[A].outbound.len(), MAX_IN_FLIGHT + 1);
     answer(&mut world, A, Delivery::Accepted);
-    assert_eq!(world.clusters[A].outbound.len(), MOST + 1, "the next one takes its place");
+    assert_eq!(world.clusters[A].outbound.len(), MAX_IN_FLIGHT + 1, "the next one takes its place");
 }
 
 #[test]

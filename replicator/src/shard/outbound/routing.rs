@@ -15,9 +15,9 @@ impl Shard {
     pub fn handle_called(&mut self, now: Timestamp, id: CallId, answer: Option<Answer>) {
         match answer {
             Some(answer) => self.park(now, id.run.workflow.clone(), Work::Called(id, answer)),
-            None => self.outbound.calls.rest(now, id),
+            None => self.outbound.calls.retry(now, id),
         }
-        if let Some(run) = self.outbound.calls.next_crowded() {
+        if let Some(run) = self.outbound.calls.next_waiter() {
             self.park(now, run.workflow.clone(), Work::Call(run));
         }
     }
@@ -38,7 +38,9 @@ impl Shard {
         if let Some(task) = self.queues.timer(key).filter(|_| is_archived).cloned() {
             self.park(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
         }
-        self.archive_more(namespace);
+        for attempt in self.outbound.archiving.resume(now, namespace, &self.queues) {
+            self.storage.say(attempt);
+        }
     }
 
     /// How many runs of each namespace are due for the archives and not there yet, and since when the oldest is.
@@ -47,26 +49,21 @@ impl Shard {
     }
 
     /// A timer for archival is due.
-    pub(in crate::shard) fn archive(&mut self, namespace: NamespaceId, key: TaskKey) {
-        self.outbound.archiving.add(namespace, key);
-        self.archive_more(namespace);
+    pub(in crate::shard) fn archive(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey) {
+        if let Some(attempt) = self.outbound.archiving.add(now, namespace, key, &self.queues) {
+            self.storage.say(attempt);
+        }
     }
 
     /// Go on with the work whose backoff is over.
     pub(in crate::shard) fn retry_outbound(&mut self, now: Timestamp) {
-        for run in self.outbound.calls.take_rested(now) {
+        for run in self.outbound.calls.take_due(now) {
             self.park(now, run.workflow.clone(), Work::Call(run));
         }
         for run in self.outbound.nexus.take_due(now) {
             self.park(now, run.workflow.clone(), Work::Call(run));
         }
-        for namespace in self.outbound.archiving.take_due(now) {
-            self.archive_more(namespace);
-        }
-    }
-
-    fn archive_more(&mut self, namespace: NamespaceId) {
-        for attempt in self.outbound.archiving.begin(namespace, &self.queues) {
+        for attempt in self.outbound.archiving.take_due(now, &self.queues) {
             self.storage.say(attempt);
         }
     }
