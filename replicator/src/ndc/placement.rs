@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use super::{
     RunClock,
-    policy::{self, Create, Current, Update},
+    policy::{self, Change, Current, Placement},
 };
 use crate::{
     divergence::GaveWay,
@@ -42,35 +42,33 @@ fn giving_way<'a>(draft: &'a Draft<'_>, run: RunId, target: RunClock) -> Option<
 
 /// Add a run that was not here.
 pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
-    let went_on = run.state.execution.close().is_some_and(|close| close.next_run.is_some());
-    let policy = policy::create(RunClock::of(&run.state), went_on, current(draft, id));
+    let has_successor = run.state.execution.close().is_some_and(|close| close.next_run.is_some());
+    let placement = policy::place(Change::Created { has_successor }, RunClock::of(&run.state), current(draft, id));
+    assert_ne!(placement, Placement::StaysCurrent, "a new run is not the current one");
     draft.runs.insert(id, Box::new(run));
-    match policy {
-        Create::Duplicate => unreachable!("the current run is here"),
-        Create::AsPast => {}
-        Create::AsCurrent => become_current(draft, id, false),
-        Create::SuppressCurrentAndAsCurrent => become_current(draft, id, true),
-        Create::AsZombie => become_zombie(draft, id),
-    }
+    apply(draft, id, placement);
 }
 
 /// Place a run whose history has changed.
 pub fn update(draft: &mut Draft<'_>, id: RunId, rebuilt: bool) {
     let Some(run) = draft.runs.get(&id) else { return };
     let clock = RunClock::of(&run.state);
-    let outlives = match run.state.execution.close() {
+    let survives_deletion = match run.state.execution.close() {
         None => draft.buried.is_some_and(|buried| buried <= clock.version),
         Some(close) => close.next_run.is_none() && draft.deleted.is_some_and(|deleted| deleted < clock),
     };
-    match policy::update(rebuilt, outlives, clock, current(draft, id)) {
-        Update::InVacantPlace => become_current(draft, id, false),
-        Update::AsCurrent => {}
-        Update::ConflictResolveAsCurrent => forget_loss(draft, id),
-        Update::AsZombie | Update::ConflictResolveAsZombie | Update::AsZombieAlone => become_zombie(draft, id),
-        Update::SuppressCurrentAndAsCurrent => {
-            let open = current(draft, id).is_some_and(|current| current.is_open);
-            become_current(draft, id, open);
-        }
+    match policy::place(Change::Updated { survives_deletion }, clock, current(draft, id)) {
+        Placement::StaysCurrent if rebuilt => forget_loss(draft, id),
+        placement => apply(draft, id, placement),
+    }
+}
+
+fn apply(draft: &mut Draft<'_>, id: RunId, placement: Placement) {
+    match placement {
+        Placement::StaysCurrent | Placement::Past => {}
+        Placement::BecomesCurrent => become_current(draft, id, false),
+        Placement::SuppressesCurrent => become_current(draft, id, true),
+        Placement::Zombie => become_zombie(draft, id),
     }
 }
 
@@ -81,6 +79,7 @@ fn current(draft: &Draft<'_>, target: RunId) -> Option<Current> {
         clock: if is_outlived(state) { RunClock::of_start(state) } else { RunClock::of(state) },
         is_target: id == target,
         is_open: state.execution.phase == Phase::Running,
+        is_closed_remotely: is_outlived(state),
     })
 }
 
@@ -239,9 +238,9 @@ pub fn give_way_to_successor(
 /// The current run had another end elsewhere. This one followed later, though not at once, and takes its place. Answers
 /// whether it did.
 pub fn follow_outlived(draft: &mut Draft<'_>, successor: RunId) -> bool {
-    let current = draft.current.and_then(|current| draft.runs.get(&current));
-    let is_free = current.is_none_or(|run| is_outlived(&run.state));
-    is_free && succeed(draft, successor)
+    let Some(clock) = draft.runs.get(&successor).map(|run| RunClock::of(&run.state)) else { return false };
+    let placement = policy::place(Change::Successor, clock, current(draft, successor));
+    placement == Placement::BecomesCurrent && succeed(draft, successor)
 }
 
 /// Let a zombie be the current run, if it is one.
