@@ -51,7 +51,7 @@ pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
 
 /// Place a run whose history has changed.
 pub fn update(draft: &mut Draft<'_>, id: RunId, rebuilt: bool) {
-    let Some(run) = draft.runs.get(&id) else { return };
+    let run = draft.runs.get(&id).expect("the run was just changed");
     let clock = RunClock::of(&run.state);
     let survives_deletion = match run.state.execution.close() {
         None => draft.buried.is_some_and(|buried| buried <= clock.version),
@@ -96,9 +96,7 @@ fn become_current(draft: &mut Draft<'_>, id: RunId, suppresses: bool) {
         suppress(draft, before, id);
     }
     *draft.current = Some(id);
-    if let Some(run) = draft.runs.get_mut(&id) {
-        revive(run);
-    }
+    revive(draft.runs.get_mut(&id).expect("a run is placed after it was added"));
     if before.and_then(|before| draft.runs.get(&before)).is_some_and(|before| before.state.execution.is_zombie()) {
         note_win(draft);
     }
@@ -144,9 +142,9 @@ fn note_win(draft: &mut Draft<'_>) {
 /// An open run gives way to a newer one. The cluster that wrote its last event terminates it, under the version of that
 /// event, and the others receive that. Until then they keep it as a zombie.
 fn suppress(draft: &mut Draft<'_>, id: RunId, by: RunId) {
-    let Some(target) = draft.runs.get(&by).map(|run| RunClock::of(&run.state)) else { return };
-    let ends = draft.runs.get(&id).is_some_and(|run| ends_by_us(draft, &run.state, target.version));
-    let Some(mut transition) = draft.transition(id) else { return };
+    let ends = ends_by_us(draft, &draft.runs[&id].state, RunClock::of(&draft.runs[&by].state).version);
+    let mut transition = draft.transition(id).expect("the policy has compared both runs");
+    assert_eq!(transition.run.state.execution.phase, Phase::Running, "only a running run is suppressed");
     if ends {
         end_loser(&mut transition);
     } else {
@@ -164,7 +162,7 @@ pub fn end_forgotten(draft: &mut Draft<'_>, id: RunId) {
     if !is_forgotten(draft, id) || draft.runs[&id].changes.is_touched() {
         return;
     }
-    let Some(mut transition) = draft.transition(id) else { return };
+    let mut transition = draft.transition(id).expect("the zombie was just checked");
     transition.run.state.execution.phase = Phase::Running;
     end_loser(&mut transition);
     transition.run.changes.regenerate = true;
@@ -203,7 +201,7 @@ pub fn end_superseded(draft: &mut Draft<'_>, by: RunId, version: FailoverVersion
         return false;
     }
     let time = draft.now;
-    let Some(mut transition) = draft.transition(current) else { return false };
+    let mut transition = draft.transition(current).expect("the current run was just checked");
     end_loser(&mut transition);
     let run = transition.run;
     run.changes.regenerate = true;

@@ -115,23 +115,21 @@ pub fn pay(draft: &mut Draft<'_>, debtor: RunId) -> Reapplied {
             Fate::Known => known += 1,
             Fate::Over | Fate::NotMeant => lost += 1,
         }
-        if let Some(run) = draft.runs.get_mut(&debtor) {
-            let origin = run.state.origin(event);
-            run.state.note_fate(origin, Outcome { fate, into: current });
-        }
+        let run = draft.runs.get_mut(&debtor).expect("reapplication removes no run");
+        let origin = run.state.origin(event);
+        run.state.note_fate(origin, Outcome { fate, into: current });
     }
     let has_heard = current.is_some_and(|current| give_nexus(draft, debtor, &owed, current));
     if let Some(current) = current.filter(|_| given > 0 || has_heard) {
         request::enforce_limit(draft, current);
         request::release_callers(draft, current);
     }
-    if let Some(run) = draft.runs.get_mut(&debtor) {
-        for debt in owed {
-            run.state.local.owed.pay(debt.branch, debt.stretch.end.previous());
-        }
-        run.changes.changed = true;
-        run.changes.uncounted |= given == 0 || current != Some(debtor);
+    let run = draft.runs.get_mut(&debtor).expect("reapplication removes no run");
+    for debt in owed {
+        run.state.local.owed.pay(debt.branch, debt.stretch.end.previous());
     }
+    run.changes.changed = true;
+    run.changes.uncounted |= given == 0 || current != Some(debtor);
     Reapplied::Done { into: current, given, known, lost }
 }
 
@@ -148,7 +146,7 @@ fn begin_again(draft: &mut Draft<'_>, debtor: RunId, inputs: &[HistoryEvent], ha
     if draft.namespace.closed_runs() != ClosedRuns::Reset {
         return Again::No;
     }
-    let Some(run) = draft.runs.get(&debtor) else { return Again::No };
+    let run = &draft.runs[&debtor];
     let origins = inputs.iter().map(|event| (run.state.origin(event), event));
     let origins: Vec<_> = origins.filter(|(origin, _)| !had_effect.contains(origin)).collect();
     let outlived = is_outlived(draft, debtor, Some(current));
@@ -255,7 +253,7 @@ fn give(
     had_effect: &BTreeSet<Origin>,
 ) -> Fate {
     let Some(current) = *draft.current else { return Fate::Over };
-    let Some(origin) = draft.runs.get(&debtor).map(|run| run.state.origin(event)) else { return Fate::Over };
+    let origin = draft.runs[&debtor].state.origin(event);
     let (namespace, workflow) = (draft.namespace.name.clone(), draft.key.workflow.clone());
     // A request to stop is meant for the run at that time, not for one that was started later. A signal or an update
     // is meant for both.

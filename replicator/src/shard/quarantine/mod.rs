@@ -67,8 +67,8 @@ impl Quarantine {
     fn remove(&mut self, now: Timestamp, key: TaskKey) -> Option<(RunKey, Quarantined)> {
         let run = self.places.remove(&key)?;
         self.writing.remove(&key);
-        let held = self.runs.get_mut(&run)?;
-        let task = held.tasks.remove(&key)?;
+        let held = self.runs.get_mut(&run).expect("`places` indexes `runs`");
+        let task = held.tasks.remove(&key).expect("`places` indexes `runs`");
         held.places.remove(&place(&task, key));
         (held.due, held.backoff, held.tries) = (now, SHORTEST, 0);
         if held.tasks.is_empty() {

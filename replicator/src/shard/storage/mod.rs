@@ -157,6 +157,7 @@ impl Storage {
 
     /// Begin a write. `flight` says what follows from its outcome.
     pub(crate) fn write(&mut self, transaction: Transaction, flight: InFlight) -> TransactionId {
+        assert_eq!(Some(transaction.range), self.range(), "every write is fenced by the shard's current range id");
         let id = transaction.id;
         self.writes.insert(id, flight);
         self.outbox.begin(id, Output::Commit(Box::new(transaction)));

@@ -38,7 +38,7 @@ impl Shard {
 
     /// A run is removed: leave out everything else that the turn did to it.
     fn delete(&mut self, key: &WorkflowKey, id: RunId, closed: &mut Closed) {
-        let Some(slot) = self.workflows.get_mut(key) else { return };
+        let slot = self.workflows.get_mut(key).expect("a run is deleted during its slot's turn");
         let Some(run) = slot.runs.remove(&id) else { return };
         // What comes late for it has nothing to do with what was fetched before.
         slot.fetched.remove(&id);
@@ -81,7 +81,7 @@ impl Shard {
         let ended = if let Why::Retention(ended) = why { ended } else { self.storage.drawn_end() };
         let has_moved = spread.as_ref().is_some_and(Spread::has_moved);
         let awaits = spread.map(|spread| self.holders(&run.workflow, &spread, ended)).unwrap_or_default();
-        let Some(namespace) = self.namespaces.get(&run.workflow.namespace) else { return };
+        let namespace = self.namespaces.get(&run.workflow.namespace).expect("a turn waits for its namespace");
         let is_told = namespace.has_others_than(self.topology.current());
         let is_wanted = is_told && !matches!(why, Why::Retention(_));
         let waits_here = self.workflows.get(&run.workflow).is_some_and(Slot::holds_arrivals);
@@ -105,7 +105,7 @@ impl Shard {
             Why::Deleted | Why::Peer(_) | Why::Removed => Vec::new(),
             Why::Retention(_) => members.map(|cluster| Some(*cluster)).collect(),
         };
-        let Some(ids) = self.storage.ids() else { return };
+        let ids = self.storage.ids().expect("only an owner decides");
         let version = removal.last().version;
         let mut add = |fire_time, kind| {
             let key = TaskKey { fire_time, id: ids.next() };

@@ -75,6 +75,7 @@ impl Shard {
         let namespace = &self.namespaces[&key.namespace];
         let ids = self.storage.ids().expect("only an owner decides");
         let slot = self.workflows.get_mut(key).expect("work is parked at its slot");
+        assert_eq!(slot.phase, Phase::Ready, "a workflow has at most one read or write in flight");
         let lowest = ids.peek();
         let was_current = slot.current;
         let mut current = slot.current;
@@ -195,9 +196,8 @@ impl Shard {
                         true => self.storage.say(output),
                     }
                 }
-                if let Some(slot) = self.workflows.get_mut(key) {
-                    slot.phase = Phase::Committing(id);
-                }
+                self.workflows.get_mut(key).expect("a slot is not evicted during its turn").phase =
+                    Phase::Committing(id);
             }
         }
         if stop.is_none()
@@ -271,7 +271,7 @@ impl Shard {
             replicated,
             visibility: closed.visibility,
             shard_state,
-            ..self.storage.transaction()?
+            ..self.storage.transaction().expect("only an owner decides")
         };
         Some((transaction, after))
     }
