@@ -59,6 +59,5 @@ pub fn pass_on(draft: &mut Draft<'_>) -> Vec<BacklogTask> {
 
 /// The other clusters of the namespace.
 fn peers(draft: &Draft<'_>) -> Vec<ClusterId> {
-    let members = draft.namespace.members().filter_map(|name| draft.topology.id_of(name));
-    members.filter(|id| *id != draft.topology.current_id() && !planted(Defect::SurvivorIsNotSentBack)).collect()
+    draft.namespace.peers(draft.topology).filter(|_| !planted(Defect::SurvivorIsNotSentBack)).collect()
 }

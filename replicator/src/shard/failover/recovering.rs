@@ -48,12 +48,11 @@ impl Shard {
     }
 
     fn recover_namespace(&mut self, now: Timestamp, id: NamespaceId) {
-        let (me, here) = (self.topology.current(), self.topology.current_id());
+        let me = self.topology.current();
         let Some(known) = self.namespaces.get(&id).filter(|known| known.is_global && known.is_on(me)) else {
             return;
         };
-        let others = known.members().filter_map(|name| self.topology.id_of(name)).filter(|other| *other != here);
-        let unasked: BTreeSet<ClusterId> = others.collect();
+        let unasked: BTreeSet<ClusterId> = known.peers(&self.topology).collect();
         // An operator may have removed the last peer before this was noted.
         if !unasked.is_empty() || self.life.is_some_and(|life| recovery::is_wanted(known, life)) {
             self.failover.recoveries.0.insert(id, Recovery { unasked, waits: None });

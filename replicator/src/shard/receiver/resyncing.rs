@@ -43,8 +43,7 @@ impl Shard {
     /// active cluster alone is not enough: it may lack something that another one wrote before, and that is sent to
     /// nobody again. None while no such stream is open.
     fn senders(&self, namespace: &Namespace) -> BTreeSet<StreamKey> {
-        let ids = namespace.members().filter_map(|name| self.topology.id_of(name));
-        let senders: BTreeSet<_> = ids.filter(|id| *id != self.topology.current_id()).collect();
+        let senders: BTreeSet<_> = namespace.peers(&self.topology).collect();
         let open =
             self.receiver.targets.values().filter(|target| target.is_open && senders.contains(&target.key.cluster));
         let mut streams: BTreeSet<StreamKey> = open.map(|target| target.key).collect();

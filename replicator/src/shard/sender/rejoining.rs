@@ -20,8 +20,7 @@ impl Shard {
             return;
         };
         let (here, is_global) = (self.topology.current_id(), namespace.is_global);
-        let members: Vec<ClusterId> =
-            namespace.members().filter_map(|name| self.topology.id_of(name)).filter(|id| *id != here).collect();
+        let members: Vec<ClusterId> = namespace.peers(&self.topology).collect();
         for (cluster, membership) in Vec::from_iter(self.sender.memberships.of_namespace(id)) {
             if !members.contains(&cluster) {
                 self.note_left(now, id, cluster);

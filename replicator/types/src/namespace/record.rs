@@ -10,9 +10,9 @@ use proto::temporal::api::{
 
 use super::ClosedRuns;
 use crate::{
-    ids::{Life, NamespaceId},
+    ids::{ClusterId, Life, NamespaceId},
     time::Timestamp,
-    version::{ClusterName, FailoverVersion},
+    version::{ClusterName, FailoverVersion, Topology},
 };
 
 /// A namespace. Two counters order its changes: `config_version` those of its settings, `failover_version` those of its
@@ -176,6 +176,11 @@ impl Namespace {
     pub fn members(&self) -> impl Iterator<Item = &ClusterName> {
         let forgotten = (!self.clusters.contains(&self.active)).then_some(&self.active);
         self.clusters.iter().chain(forgotten)
+    }
+
+    /// The ids of its other clusters, as far as `topology` knows them.
+    pub fn peers<'a>(&'a self, topology: &'a Topology) -> impl Iterator<Item = ClusterId> + 'a {
+        self.members().filter_map(|name| topology.id_of(name)).filter(|id| *id != topology.current_id())
     }
 
     /// Whether `cluster` has it.
