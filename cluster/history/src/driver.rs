@@ -1,7 +1,7 @@
 //! The task that owns a shard.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -16,67 +16,25 @@ use replicator::{
     ids::{ClusterId, NamespaceId, RunKey, WorkflowKey},
     io::{
         self, Call, CallId, CommitOutcome, Delivery, Failure, Frame, HistoryWrite, Load, LoadId, Loaded, OutboundId,
-        Output, Reply, Request, RequestId, StreamEvent, StreamKey, Transaction, TransactionId,
+        Output, Reply, RequestId, StreamEvent, StreamKey, Transaction, TransactionId,
     },
-    namespace::Namespace,
-    shard::{Confirmation, Shard, Standing},
+    shard::Shard,
     task::TaskKey,
     time::Timestamp,
-    version::{ClusterName, VersionHistoryItem},
-    workflow::transaction::limits::Limits,
+    version::VersionHistoryItem,
 };
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 use tracing::{Instrument, Span, info_span};
 
 use crate::{
-    history::{Occasion, Ports},
+    event::{Ask, Event},
     neighbours::Neighbours,
-    quarantine::Ask,
+    ports::{Occasion, Ports},
     recent::Recent,
     room::{Share, Waiting},
     watches::Watches,
 };
-
-/// Everything that can wake a shard.
-pub(crate) enum Event {
-    /// A request of a caller, with its part of the host's memory. The span is the caller's, if calls are traced. A
-    /// query also has a channel that closes when its caller has gone.
-    Request(Box<Request>, oneshot::Sender<Reply>, Waiting, Span, Option<oneshot::Receiver<()>>),
-    /// A namespace is new or has changed.
-    Namespace(Box<Namespace>),
-    /// The limits of runs have changed.
-    Limits(Arc<Limits>),
-    /// A stream opened; frames for the other end go to the channel. The number distinguishes it from later streams of
-    /// the same key.
-    StreamOpened(StreamKey, u64, mpsc::UnboundedSender<Frame>),
-    /// A frame arrived on a stream.
-    StreamFrame(StreamKey, u64, Box<Frame>),
-    /// A stream is gone.
-    StreamClosed(StreamKey, u64),
-    /// A namespace is to be handed over to this cluster.
-    WatchHandover(NamespaceId, ClusterName),
-    /// Somebody asks what peers do not have.
-    Standings(oneshot::Sender<Vec<Standing>>),
-    /// Whether the shard has had a full resend of a namespace.
-    IsSeeded(NamespaceId, oneshot::Sender<bool>),
-    /// How the writes of a namespace are confirmed.
-    Confirmation(NamespaceId, oneshot::Sender<Confirmation>),
-    /// Which clusters' writes to a namespace may be missing.
-    Unheard(NamespaceId, oneshot::Sender<BTreeSet<ClusterName>>),
-    /// Which runs wait for the archives.
-    Unarchived(oneshot::Sender<Vec<(NamespaceId, usize, Timestamp)>>),
-    /// A request of an operator about the quarantine.
-    Quarantine(Ask),
-    /// Matching has lost some tasks.
-    OfferAgain,
-    /// Other hosts declared this one dead.
-    Doubt,
-    /// The shard moves to another host.
-    Release,
-    /// The process is about to end.
-    Stop,
-}
 
 /// An answer of the store, or of a peer that was asked for events. Or a caller has gone.
 enum Answer {

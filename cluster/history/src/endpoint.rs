@@ -28,7 +28,7 @@ use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use crate::{
-    driver::Event,
+    event::Event,
     history::History,
     streams::{HEADERS, Open},
 };

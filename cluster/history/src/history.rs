@@ -5,110 +5,28 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use metadata::clusters::View;
 use replicator::{
     history::branch::BranchRange,
     ids::{EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
-    io::{
-        Answer, Delivery, Dispatch, Failure, HandoverProgress, Load, Loaded, Outbound, Reply, Report, Request, RunView,
-    },
+    io::{Failure, Load, Loaded, Reply, Request, RunView},
     namespace::Namespace,
-    nexus::Endpoints,
-    routing::Routings,
     shard::{Confirmation, Standing},
-    stream::BacklogLimit,
     time::Timestamp,
     version::ClusterName,
     workflow::transaction::limits::Limits,
 };
-use store::{HistoryError, Spawner, Store};
+use store::HistoryError;
 use tokio::sync::oneshot;
 
 use crate::{
-    driver::Event,
+    event::Event,
+    page::Events,
+    ports::Ports,
     recent::Recent,
     room::Memory,
     shards::{Handle, Shards},
     watches::{RunWatch, Watches},
 };
-
-/// Where tasks for workers go.
-pub trait TaskSink: Send + Sync + 'static {
-    /// A task waits for a worker. Offers may repeat.
-    fn offer(&self, dispatch: Dispatch);
-    /// A task is no longer wanted.
-    fn withdraw(&self, run: RunKey, scheduled: EventId);
-}
-
-/// Asks whether a shard may be taken. `true`: its last owner has released it, or cannot be asked. `false`: it belongs
-/// to another host.
-pub type Claim = Arc<dyn Fn(ShardId, Occasion) -> BoxFuture<'static, bool> + Send + Sync>;
-
-/// Passes what one workflow wants of another on to that one's host or cluster. `None`: it has to be repeated.
-pub type CallElsewhere = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
-
-/// Makes sure that a closed run of a shard is in the archives of its namespace. `false`: it has to be repeated.
-pub type Archiver = Arc<dyn Fn(ShardId, RunKey) -> BoxFuture<'static, bool> + Send + Sync>;
-
-/// Why a shard is to be taken.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Occasion {
-    /// This host is its new owner.
-    Given,
-    /// Another host took it, though it belongs here.
-    Lost,
-    /// It belongs here, and needs a new range.
-    Renewal,
-}
-
-/// Carries the requests of runs to Nexus handlers and to the receivers of callbacks.
-pub trait Courier: Send + Sync {
-    /// The endpoints that there are now.
-    fn endpoints(&self) -> Arc<Endpoints>;
-
-    /// Send a request of a run of this namespace, once. That takes some seconds at most.
-    fn send(self: Arc<Self>, from: NamespaceId, request: Box<Outbound>) -> BoxFuture<'static, Delivery>;
-}
-
-/// Everything that the shards need from the world.
-#[derive(Clone)]
-pub struct Ports {
-    /// The cluster's store.
-    pub store: Arc<dyn Store>,
-    /// Its clock.
-    pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
-    /// Runs background work.
-    pub spawn: Spawner,
-    /// Seeds all ids that the shards draw; different at every start.
-    pub seed: u64,
-    /// Matching.
-    pub sink: Arc<dyn TaskSink>,
-    /// The clusters, as they change.
-    pub clusters: watch::Receiver<Arc<View>>,
-    /// Gets what shards report for operators.
-    pub report: Arc<dyn Fn(ShardId, Report) + Send + Sync>,
-    /// Gets how far a shard is with handing over a namespace.
-    pub handover: Arc<dyn Fn(ShardId, NamespaceId, HandoverProgress) + Send + Sync>,
-    /// Asked to fetch a namespace from a peer that has a newer record.
-    pub refresh_namespace: Arc<dyn Fn(NamespaceId, ClusterName) + Send + Sync>,
-    /// How much each shard keeps for a disconnected peer.
-    pub backlog_limit: BacklogLimit,
-    /// The first limits of runs; [`History::limit_runs`] changes them.
-    pub run_limits: Limits,
-    /// Calls a workflow whose shard is on another host, or whose namespace is active in another cluster. `None`: there are
-    /// neither.
-    pub call_elsewhere: Option<CallElsewhere>,
-    /// `None`: there are no endpoints, and callbacks stay due.
-    pub courier: Option<Arc<dyn Courier>>,
-    /// `None`: this cluster has no archives, and no run waits for them.
-    pub archiver: Option<Archiver>,
-    /// Tells which worker deployments there are now.
-    pub routings: Arc<dyn Fn() -> Arc<Routings> + Send + Sync>,
-    /// Whether a shard may be taken. `None`: there are no other hosts, so shards are taken at once.
-    pub claim: Option<Claim>,
-}
 
 /// The handle to the shards of this host. Clones share them.
 #[derive(Clone)]
@@ -383,16 +301,6 @@ impl History {
     pub(crate) fn ports(&self) -> &Ports {
         &self.ports
     }
-}
-
-/// A page of history.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Events {
-    /// Batches as first written: encoded `temporal.api.history.v1.History` messages.
-    pub batches: Vec<Bytes>,
-    /// Where the next page begins (forward: first event that is not in this page; reverse: the exclusive end of the
-    /// next page). `None` when there is no more.
-    pub next: Option<EventId>,
 }
 
 pub(crate) fn lock(recent: &Mutex<Recent>) -> MutexGuard<'_, Recent> {

@@ -5,11 +5,15 @@
 //! (`driver`). `streams` dials peers and answers theirs. `recent` keeps what was just written, so that it is not read
 //! again. `watches` wakes callers that wait for a run to change. `neighbours` passes on what workflows want of each other. `room` shares a host's memory among its shards.
 //! `quarantine` has the operators' requests about tasks that could not be applied.
+//! `ports` has what the shards need from the process, and `event` the messages that a shard's task receives.
 
 mod driver;
 mod endpoint;
+mod event;
 mod history;
 mod neighbours;
+mod page;
+mod ports;
 mod quarantine;
 mod recent;
 mod restarts;
@@ -19,6 +23,8 @@ mod streams;
 mod watches;
 
 pub use endpoint::Endpoint;
-pub use history::{Archiver, CallElsewhere, Claim, Courier, Events, History, Occasion, Ports, TaskSink};
+pub use history::History;
+pub use page::Events;
+pub use ports::{Archiver, CallElsewhere, Claim, Courier, Occasion, Ports, TaskSink};
 pub use room::Memory;
 pub use watches::{Ended, RunWatch};

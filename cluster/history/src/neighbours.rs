@@ -1,16 +1,20 @@
 //! What workflows want of each other goes from shard to shard.
 
-use std::{future::Future, sync::Weak};
+use std::{future::Future, sync::Arc};
 
-use replicator::io::{Answer, Failure, Request};
+use futures_util::future::BoxFuture;
+use replicator::io::{Answer, Failure, Reply, Request};
 
-use crate::{history::CallElsewhere, shards::Shards};
+use crate::ports::CallElsewhere;
+
+/// Sends a request to a shard of this host. `None`: the host has shut down.
+pub(crate) type CallHere = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Reply>> + Send + Sync>;
 
 /// The other shards of the cluster, and this one.
 #[derive(Clone)]
 pub(crate) struct Neighbours {
     /// Those of this host.
-    pub(crate) here: Weak<Shards>,
+    pub(crate) here: CallHere,
     /// Those of other hosts and clusters.
     pub(crate) elsewhere: Option<CallElsewhere>,
 }
@@ -21,7 +25,7 @@ impl Neighbours {
         let Self { here, elsewhere } = self.clone();
         async move {
             let spare = elsewhere.is_some().then(|| request.clone());
-            let reply = here.upgrade()?.call(request).await;
+            let reply = here(request).await?;
             match (reply, elsewhere, spare) {
                 (Err(Failure::Moved | Failure::NotActive { .. }), Some(elsewhere), Some(request)) => {
                     elsewhere(request).await

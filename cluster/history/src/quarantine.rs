@@ -4,21 +4,14 @@ use std::collections::BTreeMap;
 
 use replicator::{
     ids::{ShardId, TaskId},
-    io::{Failure, QuarantinedTask, Reply, Response},
+    io::{Failure, QuarantinedTask, Response},
 };
 use tokio::sync::oneshot;
 
-use crate::{driver::Event, history::History};
-
-/// A request to one shard.
-pub(crate) enum Ask {
-    /// List the tasks.
-    List(oneshot::Sender<Vec<QuarantinedTask>>),
-    /// Try this task now. The answer is whether it is the first of its run.
-    Retry(TaskId, oneshot::Sender<bool>),
-    /// Skip these tasks. The answer comes when they are gone.
-    Skip(Vec<TaskId>, oneshot::Sender<Reply>),
-}
+use crate::{
+    event::{Ask, Event},
+    history::History,
+};
 
 impl History {
     /// The tasks in quarantine, from every shard that answers, in the order in which they came.

@@ -9,7 +9,7 @@ use replicator::{
     io::HistoryWrite,
 };
 
-use crate::history::Events;
+use crate::page::Events;
 
 /// The newest batches of a shard. The oldest are dropped first.
 #[derive(Debug, Default)]

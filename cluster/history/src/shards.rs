@@ -22,9 +22,10 @@ use tokio::{
 use tracing::{Level, Span};
 
 use crate::{
-    driver::{CALLS, Driver, Event},
-    history::Ports,
-    neighbours::Neighbours,
+    driver::{CALLS, Driver},
+    event::Event,
+    neighbours::{CallHere, Neighbours},
+    ports::Ports,
     recent::Recent,
     restarts::Panics,
     room::{Room, Share},
@@ -94,6 +95,18 @@ impl Shards {
         let sent = handle.events.send(Event::Request(Box::new(request), answer, waiting, span, gone));
         sent.map_err(|_| Failure::Moved)?;
         reply.await.unwrap_or_else(|_| Err(Failure::Unavailable("the shard is shutting down".into())))
+    }
+
+    /// [`Self::call`] for the shards themselves. It does not keep them alive.
+    fn call_here(&self) -> CallHere {
+        let myself = self.myself.clone();
+        Arc::new(move |request| {
+            let myself = myself.clone();
+            Box::pin(async move {
+                let shards = myself.upgrade()?;
+                Some(shards.call(request).await)
+            })
+        })
     }
 
     /// The memory that they share.
@@ -183,7 +196,7 @@ impl Shards {
         let shard = Shard::new(id, topology, seed).with_backlog_limit(self.ports.backlog_limit);
         let shard = if self.ports.claim.is_some() { shard.with_rivals() } else { shard };
         let (watches, share) = (Arc::clone(&self.watches), Share::new(Arc::clone(&self.room)));
-        let neighbours = Neighbours { here: self.myself.clone(), elsewhere: self.ports.call_elsewhere.clone() };
+        let neighbours = Neighbours { here: self.call_here(), elsewhere: self.ports.call_elsewhere.clone() };
         let driver = Driver::new(shard, self.ports.clone(), Arc::clone(&recent), watches, share, neighbours);
         for namespace in state.namespaces.values() {
             // Its task has not begun, so this does not fail.

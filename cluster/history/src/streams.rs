@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Request, Status, metadata::MetadataValue};
 
-use crate::{driver::Event, history::Ports};
+use crate::{event::Event, ports::Ports};
 
 /// Where a shard gets events of its streams.
 type Events = mpsc::UnboundedSender<Event>;
