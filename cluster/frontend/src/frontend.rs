@@ -12,9 +12,11 @@ use authorization::ClusterTokens;
 use hosts::Hosts;
 use http::Extensions;
 use matching::{MatchedTask, Matching};
+use metadata::PeerChannel;
 use replicator::{
     ids::{RunId, WorkflowKey},
     io::{Call, Request, Response, RunView},
+    namespace::Namespace,
     time::Timestamp,
     version::ClusterName,
 };
@@ -25,13 +27,12 @@ use uuid::Uuid;
 use crate::{
     entrance::{Entrance, Origin, Origins},
     errors::Error,
-    lease::Lease,
     lists::Lists,
     long_polls::LongPolls,
     metrics::Meter,
     namespaces::Namespaces,
     rates::{Limits, Rates},
-    redirection::{Peers, Policy},
+    redirection_policy::Policy,
     refused_workers::RefusedWorkers,
     shards::Shards,
     workers::Workers,
@@ -45,6 +46,21 @@ pub type Allowed = Arc<dyn Fn() -> Arc<config::Destinations> + Send + Sync>;
 
 /// Draws new ids.
 pub type Uuids = Arc<dyn Fn() -> Uuid + Send + Sync>;
+
+/// Tells whether this cluster may answer for a namespace.
+pub type Lease = Arc<dyn Fn(&Namespace) -> Result<(), NoLease> + Send + Sync>;
+
+/// Why it may not.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct NoLease {
+    /// The cluster that may, if that is known.
+    pub active: Option<ClusterName>,
+    /// For callers.
+    pub text: String,
+}
+
+/// Returns the channel to a cluster, if it is connected.
+pub type Peers = Arc<dyn Fn(&ClusterName) -> Option<PeerChannel> + Send + Sync>;
 
 /// This cluster, for callers who ask about it.
 #[derive(Clone, Debug)]

@@ -4,30 +4,18 @@
 //! before a call is handled, and again before the answer leaves. A read needs no lease. But if it may be forwarded, a
 //! cluster without a lease does not answer it with NOT_FOUND.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use authorization::Role;
-use replicator::{io::Failure, namespace::Namespace, version::ClusterName};
+use replicator::{io::Failure, namespace::Namespace};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use crate::{
     errors::Error,
-    frontend::Frontend,
+    frontend::{Frontend, NoLease},
     rpcs::{Place, Rpc},
 };
-
-/// Tells whether this cluster may answer.
-pub type Lease = Arc<dyn Fn(&Namespace) -> Result<(), NoLease> + Send + Sync>;
-
-/// Why it may not.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct NoLease {
-    /// The cluster that may, if that is known.
-    pub active: Option<ClusterName>,
-    /// For callers.
-    pub text: String,
-}
 
 impl Rpc {
     /// Whether callers rely on the answer when another cluster takes over. What only looks may be old.
@@ -85,9 +73,11 @@ const AGAIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use metadata::{PeerChannel, Signature};
     use proto::temporal::api::{common::v1::WorkflowExecution, workflowservice::v1 as api};
-    use replicator::io::Response;
+    use replicator::{io::Response, version::ClusterName};
 
     use super::*;
     use crate::{

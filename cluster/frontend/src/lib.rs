@@ -18,6 +18,7 @@ pub mod tokens;
 mod rpcs;
 
 mod entrance;
+mod redirection_policy;
 
 mod caller;
 mod claim;
@@ -60,14 +61,13 @@ pub use crate::{
     door::{Door, Doors},
     entrance::{Audit, Decider, Deed, Entrance, Origin, Origins},
     errors::Error,
-    frontend::{About, Allowed, Clock, Frontend, Parts, Uuids},
-    lease::{Lease, NoLease},
+    frontend::{About, Allowed, Clock, Frontend, Lease, NoLease, Parts, Peers, Uuids},
     lists::Lists,
     namespaces::{Namespaces, Registry},
     nexus::Asker,
     permission::Subject,
     rates::Limits,
-    redirection::{Peers, Policy},
+    redirection_policy::Policy,
     routing::LAST_WORD,
     service::{InsideService, WorkflowService},
     shards::Shards,

@@ -4,13 +4,12 @@
 //! cluster that receives it answers it itself. So no call goes in circles while clusters disagree about which one is
 //! active.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use config::Setting;
 use hosts::{BytesCodec, calls};
 use http::uri::PathAndQuery;
-use metadata::PeerChannel;
 use replicator::{ids::NamespaceId, namespace::Namespace, version::ClusterName};
 use tonic::{
     Code, Request, Status,
@@ -23,33 +22,8 @@ use crate::{
     caller::{Caller, FORWARDED, FORWARDED_BY, FORWARDED_NAMESPACE, FORWARDED_VERSION},
     errors::Error,
     frontend::Frontend,
-    rpcs::Place,
+    redirection_policy::Policy,
 };
-
-/// Returns the channel to a cluster, if it is connected.
-pub type Peers = Arc<dyn Fn(&ClusterName) -> Option<PeerChannel> + Send + Sync>;
-
-/// Which calls are forwarded.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Policy {
-    /// None.
-    Noop,
-    /// Those that start, signal, query and end executions.
-    SelectedApis,
-    /// Every call on a namespace.
-    AllApis,
-}
-
-impl Policy {
-    fn covers(self, place: Place) -> bool {
-        match (self, place) {
-            (_, Place::Always) => true,
-            (_, Place::Here) | (Self::Noop, _) => false,
-            (Self::SelectedApis, place) => place == Place::ActiveFirst,
-            (Self::AllApis, Place::Active | Place::ActiveFirst | Place::Wherever) => true,
-        }
-    }
-}
 
 impl Frontend {
     /// Whether calls like this one may be forwarded at all.
@@ -190,52 +164,6 @@ const LONGEST_TIMEOUT: Duration = Duration::from_secs(99_999_999);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpcs::WORKFLOW;
-
-    #[test]
-    fn what_each_policy_passes_on() {
-        let check = |policy: Policy, expected: &[&str]| {
-            let covered: Vec<_> =
-                WORKFLOW.rpcs.iter().filter(|rpc| policy.covers(rpc.place)).map(|rpc| rpc.name).collect();
-            assert_eq!(covered, expected, "{policy:?}");
-        };
-        check(Policy::Noop, &[]);
-        check(
-            Policy::SelectedApis,
-            &[
-                "StartWorkflowExecution",
-                "SignalWithStartWorkflowExecution",
-                "SignalWorkflowExecution",
-                "UpdateWorkflowExecution",
-                "PollWorkflowExecutionUpdate",
-                "ExecuteMultiOperation",
-                "RequestCancelWorkflowExecution",
-                "PauseWorkflowExecution",
-                "UnpauseWorkflowExecution",
-                "TerminateWorkflowExecution",
-                "ResetWorkflowExecution",
-                "DeleteWorkflowExecution",
-                "QueryWorkflow",
-                "StartNexusOperationExecution",
-                "RequestCancelNexusOperationExecution",
-                "TerminateNexusOperationExecution",
-                "DeleteNexusOperationExecution",
-            ],
-        );
-        let local = [
-            "GetSystemInfo",
-            "GetClusterInfo",
-            "GetSearchAttributes",
-            "RegisterNamespace",
-            "DescribeNamespace",
-            "ListNamespaces",
-            "UpdateNamespace",
-            "DeprecateNamespace",
-        ];
-        let all: Vec<_> = WORKFLOW.rpcs.iter().map(|rpc| rpc.name).filter(|name| !local.contains(name)).collect();
-        check(Policy::AllApis, &all);
-        assert!(WORKFLOW.find("GetSystemInfo").is_some());
-    }
 
     #[test]
     fn a_call_keeps_the_headers_that_say_who_speaks() {

@@ -1,0 +1,77 @@
+//! Which calls are forwarded to the cluster where their namespace is active.
+
+use crate::rpcs::Place;
+
+/// Which calls are forwarded.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Policy {
+    /// None.
+    Noop,
+    /// Those that start, signal, query and end executions.
+    SelectedApis,
+    /// Every call on a namespace.
+    AllApis,
+}
+
+impl Policy {
+    /// Whether it forwards calls of methods with this place.
+    pub(crate) fn covers(self, place: Place) -> bool {
+        match (self, place) {
+            (_, Place::Always) => true,
+            (_, Place::Here) | (Self::Noop, _) => false,
+            (Self::SelectedApis, place) => place == Place::ActiveFirst,
+            (Self::AllApis, Place::Active | Place::ActiveFirst | Place::Wherever) => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rpcs::WORKFLOW;
+
+    #[test]
+    fn what_each_policy_passes_on() {
+        let check = |policy: Policy, expected: &[&str]| {
+            let covered: Vec<_> =
+                WORKFLOW.rpcs.iter().filter(|rpc| policy.covers(rpc.place)).map(|rpc| rpc.name).collect();
+            assert_eq!(covered, expected, "{policy:?}");
+        };
+        check(Policy::Noop, &[]);
+        check(
+            Policy::SelectedApis,
+            &[
+                "StartWorkflowExecution",
+                "SignalWithStartWorkflowExecution",
+                "SignalWorkflowExecution",
+                "UpdateWorkflowExecution",
+                "PollWorkflowExecutionUpdate",
+                "ExecuteMultiOperation",
+                "RequestCancelWorkflowExecution",
+                "PauseWorkflowExecution",
+                "UnpauseWorkflowExecution",
+                "TerminateWorkflowExecution",
+                "ResetWorkflowExecution",
+                "DeleteWorkflowExecution",
+                "QueryWorkflow",
+                "StartNexusOperationExecution",
+                "RequestCancelNexusOperationExecution",
+                "TerminateNexusOperationExecution",
+                "DeleteNexusOperationExecution",
+            ],
+        );
+        let local = [
+            "GetSystemInfo",
+            "GetClusterInfo",
+            "GetSearchAttributes",
+            "RegisterNamespace",
+            "DescribeNamespace",
+            "ListNamespaces",
+            "UpdateNamespace",
+            "DeprecateNamespace",
+        ];
+        let all: Vec<_> = WORKFLOW.rpcs.iter().map(|rpc| rpc.name).filter(|name| !local.contains(name)).collect();
+        check(Policy::AllApis, &all);
+        assert!(WORKFLOW.find("GetSystemInfo").is_some());
+    }
+}
