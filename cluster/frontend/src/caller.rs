@@ -74,6 +74,34 @@ pub(crate) const FORWARDED_VERSION: &str = "meridian-failover-version";
 /// namespace here.
 pub(crate) const FORWARDED_NAMESPACE: &str = "meridian-namespace-id";
 
+/// Header of a forwarded call: the process that forwarded it. When that is about to stop, a poll ends.
+pub(crate) const PASSED_BY: &str = "meridian-passed-by";
+
+/// Some of a call's headers.
+pub(crate) fn keep(given: &MetadataMap, names: &[&'static str]) -> MetadataMap {
+    let mut kept = MetadataMap::new();
+    for name in names {
+        if let Some(value) = given.get(*name) {
+            kept.insert(*name, value.clone());
+        }
+    }
+    kept
+}
+
+/// Headers about the caller and the trace. A host without tracing forwards these as well.
+pub(crate) const KEPT: [&str; 10] = [
+    "authorization",
+    "client-name",
+    "client-version",
+    "supported-server-versions",
+    "supported-features",
+    "caller-name",
+    "caller-type",
+    "call-initiation",
+    "traceparent",
+    "tracestate",
+];
+
 /// How long the caller waits, by its `grpc-timeout` header. An unreadable header counts as no limit.
 pub(crate) fn timeout(headers: &MetadataMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;

@@ -22,6 +22,7 @@ mod redirection_policy;
 
 mod caller;
 mod claim;
+mod commands;
 mod versions;
 
 pub mod lists;

@@ -15,12 +15,12 @@ use tokio::time::timeout;
 use tonic::{Status, metadata::MetadataMap};
 
 use crate::{
-    caller::{self, Caller},
+    caller::{self, Caller, keep},
     claim::undecodable,
     entrance::Origin,
     errors::Error,
     frontend::Frontend,
-    redirection::{check_meant, keep},
+    redirection::check_meant,
     rpcs,
 };
 

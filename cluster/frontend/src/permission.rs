@@ -2,42 +2,23 @@
 //!
 //! That comes before anything else about the namespace. So a caller cannot find out which namespaces exist.
 
-#![allow(deprecated, reason = "commands still name their namespace so")]
-
 use authorization::{Caller as Known, Decision, Question, Refusal, Role};
 use bytes::Bytes;
 use prost::Message as _;
-use proto::temporal::api::{
-    command::v1::{Command, command::Attributes},
-    workflowservice::v1::RespondWorkflowTaskCompletedRequest,
-};
+use proto::temporal::api::workflowservice::v1::RespondWorkflowTaskCompletedRequest;
 use replicator::{io::Failure, namespace::Namespace};
 use tonic::metadata::MetadataMap;
 
 use crate::{
     caller::Caller,
     claim::undecodable,
+    commands::named,
     entrance::{Deed, Origin},
     errors::Error,
     frontend::Frontend,
     routing::workflow_named,
     rpcs::{Rpc, WORKFLOW},
 };
-
-/// The namespace that a command names, and the method that would do the same there.
-pub(crate) fn named(command: &Command) -> Option<(&'static str, &str)> {
-    let (method, namespace) = match command.attributes.as_ref()? {
-        Attributes::StartChildWorkflowExecutionCommandAttributes(child) => ("StartWorkflowExecution", &child.namespace),
-        Attributes::SignalExternalWorkflowExecutionCommandAttributes(signal) => {
-            ("SignalWorkflowExecution", &signal.namespace)
-        }
-        Attributes::RequestCancelExternalWorkflowExecutionCommandAttributes(cancel) => {
-            ("RequestCancelWorkflowExecution", &cancel.namespace)
-        }
-        _ => return None,
-    };
-    Some((method, namespace.as_str())).filter(|_| !namespace.is_empty())
-}
 
 /// Who calls, by the token or certificate. Requests that pass a [`crate::Door`] have it as an extension.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -223,9 +204,12 @@ mod tests {
 
     #[tokio::test]
     async fn commands_into_another_namespace_take_a_permission_there() {
-        use proto::temporal::api::command::v1::StartChildWorkflowExecutionCommandAttributes as Child;
+        use proto::temporal::api::command::v1::{
+            Command, StartChildWorkflowExecutionCommandAttributes as Child, command::Attributes,
+        };
         let frontend = guarded();
         let ask = async |certificate: &str, namespace: &str| {
+            #[allow(deprecated, reason = "commands still name their namespace so")]
             let child = Attributes::StartChildWorkflowExecutionCommandAttributes(Child {
                 namespace: namespace.into(),
                 ..Child::default()

@@ -19,7 +19,7 @@ use tonic::{
 use tracing::Instrument;
 
 use crate::{
-    caller::{Caller, FORWARDED, FORWARDED_BY, FORWARDED_NAMESPACE, FORWARDED_VERSION},
+    caller::{Caller, FORWARDED, FORWARDED_BY, FORWARDED_NAMESPACE, FORWARDED_VERSION, KEPT, keep},
     errors::Error,
     frontend::Frontend,
     redirection_policy::Policy,
@@ -112,31 +112,6 @@ fn headers(given: &MetadataMap, current: &ClusterName) -> MetadataMap {
     }
     kept
 }
-
-/// Some of a call's headers.
-pub(crate) fn keep(given: &MetadataMap, names: &[&'static str]) -> MetadataMap {
-    let mut kept = MetadataMap::new();
-    for name in names {
-        if let Some(value) = given.get(*name) {
-            kept.insert(*name, value.clone());
-        }
-    }
-    kept
-}
-
-/// Headers about the caller and the trace. A host without tracing forwards these as well.
-pub(crate) const KEPT: [&str; 10] = [
-    "authorization",
-    "client-name",
-    "client-version",
-    "supported-server-versions",
-    "supported-features",
-    "caller-name",
-    "caller-type",
-    "call-initiation",
-    "traceparent",
-    "tracestate",
-];
 
 /// The other cluster's refusal, or that it could not be reached.
 fn as_it_was(cluster: &ClusterName, status: Status) -> Status {

@@ -23,12 +23,11 @@ use tracing::Span;
 use uuid::Uuid;
 
 use crate::{
-    caller::{Caller, FORWARDED, FORWARDED_BY, FORWARDED_VERSION, REDIRECTION},
+    caller::{Caller, FORWARDED, FORWARDED_BY, FORWARDED_VERSION, KEPT, PASSED_BY, REDIRECTION, keep},
     claim::{field, text},
     errors::Error,
     frontend::Frontend,
     handlers,
-    redirection::{KEPT, keep},
     rpcs::{Home, Rpc},
     tokens::{QueryToken, TaskToken},
 };
@@ -222,9 +221,6 @@ fn as_it_was(status: &Status) -> Status {
         keep(status.metadata(), &["x-resource-exhausted-cause", "x-resource-exhausted-scope", WANTED_AT]);
     told
 }
-
-/// Header of a forwarded call: the process that forwarded it. When that is about to stop, a poll ends.
-pub(crate) const PASSED_BY: &str = "meridian-passed-by";
 
 /// How long a forwarded poll may take to end after this host began to stop. Whoever cuts off calls at the end has to
 /// wait longer than this, or clients get no answer.

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use proto::temporal::api::{
-    batch::v1::BatchOperationReset,
     common::v1::{ResetOptions, WorkflowExecution, reset_options::Target},
-    enums::v1::{EventType, ResetType},
+    enums::v1::EventType,
     history::v1::HistoryEvent,
     workflowservice::v1::{
         self as api, StartBatchOperationRequest, reset_activity_request, start_batch_operation_request::Operation,
@@ -18,6 +17,7 @@ use proto::temporal::api::{
 use replicator::namespace::Namespace;
 use tonic::metadata::MetadataMap;
 
+use super::request::reset_options;
 use crate::{caller::Caller, entrance::Origin, errors::Error, frontend::Frontend, rpcs::WORKFLOW};
 
 impl Frontend {
@@ -74,8 +74,8 @@ impl Frontend {
                     ("DeleteWorkflowExecution", request.encode_to_vec())
                 }
                 Operation::ResetOperation(wanted) => {
-                    let event = self.reset_point(namespace, target, &options(wanted)).await?;
-                    let options = options(wanted);
+                    let event = self.reset_point(namespace, target, &reset_options(wanted)).await?;
+                    let options = reset_options(wanted);
                     #[allow(deprecated, reason = "clients still send it")]
                     let request = api::ResetWorkflowExecutionRequest {
                         namespace: name(),
@@ -228,21 +228,6 @@ impl Frontend {
             }
         }
     }
-}
-
-/// The options of a reset, in whichever form the caller gave them.
-pub(crate) fn options(wanted: &BatchOperationReset) -> ResetOptions {
-    #[allow(deprecated, reason = "clients still send it")]
-    let older = || ResetOptions {
-        target: match wanted.reset_type() {
-            ResetType::Unspecified => None,
-            ResetType::FirstWorkflowTask => Some(Target::FirstWorkflowTask(())),
-            ResetType::LastWorkflowTask => Some(Target::LastWorkflowTask(())),
-        },
-        reset_reapply_type: wanted.reset_reapply_type,
-        ..ResetOptions::default()
-    };
-    wanted.options.clone().unwrap_or_else(older)
 }
 
 /// How long a call may take.

@@ -2,6 +2,7 @@
 //! job remembers is in its run, so after a crash or a failover another host goes on where it was.
 
 mod deeds;
+pub(crate) mod request;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -12,7 +13,7 @@ use proto::{
     temporal::api::{
         common::v1::WorkflowExecution,
         enums::v1::{ExecutionType, WorkflowExecutionStatus as Status},
-        workflowservice::v1::{StartBatchOperationRequest, start_batch_operation_request::Operation},
+        workflowservice::v1::StartBatchOperationRequest,
     },
 };
 use replicator::{
@@ -24,14 +25,16 @@ use replicator::{
 };
 use store::visibility::{
     MAX_PAGE_SIZE,
-    filter::{self, Attribute, Column, Comparison, Condition, Order, Query, Value},
+    filter::{Attribute, Column, Comparison, Condition, Order, Value},
 };
 use tokio::{select, sync::mpsc, time::sleep};
 use tonic::Code;
 
-pub(crate) use deeds::options as reset_options;
-
-use crate::{errors::Error, frontend::Frontend};
+use crate::{
+    batches::request::{matching, named, target_type},
+    errors::Error,
+    frontend::Frontend,
+};
 
 /// An open job, as its run has it.
 struct Job {
@@ -213,37 +216,6 @@ fn per_second(request: &StartBatchOperationRequest) -> f64 {
         asked if asked > 0.0 => asked.min(MOST_PER_SECOND),
         _ => PER_SECOND,
     }
-}
-
-/// The runs that a job's query means.
-pub(crate) fn matching(request: &StartBatchOperationRequest, names: Names<'_>) -> Result<Query, Error> {
-    let query = &request.visibility_query;
-    let parsed = match target_type(request) {
-        ExecutionType::Activity => filter::parse_activities(query, names),
-        _ => filter::parse(query, names).map(filter::only_workflows),
-    };
-    parsed.map_err(Error::invalid)
-}
-
-/// Whether a job is about workflows, or about standalone activities.
-pub(crate) fn target_type(request: &StartBatchOperationRequest) -> ExecutionType {
-    match request.operation {
-        Some(
-            Operation::CancelActivitiesOperation(_)
-            | Operation::TerminateActivitiesOperation(_)
-            | Operation::DeleteActivitiesOperation(_),
-        ) => ExecutionType::Activity,
-        _ => ExecutionType::Workflow,
-    }
-}
-
-/// The workflows that a job names, if it names some.
-pub(crate) fn named(request: &StartBatchOperationRequest) -> Vec<WorkflowExecution> {
-    #[allow(deprecated, reason = "clients still send `executions`")]
-    let older = request.executions.iter().cloned();
-    let newer = request.target_executions.iter();
-    let newer = newer.map(|it| WorkflowExecution { workflow_id: it.business_id.clone(), run_id: it.run_id.clone() });
-    older.chain(newer).collect()
 }
 
 /// Workflows that are treated between two notes of how far a job has come, at least.

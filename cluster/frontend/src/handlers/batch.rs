@@ -30,7 +30,7 @@ use super::{
     visibility::{names, refused},
 };
 use crate::{
-    batches::{matching, named, reset_options, target_type},
+    batches::request::{matching, named, reset_options, target_type},
     errors::Error,
     frontend::{Frontend, unexpected},
 };

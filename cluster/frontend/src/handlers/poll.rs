@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use uuid::Uuid;
 
 use super::{Call, build_ids, deployment, worker};
-use crate::{errors::Error, frontend::Frontend, routing::PASSED_BY};
+use crate::{caller::PASSED_BY, errors::Error, frontend::Frontend};
 
 type HostClient = HostServiceClient<Channel>;
 

@@ -11,9 +11,9 @@ use replicator::{
 use super::{Call, poll_activity::activity_task, poll_workflow_task::workflow_task};
 use crate::{
     answer::WorkflowTaskCompleted,
+    commands::named,
     errors::Error,
     frontend::{Frontend, unexpected},
-    permission::named,
     tokens::{Malformed, TaskOf, TaskToken},
     validation,
 };

@@ -15,9 +15,9 @@ use tonic::metadata::MetadataValue;
 
 use super::Call;
 use crate::{
+    caller::{KEPT, keep},
     errors::Error,
     frontend::Frontend,
-    redirection::{KEPT, keep},
     validation,
 };
 

@@ -1,0 +1,58 @@
+//! What the request that starts a batch job asks for.
+
+use proto::temporal::api::{
+    batch::v1::BatchOperationReset,
+    common::v1::{ResetOptions, WorkflowExecution, reset_options::Target},
+    enums::v1::{ExecutionType, ResetType},
+    workflowservice::v1::{StartBatchOperationRequest, start_batch_operation_request::Operation},
+};
+use replicator::search::Names;
+use store::visibility::filter::{self, Query};
+
+use crate::errors::Error;
+
+/// The runs that a job's query means.
+pub(crate) fn matching(request: &StartBatchOperationRequest, names: Names<'_>) -> Result<Query, Error> {
+    let query = &request.visibility_query;
+    let parsed = match target_type(request) {
+        ExecutionType::Activity => filter::parse_activities(query, names),
+        _ => filter::parse(query, names).map(filter::only_workflows),
+    };
+    parsed.map_err(Error::invalid)
+}
+
+/// Whether a job is about workflows, or about standalone activities.
+pub(crate) fn target_type(request: &StartBatchOperationRequest) -> ExecutionType {
+    match request.operation {
+        Some(
+            Operation::CancelActivitiesOperation(_)
+            | Operation::TerminateActivitiesOperation(_)
+            | Operation::DeleteActivitiesOperation(_),
+        ) => ExecutionType::Activity,
+        _ => ExecutionType::Workflow,
+    }
+}
+
+/// The workflows that a job names, if it names some.
+pub(crate) fn named(request: &StartBatchOperationRequest) -> Vec<WorkflowExecution> {
+    #[allow(deprecated, reason = "clients still send `executions`")]
+    let older = request.executions.iter().cloned();
+    let newer = request.target_executions.iter();
+    let newer = newer.map(|it| WorkflowExecution { workflow_id: it.business_id.clone(), run_id: it.run_id.clone() });
+    older.chain(newer).collect()
+}
+
+/// The options of a reset, in whichever form the caller gave them.
+pub(crate) fn reset_options(wanted: &BatchOperationReset) -> ResetOptions {
+    #[allow(deprecated, reason = "clients still send it")]
+    let older = || ResetOptions {
+        target: match wanted.reset_type() {
+            ResetType::Unspecified => None,
+            ResetType::FirstWorkflowTask => Some(Target::FirstWorkflowTask(())),
+            ResetType::LastWorkflowTask => Some(Target::LastWorkflowTask(())),
+        },
+        reset_reapply_type: wanted.reset_reapply_type,
+        ..ResetOptions::default()
+    };
+    wanted.options.clone().unwrap_or_else(older)
+}
