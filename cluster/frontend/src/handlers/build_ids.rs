@@ -1,28 +1,24 @@
 //! The build-id rules and sets of task queues. They came before worker deployments, and are off unless configured.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use config::Setting;
 use proto::{
     meridian::routing::v1::{BuildIds, Record},
     temporal::api::{
         enums::v1::TaskQueueType,
-        taskqueue::v1::TaskQueue,
         workflowservice::v1::{self as api, update_worker_versioning_rules_request::Operation},
     },
 };
-use replicator::{
-    routing::{Version, build_ids, later},
-    time::Timestamp,
-};
+use replicator::routing::{Version, build_ids, later};
 
-use super::{Call, deployment, task_queue};
+use super::{
+    Call,
+    build_id_state::{RULES, SETS, lately, of_queue},
+    deployment, task_queue,
+};
 use crate::{
     deployments::{build_rules, build_sets, changes::refusal},
     errors::Error,
     frontend::Frontend,
-    validation,
 };
 
 pub(crate) async fn rules(
@@ -108,17 +104,6 @@ pub(super) fn admit(frontend: &Frontend, call: Call<'_>, queue: &str, build: &st
     }
 }
 
-pub(super) fn of_queue(frontend: &Frontend, call: Call<'_>, queue: &str) -> Result<BuildIds, Error> {
-    validation::task_queue(Some(&TaskQueue { name: queue.into(), ..TaskQueue::default() }), call.sizes)?;
-    Ok(frontend.namespaces.routing(call.id()).build_ids(queue).cloned().unwrap_or_default())
-}
-
-/// Lists may lack runs of a build that got new ones after this time.
-pub(super) fn lately(frontend: &Frontend, call: Call<'_>) -> Timestamp {
-    let grace = (frontend.limits)(Setting::ReachabilityGrace, &call.namespace.name);
-    frontend.now() - grace.map_or(GRACE, |millis| Duration::from_millis(millis.into()))
-}
-
 async fn change(
     frontend: &Frontend,
     call: Call<'_>,
@@ -147,24 +132,3 @@ fn token(ids: &BuildIds) -> Bytes {
 fn no_operation() -> Error {
     Error::invalid("operation is not set")
 }
-
-/// A setting, and what callers hear while it is off.
-pub(super) struct Switch(Setting, &'static str);
-
-impl Switch {
-    pub(super) fn require(&self, frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
-        if (frontend.limits)(self.0, &call.namespace.name) == Some(1) { Ok(()) } else { Err(Error::NotAllowed(self.1)) }
-    }
-}
-
-const RULES: Switch = Switch(
-    Setting::BuildIdRules,
-    "Build-id rules are disabled. Use worker deployments, or set frontend.workerVersioningRuleAPIs.",
-);
-
-pub(super) const SETS: Switch = Switch(
-    Setting::BuildIdSets,
-    "Version sets are disabled. Use worker deployments, or set frontend.workerVersioningDataAPIs.",
-);
-
-const GRACE: Duration = Duration::from_secs(180);

@@ -2,6 +2,7 @@
 
 pub(crate) mod archived;
 pub(crate) mod batch;
+mod build_id_state;
 pub(crate) mod build_ids;
 pub(crate) mod cancel;
 pub(crate) mod delete;

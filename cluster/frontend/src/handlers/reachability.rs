@@ -11,7 +11,7 @@ use replicator::{
 };
 use store::visibility::filter::{Attribute, Column, Comparison, Condition, Field, Query, Value};
 
-use super::{Call, build_ids, visibility::refused};
+use super::{Call, build_id_state, visibility::refused};
 use crate::{errors::Error, frontend::Frontend};
 
 /// Which runs of a task queue can come to a build.
@@ -24,7 +24,7 @@ struct Reach {
 
 /// The empty build stands for workers without a version.
 async fn reach(frontend: &Frontend, call: Call<'_>, queue: &str, build: &str) -> Result<Reach, Error> {
-    let ids = build_ids::of_queue(frontend, call, queue)?;
+    let ids = build_id_state::of_queue(frontend, call, queue)?;
     if successor(&ids, build) != build {
         return Ok(Reach::default());
     }
@@ -45,7 +45,7 @@ async fn reach(frontend: &Frontend, call: Call<'_>, queue: &str, build: &str) ->
         let page = frontend.lists.list(call.id(), &Query { condition, ..Query::default() }, 1, &[]).await;
         found[at] = !page.map_err(refused)?.records.is_empty();
     }
-    let lately = build_ids::lately(frontend, call);
+    let lately = build_id_state::lately(frontend, call);
     let was_active = sources.iter().any(|source| ids.retired.get(*source).is_some_and(|until| lately.0 < *until));
     Ok(Reach { new: was_active || active(&ids).contains(&build), open: found[0], closed: found[1] })
 }
@@ -69,7 +69,7 @@ pub(crate) async fn of_builds(
     call: Call<'_>,
     request: api::GetWorkerTaskReachabilityRequest,
 ) -> Result<api::GetWorkerTaskReachabilityResponse, Error> {
-    build_ids::SETS.require(frontend, call)?;
+    build_id_state::SETS.require(frontend, call)?;
     if !(1..=MOST_BUILDS).contains(&request.build_ids.len()) {
         return Err(Error::invalid(format!("build_ids must have 1 to {MOST_BUILDS} entries")));
     }

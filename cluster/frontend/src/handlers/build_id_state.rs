@@ -1,0 +1,42 @@
+//! The build ids of a task queue and the dynamic settings about them, as updates and reachability both read them.
+
+use std::time::Duration;
+
+use config::Setting;
+use proto::{meridian::routing::v1::BuildIds, temporal::api::taskqueue::v1::TaskQueue};
+use replicator::time::Timestamp;
+
+use super::Call;
+use crate::{errors::Error, frontend::Frontend, validation};
+
+pub(super) fn of_queue(frontend: &Frontend, call: Call<'_>, queue: &str) -> Result<BuildIds, Error> {
+    validation::task_queue(Some(&TaskQueue { name: queue.into(), ..TaskQueue::default() }), call.sizes)?;
+    Ok(frontend.namespaces.routing(call.id()).build_ids(queue).cloned().unwrap_or_default())
+}
+
+/// Lists may lack runs of a build that got new ones after this time.
+pub(super) fn lately(frontend: &Frontend, call: Call<'_>) -> Timestamp {
+    let grace = (frontend.limits)(Setting::ReachabilityGrace, &call.namespace.name);
+    frontend.now() - grace.map_or(GRACE, |millis| Duration::from_millis(millis.into()))
+}
+
+/// A setting, and what callers hear while it is off.
+pub(super) struct Switch(Setting, &'static str);
+
+impl Switch {
+    pub(super) fn require(&self, frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
+        if (frontend.limits)(self.0, &call.namespace.name) == Some(1) { Ok(()) } else { Err(Error::NotAllowed(self.1)) }
+    }
+}
+
+pub(super) const RULES: Switch = Switch(
+    Setting::BuildIdRules,
+    "Build-id rules are disabled. Use worker deployments, or set frontend.workerVersioningRuleAPIs.",
+);
+
+pub(super) const SETS: Switch = Switch(
+    Setting::BuildIdSets,
+    "Version sets are disabled. Use worker deployments, or set frontend.workerVersioningDataAPIs.",
+);
+
+const GRACE: Duration = Duration::from_secs(180);
