@@ -6,7 +6,7 @@ use bytes::Bytes;
 use replicator::time::Timestamp;
 use tonic::metadata::MetadataMap;
 
-use crate::{entrance::Origin, rpcs::Rpc};
+use crate::{entrance::Origin, rpc::Rpc};
 
 /// One call, as it arrived.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 use crate::{
     errors::Error,
-    rpcs::{Rpc, Scope},
+    rpc::{Rpc, Scope},
 };
 
 /// The namespace that an encoded request names.
@@ -133,7 +133,7 @@ mod tests {
         #[test]
         fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             let bytes = Bytes::from(bytes);
-            for rpc in WORKFLOW.rpcs {
+            for rpc in WORKFLOW.rpcs() {
                 let _ = Claim::read(rpc, &bytes);
             }
         }

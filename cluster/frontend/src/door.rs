@@ -18,7 +18,8 @@ use crate::{
     errors::unimplemented,
     frontend::Frontend,
     permission::Asked,
-    rpcs::{self, Rpc, Scope},
+    rpc::{Rpc, Scope},
+    rpcs,
     service::{Answer, MAX_REQUEST, method, receive, refuse},
 };
 

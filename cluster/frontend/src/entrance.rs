@@ -8,7 +8,7 @@ use http::Extensions;
 use replicator::time::Timestamp;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use crate::rpcs::{self, Rpc, Scope};
+use crate::rpc::{Rpc, Scope};
 
 /// What an operator wants to have checked and written down. Without anything, everybody may do everything.
 #[derive(Clone, Default)]
@@ -97,11 +97,6 @@ impl Origin {
 }
 
 impl Rpc {
-    /// The method, with its service.
-    pub(crate) fn path(&'static self) -> String {
-        format!("{}/{}", rpcs::service_of(self), self.name)
-    }
-
     /// Whether somebody changes something with it. Workers that report on their tasks do not count.
     pub(crate) fn is_deed(&self) -> bool {
         let looks = ["Count", "Deliver", "Describe", "Get", "Greet", "List", "Poll", "Query", "Scan", "Stream", "Tell"];
@@ -118,7 +113,7 @@ const CERTIFICATE: &str = "meridian-caller-certificate-bin";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpcs::{OTHERS, WORKFLOW};
+    use crate::rpcs::{OTHERS, WORKFLOW, path};
 
     #[test]
     fn the_certificate_of_a_forwarded_caller_is_believed_when_a_cluster_tells_it() {
@@ -136,7 +131,7 @@ mod tests {
 
     #[test]
     fn what_counts_as_a_deed() {
-        let deeds: Vec<_> = OTHERS.iter().flat_map(|service| service.rpcs).filter(|rpc| rpc.is_deed()).collect();
+        let deeds: Vec<_> = OTHERS.iter().flat_map(|service| service.rpcs()).filter(|rpc| rpc.is_deed()).collect();
         let names: Vec<_> = deeds.iter().map(|rpc| rpc.name).collect();
         let expected = [
             "AddOrUpdateRemoteCluster",
@@ -170,6 +165,6 @@ mod tests {
         for quiet in ["PollWorkflowTaskQueue", "RespondWorkflowTaskCompleted", "RecordActivityTaskHeartbeatById"] {
             assert!(!is_deed(quiet), "{quiet}");
         }
-        assert_eq!(deeds[12].path(), "meridian.membership.v1.MembershipService/SetDraining");
+        assert_eq!(path(deeds[12]), "meridian.membership.v1.MembershipService/SetDraining");
     }
 }

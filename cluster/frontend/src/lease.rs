@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use crate::{
     errors::Error,
     frontend::{Frontend, NoLease},
-    rpcs::{Place, Rpc},
+    rpc::{Place, Rpc},
 };
 
 impl Rpc {

@@ -1,7 +1,8 @@
 //! This crate keeps no state of a workflow, decides nothing that two clusters must agree on, and stores nothing: any
 //! frontend answers any call.
 //!
-//! `rpcs` says what is known of every method at the public port, and `entrance` what a caller passes before it is answered. The services of operators and of other clusters stand
+//! `rpc` says what is known of a method, `rpcs` lists every method at the public port with its handler, and
+//! `entrance` says what a caller passes before it is answered. The services of operators and of other clusters stand
 //! behind a [`Door`], which asks there. The frontend itself is `temporal.api.workflowservice.v1.WorkflowService`. A call arrives as bytes. The `pipeline` finds the namespace, the cluster where the call belongs ([`redirection`]), and the host
 //! there (`routing`). It either forwards the bytes, or calls the handler. That decodes and checks the request
 //! (`validation`), and asks the shards ([`shards`]) and matching. The answer is bytes, or a refusal, which only
@@ -15,7 +16,7 @@ mod answer;
 pub mod errors;
 pub mod tokens;
 
-mod rpcs;
+mod rpc;
 
 mod entrance;
 mod redirection_policy;
@@ -39,16 +40,19 @@ mod frontend;
 mod long_polls;
 pub mod metrics;
 mod rates;
-pub mod redirection;
 mod refused_workers;
 
 mod lease;
+
+mod handlers;
+mod rpcs;
+
+pub mod redirection;
 
 mod batches;
 pub mod capabilities;
 #[cfg(test)]
 mod fake;
-mod handlers;
 mod inside;
 mod nexus;
 mod permission;

@@ -17,7 +17,8 @@ use crate::{
     errors::Error,
     frontend::Frontend,
     routing::workflow_named,
-    rpcs::{Rpc, WORKFLOW},
+    rpc::Rpc,
+    rpcs::{self, WORKFLOW},
 };
 
 /// Who calls, by the token or certificate. Requests that pass a [`crate::Door`] have it as an extension.
@@ -78,7 +79,7 @@ impl Frontend {
                 time: self.now(),
                 subject: known.subject(),
                 origin: asked.origin,
-                method: asked.rpc.path(),
+                method: rpcs::path(asked.rpc),
                 namespace,
                 workflow: workflow_named(asked.rpc, asked.request),
                 refusal: outcome.as_ref().err().map(|refusal| match refusal {
@@ -113,7 +114,7 @@ impl Frontend {
                     subject: known.subject().to_owned(),
                     certificate: asked.origin.certificate.to_vec(),
                     address: asked.origin.address.map(|address| address.ip().to_string()).unwrap_or_default(),
-                    method: asked.rpc.path(),
+                    method: rpcs::path(asked.rpc),
                     namespace: namespace.map(str::to_owned),
                     role: role.to_string(),
                     allowed_by_roles,
@@ -177,7 +178,7 @@ mod tests {
     #[tokio::test]
     async fn every_method_but_one_asks_for_a_token() {
         let frontend = guarded();
-        for rpc in WORKFLOW.rpcs {
+        for rpc in WORKFLOW.rpcs() {
             let outcome = frontend.answer(&caller(rpc.name, &[])).await;
             let code = outcome.as_ref().err().map(Status::code);
             assert_eq!(code == Some(Code::PermissionDenied), rpc.name != "GetSystemInfo", "{}: {outcome:?}", rpc.name);

@@ -32,7 +32,8 @@ use crate::{
     metrics::UNKNOWN,
     rates::{self, What},
     redirection::{check_meant, undecided},
-    rpcs::{Home, Place, Rpc, Scope},
+    rpc::{Home, Place, Rpc, Scope},
+    rpcs::handler_of,
     tokens, versions,
 };
 
@@ -244,13 +245,13 @@ impl Frontend {
             | Home::Operation(_)
             | Home::Task => Service::History,
             Home::Queue(_) | Home::Question | Home::Root(_) | Home::NexusTask(_) | Home::Workers => Service::Matching,
-            Home::Any | Home::Shard => return handlers::run(self, caller, namespace).await,
+            Home::Any | Home::Shard => return handlers::run(handler_of(caller.rpc), self, caller, namespace).await,
         };
         let count = Count::begin(self, service, caller.rpc, namespace.map_or(UNKNOWN, |namespace| &namespace.name));
         let answer = async {
             let limit = if service == Service::Matching { Setting::MatchingRps } else { Setting::HistoryRps };
             self.rates.take_service(&self.limits, limit, self.now())?;
-            handlers::run(self, caller, namespace).await
+            handlers::run(handler_of(caller.rpc), self, caller, namespace).await
         };
         let outcome = answer.await.map_err(Status::from);
         // A poll that is sent to another host did not fail.

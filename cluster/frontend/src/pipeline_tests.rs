@@ -34,7 +34,8 @@ use crate::{
     Limits, NoLease, Peers, Policy,
     errors::active_cluster,
     fake::{Empty, FakeRun, FakeShards, RUN, World, namespace, serve},
-    rpcs::{Scope, WORKFLOW},
+    rpc::Scope,
+    rpcs::WORKFLOW,
     tokens::{TaskOf, TaskToken},
 };
 
@@ -85,7 +86,7 @@ async fn the_namespace_is_looked_at_first() {
 async fn every_method_of_the_table_has_a_handler() {
     let world = World::alone(|_, _| Ok(Response::Done));
     let on_namespace = api::SignalWorkflowExecutionRequest { namespace: "orders".into(), ..Default::default() };
-    for rpc in WORKFLOW.rpcs {
+    for rpc in WORKFLOW.rpcs() {
         let request = if rpc.scope == Scope::Cluster { Vec::new() } else { on_namespace.encode_to_vec() };
         let (code, message) = world.refusal(rpc.name, request).await;
         assert_ne!(code, Code::Internal, "{}: {message}", rpc.name);
@@ -139,7 +140,7 @@ fn limited(limits: Limits) -> World {
 #[tokio::test(start_paused = true)]
 async fn nonsense_is_refused() {
     let world = World::alone(|_, _| Ok(Response::Done));
-    for rpc in WORKFLOW.rpcs.iter().filter(|rpc| rpc.scope != Scope::Cluster) {
+    for rpc in WORKFLOW.rpcs().filter(|rpc| rpc.scope != Scope::Cluster) {
         let (code, _) = world.refusal(rpc.name, vec![0xff; 9]).await;
         assert_eq!(code, Code::Internal, "{}", rpc.name);
     }

@@ -23,6 +23,7 @@ use crate::{
     errors::Error,
     frontend::Frontend,
     redirection_policy::Policy,
+    rpcs,
 };
 
 impl Frontend {
@@ -67,7 +68,7 @@ impl Frontend {
         if let Some(deadline) = caller.deadline {
             request.set_timeout(deadline.since(self.now()).min(LONGEST_TIMEOUT));
         }
-        let path = PathAndQuery::try_from(format!("/{}", caller.rpc.path())).expect("names are letters");
+        let path = PathAndQuery::try_from(format!("/{}", rpcs::path(caller.rpc))).expect("names are letters");
         let span = calls::hop(caller.rpc.name, cluster.as_str(), request.metadata_mut());
         let mut client = Grpc::new(channel).max_decoding_message_size(usize::MAX);
         let answer = async {

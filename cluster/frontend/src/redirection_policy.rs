@@ -1,6 +1,6 @@
 //! Which calls are forwarded to the cluster where their namespace is active.
 
-use crate::rpcs::Place;
+use crate::rpc::Place;
 
 /// Which calls are forwarded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -33,8 +33,7 @@ mod tests {
     #[test]
     fn what_each_policy_passes_on() {
         let check = |policy: Policy, expected: &[&str]| {
-            let covered: Vec<_> =
-                WORKFLOW.rpcs.iter().filter(|rpc| policy.covers(rpc.place)).map(|rpc| rpc.name).collect();
+            let covered: Vec<_> = WORKFLOW.rpcs().filter(|rpc| policy.covers(rpc.place)).map(|rpc| rpc.name).collect();
             assert_eq!(covered, expected, "{policy:?}");
         };
         check(Policy::Noop, &[]);
@@ -70,7 +69,7 @@ mod tests {
             "UpdateNamespace",
             "DeprecateNamespace",
         ];
-        let all: Vec<_> = WORKFLOW.rpcs.iter().map(|rpc| rpc.name).filter(|name| !local.contains(name)).collect();
+        let all: Vec<_> = WORKFLOW.rpcs().map(|rpc| rpc.name).filter(|name| !local.contains(name)).collect();
         check(Policy::AllApis, &all);
         assert!(WORKFLOW.find("GetSystemInfo").is_some());
     }

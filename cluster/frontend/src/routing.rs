@@ -28,7 +28,8 @@ use crate::{
     errors::Error,
     frontend::Frontend,
     handlers,
-    rpcs::{Home, Rpc},
+    rpc::{Home, Rpc},
+    rpcs::handler_of,
     tokens::{QueryToken, TaskToken},
 };
 
@@ -53,7 +54,7 @@ impl Frontend {
         namespace: &Arc<Namespace>,
     ) -> Result<Bytes, Error> {
         let Some(what) = What::of(caller, namespace.id)? else {
-            return handlers::run(self, caller, Some(namespace)).await;
+            return handlers::run(handler_of(caller.rpc), self, caller, Some(namespace)).await;
         };
         let partition = match &what {
             What::Part(namespace, name) => hosts.read_partition(*namespace, name, self.next_poll()),

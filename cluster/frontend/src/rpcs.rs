@@ -8,34 +8,25 @@ use authorization::Role;
 use crate::{
     answer::Answer,
     errors::Error,
-    handlers::{self, Handler, decode},
+    handlers::{
+        Handler, archived, batch, build_ids, cancel, decode, delete, deployment, describe, describe_deployment,
+        history, multi_operation, namespace, nexus, operate_activity, pause, poll_activity, poll_workflow_task, query,
+        reachability, reset, respond_activity, respond_workflow_task, schedule, signal, standalone,
+        standalone_operation, start, system, task_queue, task_queue_config, task_queue_parts, terminate, update,
+        update_options, visibility, worker, workflow_rule,
+    },
+    rpc::{Home, Place, Rpc, Scope},
 };
 
-/// A method.
+/// A method with its handler.
 #[derive(Debug)]
-pub(crate) struct Rpc {
-    /// Its name.
-    pub(crate) name: &'static str,
-    /// The cluster that answers it.
-    pub(crate) place: Place,
-    /// How it names its namespace.
-    pub(crate) scope: Scope,
-    /// The host of the cluster that answers it.
-    pub(crate) home: Home,
-    /// The role that its caller needs, in the namespace or, if it names none, in the whole cluster; `None`: anybody may
-    /// call it.
-    pub(crate) role: Option<Role>,
-    /// Whether workers wait for work with it.
-    pub(crate) is_poll: bool,
-    /// Whether other clusters call it, too.
-    pub(crate) is_for_peers: bool,
-    /// Whether witnesses call it. They are no clusters, but share a secret with this one.
-    pub(crate) is_for_witnesses: bool,
-    /// What answers it; `None`: a service outside the frontend does.
-    pub(crate) handler: Option<Handler>,
+struct Row {
+    rpc: Rpc,
+    /// `None`: a service outside the frontend answers it.
+    handler: Option<Handler>,
 }
 
-impl Rpc {
+impl Row {
     /// The same, answered by this handler.
     const fn by(self, handler: Handler) -> Self {
         Self { handler: Some(handler), ..self }
@@ -43,87 +34,18 @@ impl Rpc {
 
     /// The same, but workers wait for work with it.
     const fn for_work(self) -> Self {
-        Self { is_poll: true, ..self }
+        Self { rpc: Rpc { is_poll: true, ..self.rpc }, ..self }
     }
 
     /// The same, but other clusters call it, too.
     const fn and_peers(self) -> Self {
-        Self { is_for_peers: true, ..self }
+        Self { rpc: Rpc { is_for_peers: true, ..self.rpc }, ..self }
     }
 
     /// The same, but other members of the quorum call it, too.
     const fn and_members(self) -> Self {
-        Self { is_for_peers: true, is_for_witnesses: true, ..self }
+        Self { rpc: Rpc { is_for_peers: true, is_for_witnesses: true, ..self.rpc }, ..self }
     }
-
-    /// Whether it is about one shard of the cluster.
-    pub(crate) fn is_of_shard(&self) -> bool {
-        self.home == Home::Shard
-    }
-}
-
-/// Which cluster answers a call when the namespace is active in another one.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Place {
-    /// The one that received it.
-    Here,
-    /// The active one, if all calls are forwarded.
-    Active,
-    /// The active one, unless no calls are forwarded.
-    ActiveFirst,
-    /// The active one in any case: the caller cannot know which one that is.
-    Always,
-    /// Both at the same time: this one and the active one may have work. The handler does that.
-    Wherever,
-}
-
-/// How a request names its namespace.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Scope {
-    /// Not at all.
-    Cluster,
-    /// In this field. The handler looks for it: it may be new, or not exist.
-    Name(u32),
-    /// In this field; the namespace may be deprecated.
-    Field(u32),
-    /// In this field. The namespace must not be deprecated, because something new begins.
-    Begins(u32),
-    /// In the token, and once more in this field, which may be empty.
-    Token(u32),
-}
-
-/// Which host of a cluster answers a call.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Home {
-    /// Any host. It asks the others, if it has to.
-    Any,
-    /// The one that has the shard that is named.
-    Shard,
-    /// The one that has the shard of the workflow whose id is in the last of these fields. Each is a field of the one
-    /// before it.
-    Workflow(&'static [u32]),
-    /// The one that has the shard of the schedule whose id is in this field.
-    Schedule(u32),
-    /// The one that has the shard of the standalone activity whose id is in this field.
-    Activity(u32),
-    /// The same for the second of these fields, unless the first has the id of a workflow: then the activity is of that.
-    ActivityOf(u32, u32),
-    /// The one that has the shard of the standalone Nexus operation whose id is in this field.
-    Operation(u32),
-    /// The one that has the shard of the batch job whose id is in this field.
-    Batch(u32),
-    /// The one that has the shard of the workflow of the task token.
-    Task,
-    /// The one that has the task queue in this field.
-    Queue(u32),
-    /// The one that sent the query of the query token.
-    Question,
-    /// The one that has the root of the task queue in this field. Requests to Nexus handlers wait there.
-    Root(u32),
-    /// The one that gave out the Nexus task whose token is in this field.
-    NexusTask(u32),
-    /// The one that has the reports of the namespace's workers.
-    Workers,
 }
 
 /// A service at the public port.
@@ -132,13 +54,18 @@ pub(crate) struct Service {
     /// Its full name.
     pub(crate) name: &'static str,
     /// What is built of it.
-    pub(crate) rpcs: &'static [Rpc],
+    rows: &'static [Row],
 }
 
 impl Service {
     /// The method of this name, if it is built.
     pub(crate) fn find(&self, name: &str) -> Option<&'static Rpc> {
-        self.rpcs.iter().find(|rpc| rpc.name == name)
+        self.rpcs().find(|rpc| rpc.name == name)
+    }
+
+    /// Its methods that are built.
+    pub(crate) fn rpcs(&self) -> impl Iterator<Item = &'static Rpc> + use<> {
+        self.rows.iter().map(|row| &row.rpc)
     }
 }
 
@@ -147,12 +74,13 @@ const WRITE: Option<Role> = Some(Role::WRITER);
 const ADMIN: Option<Role> = Some(Role::ADMIN);
 const ANYBODY: Option<Role> = None;
 
-const fn rpc(name: &'static str, place: Place, scope: Scope, home: Home, role: Option<Role>) -> Rpc {
-    Rpc { name, place, scope, home, role, is_poll: false, is_for_peers: false, is_for_witnesses: false, handler: None }
+const fn rpc(name: &'static str, place: Place, scope: Scope, home: Home, role: Option<Role>) -> Row {
+    let rpc = Rpc { name, place, scope, home, role, is_poll: false, is_for_peers: false, is_for_witnesses: false };
+    Row { rpc, handler: None }
 }
 
 /// A method that the host answers that is called.
-const fn here(name: &'static str, scope: Scope, role: Option<Role>) -> Rpc {
+const fn here(name: &'static str, scope: Scope, role: Option<Role>) -> Row {
     rpc(name, Place::Here, scope, Home::Any, role)
 }
 
@@ -161,9 +89,7 @@ const fn here(name: &'static str, scope: Scope, role: Option<Role>) -> Rpc {
 macro_rules! handler {
     ($module:ident::$name:ident) => {
         Handler::Namespace(|frontend, call| {
-            Box::pin(async move {
-                handlers::$module::$name(frontend, call, decode(call.caller)?).await.map(Answer::into_bytes)
-            })
+            Box::pin(async move { $module::$name(frontend, call, decode(call.caller)?).await.map(Answer::into_bytes) })
         })
     };
 }
@@ -174,20 +100,19 @@ macro_rules! on_cluster {
         Handler::Cluster(|frontend, caller| {
             $(let $caller = caller;)?
             Box::pin(async move {
-                handlers::$module::$name(frontend, $($caller,)? decode(caller)?).await.map(Answer::into_bytes)
+                $module::$name(frontend, $($caller,)? decode(caller)?).await.map(Answer::into_bytes)
             })
         })
     };
 }
 
 /// Meridian starts no workers.
-const NO_COMPUTE: Handler =
-    Handler::Namespace(|_, _| Box::pin(async { Err(Error::invalid(handlers::deployment::NO_COMPUTE)) }));
+const NO_COMPUTE: Handler = Handler::Namespace(|_, _| Box::pin(async { Err(Error::invalid(deployment::NO_COMPUTE)) }));
 
 /// The service of applications.
 pub(crate) static WORKFLOW: Service = Service {
     name: "temporal.api.workflowservice.v1.WorkflowService",
-    rpcs: {
+    rows: {
         use Home::{
             Activity, ActivityOf, Any, Batch, NexusTask, Operation, Question, Queue, Root, Schedule, Task, Workers,
             Workflow,
@@ -351,13 +276,13 @@ pub(crate) static WORKFLOW: Service = Service {
 /// The services of operators and of other clusters.
 pub(crate) static OTHERS: [Service; 15] = {
     use Scope::{Cluster, Name};
-    const fn of_shard(name: &'static str) -> Rpc {
+    const fn of_shard(name: &'static str) -> Row {
         rpc(name, Place::Here, Scope::Cluster, Home::Shard, ADMIN).and_peers()
     }
     [
         Service {
             name: "temporal.api.operatorservice.v1.OperatorService",
-            rpcs: &[
+            rows: &[
                 here("AddOrUpdateRemoteCluster", Cluster, ADMIN),
                 here("RemoveRemoteCluster", Cluster, ADMIN),
                 here("ListClusters", Cluster, ADMIN),
@@ -374,7 +299,7 @@ pub(crate) static OTHERS: [Service; 15] = {
         },
         Service {
             name: NEXUS,
-            rpcs: &[
+            rows: &[
                 rpc("DispatchNexusTask", Place::Always, Scope::Begins(1), Home::Root(2), WRITE)
                     .by(handler!(nexus::dispatch))
                     .and_peers(),
@@ -386,7 +311,7 @@ pub(crate) static OTHERS: [Service; 15] = {
         },
         Service {
             name: "temporal.server.api.adminservice.v1.AdminService",
-            rpcs: &[
+            rows: &[
                 // Clusters ask this of each other before either knows the other.
                 here("DescribeCluster", Cluster, ANYBODY),
                 here("ListClusters", Cluster, ADMIN),
@@ -401,11 +326,11 @@ pub(crate) static OTHERS: [Service; 15] = {
         },
         Service {
             name: "meridian.status.v1.StatusService",
-            rpcs: &[here("GetReplicationStatus", Cluster, READ).and_peers()],
+            rows: &[here("GetReplicationStatus", Cluster, READ).and_peers()],
         },
         Service {
             name: "meridian.membership.v1.MembershipService",
-            rpcs: &[
+            rows: &[
                 here("ListMembers", Cluster, READ),
                 here("ListShards", Cluster, READ),
                 here("SetDraining", Cluster, ADMIN),
@@ -413,7 +338,7 @@ pub(crate) static OTHERS: [Service; 15] = {
         },
         Service {
             name: "meridian.quarantine.v1.QuarantineService",
-            rpcs: &[
+            rows: &[
                 here("ListQuarantined", Cluster, READ).and_peers(),
                 here("RetryQuarantined", Cluster, ADMIN),
                 here("SkipQuarantined", Cluster, ADMIN),
@@ -421,11 +346,11 @@ pub(crate) static OTHERS: [Service; 15] = {
         },
         Service {
             name: "meridian.divergence.v1.DivergenceService",
-            rpcs: &[here("DescribeDivergence", Name(1), READ), here("ListDivergences", Name(1), READ)],
+            rows: &[here("DescribeDivergence", Name(1), READ), here("ListDivergences", Name(1), READ)],
         },
         Service {
             name: "meridian.verification.v1.VerificationService",
-            rpcs: &[
+            rows: &[
                 here("VerifyNamespace", Name(1), READ),
                 here("ListRunDigests", Name(1), READ).and_peers(),
                 here("SumRunDigests", Name(1), READ).and_peers(),
@@ -434,20 +359,20 @@ pub(crate) static OTHERS: [Service; 15] = {
         },
         Service {
             name: "meridian.visibility.v1.VisibilityService",
-            rpcs: &[here("RebuildVisibility", Cluster, ADMIN), here("DescribeRebuild", Cluster, ADMIN)],
+            rows: &[here("RebuildVisibility", Cluster, ADMIN), here("DescribeRebuild", Cluster, ADMIN)],
         },
         Service {
             name: "meridian.routing.v1.RoutingService",
-            rpcs: &[here("TellRoutings", Cluster, ADMIN).and_peers()],
+            rows: &[here("TellRoutings", Cluster, ADMIN).and_peers()],
         },
-        Service { name: "meridian.errand.v1.ErrandService", rpcs: &[here("Deliver", Cluster, ADMIN).and_peers()] },
+        Service { name: "meridian.errand.v1.ErrandService", rows: &[here("Deliver", Cluster, ADMIN).and_peers()] },
         Service {
             name: "meridian.quorum.v1.MemberService",
-            rpcs: &[here("Greet", Cluster, ADMIN).and_members(), here("Tell", Cluster, ADMIN).and_members()],
+            rows: &[here("Greet", Cluster, ADMIN).and_members(), here("Tell", Cluster, ADMIN).and_members()],
         },
         Service {
             name: "meridian.quorum.v1.QuorumService",
-            rpcs: &[
+            rows: &[
                 here("GetQuorum", Cluster, READ).and_peers(),
                 here("AddMember", Cluster, ADMIN),
                 here("RemoveMember", Cluster, ADMIN),
@@ -458,7 +383,7 @@ pub(crate) static OTHERS: [Service; 15] = {
         },
         Service {
             name: "meridian.drill.v1.DrillService",
-            rpcs: &[
+            rows: &[
                 here("TellDrill", Cluster, ADMIN).and_peers(),
                 here("ListDrills", Cluster, READ),
                 here("GetDrill", Cluster, READ),
@@ -467,7 +392,7 @@ pub(crate) static OTHERS: [Service; 15] = {
         },
         Service {
             name: "meridian.failover.v1.FailoverService",
-            rpcs: &[
+            rows: &[
                 here("HandOver", Name(1), ADMIN).and_peers(),
                 here("AbortHandover", Name(1), ADMIN).and_peers(),
                 here("PlanFailover", Name(1), READ).and_peers(),
@@ -481,13 +406,23 @@ const NEXUS: &str = "meridian.nexus.v1.NexusService";
 
 /// The method of this name, if the frontend has its handler.
 pub(crate) fn handled(name: &str) -> Option<&'static Rpc> {
-    WORKFLOW.find(name).or_else(|| service(NEXUS)?.find(name).filter(|rpc| rpc.handler.is_some()))
+    WORKFLOW.find(name).or_else(|| service(NEXUS)?.find(name).filter(|rpc| handler_of(rpc).is_some()))
 }
 
-/// The full name of the service that has a method.
-pub(crate) fn service_of(rpc: &'static Rpc) -> &'static str {
-    let has = |service: &&Service| service.rpcs.iter().any(|known| std::ptr::eq(known, rpc));
-    [&WORKFLOW].into_iter().chain(&OTHERS).find(has).map_or("", |service| service.name)
+/// A method's name, after the full name of its service.
+pub(crate) fn path(rpc: &'static Rpc) -> String {
+    format!("{}/{}", row_of(rpc).map_or("", |(service, _)| service.name), rpc.name)
+}
+
+/// What answers a method; `None`: a service outside the frontend does.
+pub(crate) fn handler_of(rpc: &'static Rpc) -> Option<Handler> {
+    row_of(rpc)?.1.handler
+}
+
+/// Where a method is in the table. Addresses are compared, because services have methods of the same name.
+fn row_of(rpc: &'static Rpc) -> Option<(&'static Service, &'static Row)> {
+    let mut services = [&WORKFLOW].into_iter().chain(&OTHERS);
+    services.find_map(|service| Some((service, service.rows.iter().find(|row| std::ptr::eq(&row.rpc, rpc))?)))
 }
 
 /// The service of this name, among those of operators and of other clusters.
@@ -510,7 +445,7 @@ mod tests {
         let api = Api::read();
         for service in OTHERS.iter().chain([&WORKFLOW]) {
             let methods = &api.services[service.name];
-            let built: Vec<_> = service.rpcs.iter().map(|rpc| rpc.name).collect();
+            let built: Vec<_> = service.rpcs().map(|rpc| rpc.name).collect();
             assert!(built.iter().all(|name| methods.contains_key(*name)), "{}", service.name);
             if service.name.starts_with("meridian.") {
                 assert_eq!(built.len(), methods.len(), "{}", service.name);
@@ -520,16 +455,21 @@ mod tests {
 
     #[test]
     fn every_method_of_applications_has_a_handler_for_its_scope() {
-        for rpc in WORKFLOW.rpcs {
+        for rpc in WORKFLOW.rpcs() {
             let finds_it_itself = matches!(rpc.scope, Scope::Cluster | Scope::Name(_));
-            assert_eq!(matches!(rpc.handler.expect(rpc.name), Handler::Cluster(_)), finds_it_itself, "{}", rpc.name);
+            assert_eq!(
+                matches!(handler_of(rpc).expect(rpc.name), Handler::Cluster(_)),
+                finds_it_itself,
+                "{}",
+                rpc.name
+            );
         }
     }
 
     #[test]
     fn fields_are_those_of_the_api() {
         let api = Api::read();
-        for (service, rpc) in OTHERS.iter().chain([&WORKFLOW]).flat_map(|of| of.rpcs.iter().map(move |rpc| (of, rpc))) {
+        for (service, rpc) in OTHERS.iter().chain([&WORKFLOW]).flat_map(|of| of.rpcs().map(move |rpc| (of, rpc))) {
             let message = &api.messages[api.services[service.name][rpc.name].input_type()];
             let number = |name: &str| {
                 message.field.iter().find(|field| field.name() == name).map(|field| field.number().cast_unsigned())

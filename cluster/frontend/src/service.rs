@@ -25,7 +25,8 @@ use crate::{
     caller::{self, Caller},
     errors::unimplemented,
     frontend::Frontend,
-    rpcs::{Rpc, WORKFLOW, handled},
+    rpc::Rpc,
+    rpcs::{WORKFLOW, handled},
 };
 
 /// `temporal.api.workflowservice.v1.WorkflowService`

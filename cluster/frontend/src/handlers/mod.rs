@@ -76,11 +76,12 @@ pub(crate) enum Handler {
 
 /// Call the handler of the caller's method.
 pub(crate) async fn run(
+    handler: Option<Handler>,
     frontend: &Frontend,
     caller: &Caller,
     namespace: Option<&Arc<Namespace>>,
 ) -> Result<Bytes, Error> {
-    match (caller.rpc.handler, namespace) {
+    match (handler, namespace) {
         (Some(Handler::Cluster(handler)), None) => handler(frontend, caller).await,
         (Some(Handler::Namespace(handler)), Some(namespace)) => {
             let sizes = Sizes::of(&frontend.limits, &namespace.name);
