@@ -335,6 +335,7 @@ fn frontend(
 ) -> Frontend {
     let metadata = &ground.metadata;
     Frontend::new(frontend::Parts {
+        capabilities: frontend::capabilities::of_system(),
         about: frontend::About {
             cluster: ClusterName::from(config.cluster.name.as_str()),
             host: ports.host.clone(),

@@ -13,7 +13,8 @@ fn built(methods: &[&str]) -> bool {
 }
 
 /// Those of the server.
-pub(crate) fn of_system() -> OfSystem {
+#[must_use]
+pub fn of_system() -> OfSystem {
     let workflow_tasks = built(&["RespondWorkflowTaskCompleted"]);
     OfSystem {
         signal_and_query_header: built(&["SignalWorkflowExecution", "QueryWorkflow"]),

@@ -47,7 +47,7 @@ use tonic::{
 
 use crate::{
     About, Entrance, Frontend, Lease, Limits, Namespaces, Origin, Parts, Peers, Policy, Shards, WorkflowService,
-    caller::Caller, lists::Lists, metrics::Uncounted, namespaces::Later, rpcs, shards::Watch,
+    caller::Caller, capabilities, lists::Lists, metrics::Uncounted, namespaces::Later, rpcs, shards::Watch,
 };
 
 /// A namespace of this name; the id follows from it.
@@ -366,6 +366,7 @@ impl World {
         let next = AtomicU64::new(1);
         let parts = Parts {
             archives: None,
+            capabilities: capabilities::of_system(),
             about: About {
                 cluster: name.into(),
                 host: "machine".into(),

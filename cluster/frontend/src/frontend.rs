@@ -13,6 +13,7 @@ use hosts::Hosts;
 use http::Extensions;
 use matching::{MatchedTask, Matching};
 use metadata::PeerChannel;
+use proto::temporal::api::workflowservice::v1::get_system_info_response::Capabilities;
 use replicator::{
     ids::{RunId, WorkflowKey},
     io::{Call, Request, Response, RunView},
@@ -87,6 +88,8 @@ pub struct About {
 pub struct Parts {
     /// This cluster.
     pub about: About,
+    /// What SDKs are told that they may use: [`crate::capabilities::of_system`].
+    pub capabilities: Capabilities,
     /// Its namespaces.
     pub namespaces: Arc<dyn Namespaces>,
     /// The shards of this host.

@@ -6,14 +6,16 @@ use proto::temporal::api::workflowservice::v1::{
 };
 
 use crate::{
-    capabilities,
     errors::Error,
     frontend::Frontend,
     versions::{SERVER_VERSION, SUPPORTED_CLIENTS},
 };
 
-pub(crate) async fn get_system_info(_: &Frontend, _: GetSystemInfoRequest) -> Result<GetSystemInfoResponse, Error> {
-    Ok(GetSystemInfoResponse { server_version: SERVER_VERSION.into(), capabilities: Some(capabilities::of_system()) })
+pub(crate) async fn get_system_info(
+    frontend: &Frontend,
+    _: GetSystemInfoRequest,
+) -> Result<GetSystemInfoResponse, Error> {
+    Ok(GetSystemInfoResponse { server_version: SERVER_VERSION.into(), capabilities: Some(frontend.capabilities) })
 }
 
 pub(crate) async fn get_cluster_info(
