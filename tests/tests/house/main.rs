@@ -9,6 +9,7 @@ use std::{
 
 use serde_json::Value;
 
+mod cycles;
 mod documents;
 mod labels;
 mod order;

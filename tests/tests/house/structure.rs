@@ -111,13 +111,13 @@ fn fields(code: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The path of the module that a file is.
-fn module(file: &Path) -> Vec<String> {
+pub(super) fn module(file: &Path) -> Vec<String> {
     let parts = file.with_extension("").iter().map(|part| part.to_string_lossy().into_owned()).collect::<Vec<_>>();
     parts.into_iter().filter(|part| part != "mod" && part != "lib").collect()
 }
 
 /// What the `use` statements of a module name, from the root of its package. Re-exports do not count.
-fn imports(module: &[String], code: &str) -> Vec<Vec<String>> {
+pub(super) fn imports(module: &[String], code: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for statement in format!("\n{code}").split("\nuse ").skip(1).filter_map(|rest| rest.split(';').next()) {
         let mut open = vec![module.to_vec()];
