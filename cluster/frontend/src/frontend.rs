@@ -9,6 +9,7 @@ use std::{
 };
 
 use authorization::ClusterTokens;
+use config::Setting;
 use hosts::Hosts;
 use http::Extensions;
 use matching::{MatchedTask, Matching};
@@ -215,6 +216,11 @@ impl Frontend {
     /// How many polls came before.
     pub(crate) fn next_poll(&self) -> u64 {
         self.polls.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Whether a dynamic switch is set to on for a namespace. One that is not set is off.
+    pub(crate) fn is_enabled(&self, setting: Setting, namespace: &str) -> bool {
+        (self.limits)(setting, namespace) == Some(1)
     }
 
     /// The present time.

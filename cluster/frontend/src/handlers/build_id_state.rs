@@ -25,7 +25,7 @@ pub(super) struct Switch(Setting, &'static str);
 
 impl Switch {
     pub(super) fn require(&self, frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
-        if (frontend.limits)(self.0, &call.namespace.name) == Some(1) { Ok(()) } else { Err(Error::NotAllowed(self.1)) }
+        if frontend.is_enabled(self.0, &call.namespace.name) { Ok(()) } else { Err(Error::NotAllowed(self.1)) }
     }
 }
 

@@ -37,7 +37,7 @@ fn check(heartbeat: &WorkerHeartbeat) -> Result<(), Error> {
 
 /// Whether the polls of a worker end when it shuts down.
 pub(super) fn ends_polls(frontend: &Frontend, namespace: &str) -> bool {
-    (frontend.limits)(Setting::EndPolls, namespace) == Some(1)
+    frontend.is_enabled(Setting::EndPolls, namespace)
 }
 
 /// A worker shuts down. It has polled on any host, here and in the active cluster, so all are told. Its polls of normal queues

@@ -113,7 +113,7 @@ fn unknown() -> Error {
 }
 
 fn require(frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
-    if (frontend.limits)(Setting::WorkflowRules, &call.namespace.name) == Some(1) {
+    if frontend.is_enabled(Setting::WorkflowRules, &call.namespace.name) {
         return Ok(());
     }
     let method = call.caller.rpc.name;
