@@ -11,7 +11,7 @@ use crate::{
     handlers::{
         Handler, archived, batch, build_ids, cancel, decode, delete, deployment, describe, describe_deployment,
         history, multi_operation, namespace, nexus, operate_activity, pause, poll_activity, poll_workflow_task, query,
-        reachability, reset, respond_activity, respond_workflow_task, schedule, signal, standalone,
+        reachability, reset, respond_activity, respond_workflow_task, schedule, signal, standalone_activity,
         standalone_operation, start, system, task_queue, task_queue_config, task_queue_parts, terminate, update,
         update_options, visibility, worker, workflow_rule,
     },
@@ -189,15 +189,19 @@ pub(crate) static WORKFLOW: Service = Service {
                 .by(handler!(operate_activity::reset_one)),
             rpc("UpdateActivityExecutionOptions", Active, Field(1), ActivityOf(2, 3), WRITE)
                 .by(handler!(operate_activity::update_options_of_one)),
-            rpc("StartActivityExecution", Active, Begins(1), Activity(4), WRITE).by(handler!(standalone::start)),
-            rpc("DescribeActivityExecution", Active, Field(1), Activity(2), READ).by(handler!(standalone::describe)),
-            rpc("PollActivityExecution", Active, Field(1), Activity(2), READ).by(handler!(standalone::poll)),
+            rpc("StartActivityExecution", Active, Begins(1), Activity(4), WRITE)
+                .by(handler!(standalone_activity::start)),
+            rpc("DescribeActivityExecution", Active, Field(1), Activity(2), READ)
+                .by(handler!(standalone_activity::describe)),
+            rpc("PollActivityExecution", Active, Field(1), Activity(2), READ).by(handler!(standalone_activity::poll)),
             rpc("RequestCancelActivityExecution", Active, Field(1), Activity(2), WRITE)
-                .by(handler!(standalone::request_cancel)),
-            rpc("TerminateActivityExecution", Active, Field(1), Activity(2), WRITE).by(handler!(standalone::terminate)),
-            rpc("DeleteActivityExecution", Active, Field(1), Activity(2), WRITE).by(handler!(standalone::delete)),
-            rpc("ListActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone::list)),
-            rpc("CountActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone::count)),
+                .by(handler!(standalone_activity::request_cancel)),
+            rpc("TerminateActivityExecution", Active, Field(1), Activity(2), WRITE)
+                .by(handler!(standalone_activity::terminate)),
+            rpc("DeleteActivityExecution", Active, Field(1), Activity(2), WRITE)
+                .by(handler!(standalone_activity::delete)),
+            rpc("ListActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone_activity::list)),
+            rpc("CountActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone_activity::count)),
             rpc("PollNexusTaskQueue", Wherever, Field(1), Root(3), WRITE).by(handler!(nexus::poll)).for_work(),
             rpc("RespondNexusTaskCompleted", Wherever, Field(1), NexusTask(3), WRITE).by(handler!(nexus::completed)),
             rpc("RespondNexusTaskFailed", Wherever, Field(1), NexusTask(3), WRITE).by(handler!(nexus::failed)),

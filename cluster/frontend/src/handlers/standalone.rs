@@ -1,180 +1,55 @@
-//! Activities without a workflow. The core keeps each as a run of its own.
+//! What the handlers of standalone activities and of standalone Nexus operations share.
 
-use prost::Message;
-use proto::temporal::api::{
-    activity::v1::ActivityExecutionListInfo,
-    common::v1::{ActivityType, Link, SearchAttributes, link},
-    enums::v1::{ActivityExecutionStatus, WorkflowExecutionStatus},
-    workflowservice::v1::{
-        CountActivityExecutionsRequest, CountActivityExecutionsResponse, DeleteActivityExecutionRequest,
-        DeleteActivityExecutionResponse, DescribeActivityExecutionRequest, DescribeActivityExecutionResponse,
-        ListActivityExecutionsRequest, ListActivityExecutionsResponse, PollActivityExecutionRequest,
-        PollActivityExecutionResponse, RequestCancelActivityExecutionRequest, RequestCancelActivityExecutionResponse,
-        StartActivityExecutionRequest, StartActivityExecutionResponse, TerminateActivityExecutionRequest,
-        TerminateActivityExecutionResponse, count_activity_executions_response::AggregationGroup,
-    },
-};
+use proto::temporal::api::workflowservice::v1::{CountWorkflowExecutionsResponse, StartWorkflowExecutionResponse};
 use replicator::{
-    activity,
     ids::{RunId, RunKey, WorkflowKey},
-    io::{self, Response, VisibilityRecord},
-    search::value::shown,
-    time::proto_duration,
+    io::{self, Response},
 };
-use store::visibility::{Page, filter};
+use store::visibility::{Page, filter::Query};
 use tokio::{select, time::sleep};
 
 use super::{
     Call,
     history::until,
-    visibility::{counts, names, refused},
+    visibility::{counts, refused},
 };
 use crate::{
     errors::Error,
     frontend::{Frontend, unexpected},
-    validation,
 };
 
-pub(crate) async fn start(
+/// Send the request that starts an execution. `reword` puts a refusal into the terms of its kind.
+pub(super) async fn start(
     frontend: &Frontend,
-    call: Call<'_>,
-    mut request: StartActivityExecutionRequest,
-) -> Result<StartActivityExecutionResponse, Error> {
-    validation::standalone_activity(&request, call.sizes)?;
-    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
-    if request.request_id.is_empty() {
-        request.request_id = frontend.fresh_id();
+    workflow: WorkflowKey,
+    request: io::Call,
+    reword: fn(Error) -> Error,
+) -> Result<StartWorkflowExecutionResponse, Error> {
+    match frontend.ask(workflow, None, request).await.map_err(reword)? {
+        Response::Started(started) => Ok(*started),
+        other => Err(unexpected(&other)),
     }
-    let activity_id = request.activity_id.clone();
-    let workflow = workflow(call, &activity_id);
-    let started = match frontend.ask(workflow, None, io::Call::StartActivityExecution(Box::new(request))).await {
-        Ok(Response::Started(started)) => started,
-        Ok(other) => return Err(unexpected(&other)),
-        Err(error) => return Err(error.of_activity()),
-    };
-    let run_id = started.run_id;
-    let named = link::Activity { namespace: call.namespace.name.clone(), activity_id, run_id: run_id.clone() };
-    let link = Some(Link { variant: Some(link::Variant::Activity(named)) });
-    Ok(StartActivityExecutionResponse { run_id, started: started.started, link })
 }
 
-pub(crate) async fn describe(
+/// A page of the executions that match a query.
+pub(super) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
-    request: DescribeActivityExecutionRequest,
-) -> Result<DescribeActivityExecutionResponse, Error> {
-    let named = named(call, &request.activity_id, &request.run_id)?;
-    let news: Option<DescribeActivityExecutionResponse> =
-        read_news(frontend, call, named, &request.long_poll_token).await?;
-    let Some(mut described) = news else { return Ok(Default::default()) };
-    described.long_poll_token = described.token();
-    if !request.include_input {
-        described.input = None;
-    }
-    if !request.include_outcome {
-        described.outcome = None;
-    }
-    if let Some(info) = &mut described.info {
-        if !request.include_heartbeat_details {
-            info.heartbeat_details = None;
-        }
-        if !request.include_last_failure {
-            info.last_failure = None;
-        }
-        info.search_attributes = info.search_attributes.take().map(|found| shown(found, names(call)));
-    }
-    Ok(described)
+    query: &Query,
+    page_size: i32,
+    token: &[u8],
+) -> Result<Page, Error> {
+    let size = usize::try_from(page_size).unwrap_or(0);
+    frontend.lists.list(call.id(), query, size, token).await.map_err(refused)
 }
 
-/// Wait until it is over.
-pub(crate) async fn poll(
+/// How many executions match a query.
+pub(super) async fn count(
     frontend: &Frontend,
     call: Call<'_>,
-    request: PollActivityExecutionRequest,
-) -> Result<PollActivityExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    let described: DescribeActivityExecutionResponse = read(frontend, workflow.clone(), run).await?;
-    let run = RunId::parse(&described.run_id).map_err(|_| Error::Internal("a run without an id".into()))?;
-    let is_over = |described: &DescribeActivityExecutionResponse| described.outcome.is_some();
-    let ended = wait(frontend, call, RunKey { workflow, run }, described, is_over).await?;
-    Ok(ended.map_or_else(Default::default, |ended| PollActivityExecutionResponse {
-        run_id: ended.run_id,
-        outcome: ended.outcome,
-    }))
-}
-
-pub(crate) async fn request_cancel(
-    frontend: &Frontend,
-    call: Call<'_>,
-    request: RequestCancelActivityExecutionRequest,
-) -> Result<RequestCancelActivityExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    validation::order(&request.request_id, &request.identity, &request.reason, call.sizes)?;
-    frontend.tell(workflow, run, io::Call::CancelActivityExecution(Box::new(request))).await?;
-    Ok(RequestCancelActivityExecutionResponse::default())
-}
-
-pub(crate) async fn terminate(
-    frontend: &Frontend,
-    call: Call<'_>,
-    request: TerminateActivityExecutionRequest,
-) -> Result<TerminateActivityExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    validation::order(&request.request_id, &request.identity, &request.reason, call.sizes)?;
-    frontend.tell(workflow, run, io::Call::TerminateActivityExecution(Box::new(request))).await?;
-    Ok(TerminateActivityExecutionResponse::default())
-}
-
-pub(crate) async fn delete(
-    frontend: &Frontend,
-    call: Call<'_>,
-    request: DeleteActivityExecutionRequest,
-) -> Result<DeleteActivityExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    frontend.tell(workflow, run, io::Call::Delete).await?;
-    Ok(DeleteActivityExecutionResponse::default())
-}
-
-pub(crate) async fn list(
-    frontend: &Frontend,
-    call: Call<'_>,
-    request: ListActivityExecutionsRequest,
-) -> Result<ListActivityExecutionsResponse, Error> {
-    let size = usize::try_from(request.page_size).unwrap_or(0);
-    let query = filter::parse_activities(&request.query, names(call)).map_err(Error::invalid)?;
-    let page = frontend.lists.list(call.id(), &query, size, &request.next_page_token).await.map_err(refused)?;
-    let Page { records, next } = page;
-    let executions = records.into_iter().map(|record| entry(record, call)).collect();
-    Ok(ListActivityExecutionsResponse { executions, next_page_token: next })
-}
-
-pub(crate) async fn count(
-    frontend: &Frontend,
-    call: Call<'_>,
-    request: CountActivityExecutionsRequest,
-) -> Result<CountActivityExecutionsResponse, Error> {
-    let query = filter::parse_activities(&request.query, names(call)).map_err(Error::invalid)?;
-    let counted = counts(frontend.lists.count(call.id(), &query).await.map_err(refused)?);
-    let group =
-        |group: proto::temporal::api::workflowservice::v1::count_workflow_executions_response::AggregationGroup| {
-            AggregationGroup { group_values: group.group_values, count: group.count }
-        };
-    Ok(CountActivityExecutionsResponse {
-        count: counted.count,
-        groups: counted.groups.into_iter().map(group).collect(),
-    })
-}
-
-fn workflow(call: Call<'_>, id: &str) -> WorkflowKey {
-    WorkflowKey { namespace: call.id(), workflow: activity::workflow_id(id).as_str().into() }
-}
-
-/// The run of an activity that a request names.
-fn named(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<RunId>), Error> {
-    if id.is_empty() {
-        return Err(Error::invalid("activity ID is required"));
-    }
-    Ok((workflow(call, id), run_id(run)?))
+    query: &Query,
+) -> Result<CountWorkflowExecutionsResponse, Error> {
+    frontend.lists.count(call.id(), query).await.map(counts).map_err(refused)
 }
 
 /// A run id that may be left out.
@@ -191,6 +66,9 @@ pub(super) trait Described: Sized + Send {
     /// Take it from the answer.
     fn of(response: Response) -> Result<Self, Error>;
 
+    /// The id of the run.
+    fn run_id(&self) -> &str;
+
     /// How often the run has changed.
     fn transitions(&self) -> i64;
 
@@ -200,23 +78,7 @@ pub(super) trait Described: Sized + Send {
     }
 }
 
-impl Described for DescribeActivityExecutionResponse {
-    const CALL: io::Call = io::Call::DescribeActivityExecution;
-
-    fn of(response: Response) -> Result<Self, Error> {
-        if let Response::DescribedActivity(described) = response { Ok(*described) } else { Err(unexpected(&response)) }
-    }
-
-    fn transitions(&self) -> i64 {
-        self.info.as_ref().map_or(0, |info| info.state_transition_count)
-    }
-}
-
-pub(super) async fn read<D: Described>(
-    frontend: &Frontend,
-    workflow: WorkflowKey,
-    run: Option<RunId>,
-) -> Result<D, Error> {
+async fn read<D: Described>(frontend: &Frontend, workflow: WorkflowKey, run: Option<RunId>) -> Result<D, Error> {
     D::of(frontend.ask(workflow, run, D::CALL).await?)
 }
 
@@ -238,8 +100,20 @@ pub(super) async fn read_news<D: Described>(
     wait(frontend, call, RunKey { workflow, run }, described, |described: &D| described.token() != seen).await
 }
 
+/// Read a run, and wait until that same run is as it is wanted. `None`: that took too long.
+pub(super) async fn read_when<D: Described>(
+    frontend: &Frontend,
+    call: Call<'_>,
+    (workflow, run): (WorkflowKey, Option<RunId>),
+    is_wanted: impl Fn(&D) -> bool,
+) -> Result<Option<D>, Error> {
+    let described: D = read(frontend, workflow.clone(), run).await?;
+    let run = RunId::parse(described.run_id()).map_err(|_| Error::Internal("a run without an id".into()))?;
+    wait(frontend, call, RunKey { workflow, run }, described, is_wanted).await
+}
+
 /// Wait until such a run is as it is wanted. `None`: that took too long.
-pub(super) async fn wait<D: Described>(
+async fn wait<D: Described>(
     frontend: &Frontend,
     call: Call<'_>,
     run: RunKey,
@@ -266,30 +140,5 @@ pub(super) async fn wait<D: Described>(
             },
             () = &mut timeout => return Ok(None),
         }
-    }
-}
-
-/// An activity in a list.
-fn entry(record: VisibilityRecord, call: Call<'_>) -> ActivityExecutionListInfo {
-    let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
-    let status = match WorkflowExecutionStatus::try_from(record.status).unwrap_or_default() {
-        WorkflowExecutionStatus::TimedOut => ActivityExecutionStatus::TimedOut,
-        WorkflowExecutionStatus::Paused => ActivityExecutionStatus::Paused,
-        // The others have the same numbers.
-        status => ActivityExecutionStatus::try_from(i32::from(status)).unwrap_or_default(),
-    };
-    ActivityExecutionListInfo {
-        activity_id: record.run.workflow.workflow.as_str().trim_start_matches(activity::PREFIX).to_owned(),
-        run_id: record.run.run.to_string(),
-        activity_type: Some(ActivityType { name: record.workflow_type }),
-        schedule_time: Some(record.start_time.into()),
-        close_time: record.close_time.map(Into::into),
-        status: status.into(),
-        search_attributes: Some(shown(attributes, names(call))),
-        task_queue: record.task_queue,
-        state_transition_count: record.state_transitions,
-        execution_duration: record.close_time.map(|closed| proto_duration(closed.since(record.execution_time))),
-        execution_time: Some(record.execution_time.into()),
-        ..ActivityExecutionListInfo::default()
     }
 }

@@ -15,7 +15,7 @@ use proto::{
     },
 };
 use replicator::{
-    ids::{RunId, RunKey, WorkflowKey},
+    ids::{RunId, WorkflowKey},
     io::{self, Response, VisibilityRecord},
     nexus,
     search::value::shown,
@@ -25,8 +25,8 @@ use store::visibility::filter;
 
 use super::{
     Call,
-    standalone::{Described, read, read_news, run_id, wait},
-    visibility::{counts, names, refused},
+    standalone::{self, Described, read_news, read_when, run_id},
+    visibility::names,
 };
 use crate::{
     errors::Error,
@@ -42,16 +42,9 @@ pub(crate) async fn start(
     let (workflow, _) = named(call, &request.operation_id, "")?;
     validation::standalone_operation(&request, call.sizes)?;
     validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
-    match frontend
-        .ask(workflow, None, io::Call::StartOperation(Box::new(request)))
-        .await
-        .map_err(Error::of_operation)?
-    {
-        Response::Started(started) => {
-            Ok(api::StartNexusOperationExecutionResponse { run_id: started.run_id, started: started.started })
-        }
-        other => Err(unexpected(&other)),
-    }
+    let request = io::Call::StartOperation(Box::new(request));
+    let started = standalone::start(frontend, workflow, request, Error::of_operation).await?;
+    Ok(api::StartNexusOperationExecutionResponse { run_id: started.run_id, started: started.started })
 }
 
 pub(crate) async fn describe(
@@ -77,15 +70,13 @@ pub(crate) async fn poll(
     call: Call<'_>,
     request: api::PollNexusOperationExecutionRequest,
 ) -> Result<api::PollNexusOperationExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.operation_id, &request.run_id)?;
+    let named = named(call, &request.operation_id, &request.run_id)?;
     let stage = Stage::try_from(request.wait_stage).map_err(|_| Error::invalid("unsupported wait_stage"))?;
-    let described: Description = read(frontend, workflow.clone(), run).await?;
-    let run = RunId::parse(&described.run_id).map_err(|_| Error::Internal("a run without an id".into()))?;
     let has_started =
         |described: &Description| described.info.as_ref().is_some_and(|info| !info.operation_token.is_empty());
     let is_there =
         |described: &Description| described.outcome.is_some() || stage == Stage::Started && has_started(described);
-    let Some(described) = wait(frontend, call, RunKey { workflow, run }, described, is_there).await? else {
+    let Some(described) = read_when(frontend, call, named, is_there).await? else {
         return Ok(Default::default());
     };
     Ok(api::PollNexusOperationExecutionResponse {
@@ -134,8 +125,7 @@ pub(crate) async fn list(
     request: api::ListNexusOperationExecutionsRequest,
 ) -> Result<api::ListNexusOperationExecutionsResponse, Error> {
     let query = filter::parse_operations(&request.query, names(call)).map_err(Error::invalid)?;
-    let size = usize::try_from(request.page_size).unwrap_or(0);
-    let page = frontend.lists.list(call.id(), &query, size, &request.next_page_token).await.map_err(refused)?;
+    let page = standalone::list(frontend, call, &query, request.page_size, &request.next_page_token).await?;
     let operations = page.records.into_iter().map(|record| entry(record, call)).collect();
     Ok(api::ListNexusOperationExecutionsResponse { operations, next_page_token: page.next })
 }
@@ -146,7 +136,7 @@ pub(crate) async fn count(
     request: api::CountNexusOperationExecutionsRequest,
 ) -> Result<api::CountNexusOperationExecutionsResponse, Error> {
     let query = filter::parse_operations(&request.query, names(call)).map_err(Error::invalid)?;
-    let counted = counts(frontend.lists.count(call.id(), &query).await.map_err(refused)?);
+    let counted = standalone::count(frontend, call, &query).await?;
     let groups = counted
         .groups
         .into_iter()
@@ -177,6 +167,10 @@ impl Described for Description {
 
     fn of(response: Response) -> Result<Self, Error> {
         if let Response::DescribedOperation(described) = response { Ok(*described) } else { Err(unexpected(&response)) }
+    }
+
+    fn run_id(&self) -> &str {
+        &self.run_id
     }
 
     fn transitions(&self) -> i64 {

@@ -1,0 +1,212 @@
+//! Activities without a workflow. The core keeps each as a run of its own.
+
+use prost::Message;
+use proto::temporal::api::{
+    activity::v1::ActivityExecutionListInfo,
+    common::v1::{ActivityType, Link, SearchAttributes, link},
+    enums::v1::{ActivityExecutionStatus, WorkflowExecutionStatus},
+    workflowservice::v1::{
+        CountActivityExecutionsRequest, CountActivityExecutionsResponse, DeleteActivityExecutionRequest,
+        DeleteActivityExecutionResponse, DescribeActivityExecutionRequest, DescribeActivityExecutionResponse,
+        ListActivityExecutionsRequest, ListActivityExecutionsResponse, PollActivityExecutionRequest,
+        PollActivityExecutionResponse, RequestCancelActivityExecutionRequest, RequestCancelActivityExecutionResponse,
+        StartActivityExecutionRequest, StartActivityExecutionResponse, TerminateActivityExecutionRequest,
+        TerminateActivityExecutionResponse, count_activity_executions_response::AggregationGroup,
+    },
+};
+use replicator::{
+    activity,
+    ids::{RunId, WorkflowKey},
+    io::{self, Response, VisibilityRecord},
+    search::value::shown,
+    time::proto_duration,
+};
+use store::visibility::{Page, filter};
+
+use super::{
+    Call,
+    standalone::{self, Described, read_news, read_when, run_id},
+    visibility::names,
+};
+use crate::{
+    errors::Error,
+    frontend::{Frontend, unexpected},
+    validation,
+};
+
+pub(crate) async fn start(
+    frontend: &Frontend,
+    call: Call<'_>,
+    mut request: StartActivityExecutionRequest,
+) -> Result<StartActivityExecutionResponse, Error> {
+    validation::standalone_activity(&request, call.sizes)?;
+    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
+    if request.request_id.is_empty() {
+        request.request_id = frontend.fresh_id();
+    }
+    let activity_id = request.activity_id.clone();
+    let workflow = workflow(call, &activity_id);
+    let request = io::Call::StartActivityExecution(Box::new(request));
+    let started = standalone::start(frontend, workflow, request, Error::of_activity).await?;
+    let run_id = started.run_id;
+    let named = link::Activity { namespace: call.namespace.name.clone(), activity_id, run_id: run_id.clone() };
+    let link = Some(Link { variant: Some(link::Variant::Activity(named)) });
+    Ok(StartActivityExecutionResponse { run_id, started: started.started, link })
+}
+
+pub(crate) async fn describe(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: DescribeActivityExecutionRequest,
+) -> Result<DescribeActivityExecutionResponse, Error> {
+    let named = named(call, &request.activity_id, &request.run_id)?;
+    let news: Option<DescribeActivityExecutionResponse> =
+        read_news(frontend, call, named, &request.long_poll_token).await?;
+    let Some(mut described) = news else { return Ok(Default::default()) };
+    described.long_poll_token = described.token();
+    if !request.include_input {
+        described.input = None;
+    }
+    if !request.include_outcome {
+        described.outcome = None;
+    }
+    if let Some(info) = &mut described.info {
+        if !request.include_heartbeat_details {
+            info.heartbeat_details = None;
+        }
+        if !request.include_last_failure {
+            info.last_failure = None;
+        }
+        info.search_attributes = info.search_attributes.take().map(|found| shown(found, names(call)));
+    }
+    Ok(described)
+}
+
+/// Wait until it is over.
+pub(crate) async fn poll(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: PollActivityExecutionRequest,
+) -> Result<PollActivityExecutionResponse, Error> {
+    let named = named(call, &request.activity_id, &request.run_id)?;
+    let is_over = |described: &DescribeActivityExecutionResponse| described.outcome.is_some();
+    let ended = read_when(frontend, call, named, is_over).await?;
+    Ok(ended.map_or_else(Default::default, |ended| PollActivityExecutionResponse {
+        run_id: ended.run_id,
+        outcome: ended.outcome,
+    }))
+}
+
+pub(crate) async fn request_cancel(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: RequestCancelActivityExecutionRequest,
+) -> Result<RequestCancelActivityExecutionResponse, Error> {
+    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
+    validation::order(&request.request_id, &request.identity, &request.reason, call.sizes)?;
+    frontend.tell(workflow, run, io::Call::CancelActivityExecution(Box::new(request))).await?;
+    Ok(RequestCancelActivityExecutionResponse::default())
+}
+
+pub(crate) async fn terminate(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: TerminateActivityExecutionRequest,
+) -> Result<TerminateActivityExecutionResponse, Error> {
+    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
+    validation::order(&request.request_id, &request.identity, &request.reason, call.sizes)?;
+    frontend.tell(workflow, run, io::Call::TerminateActivityExecution(Box::new(request))).await?;
+    Ok(TerminateActivityExecutionResponse::default())
+}
+
+pub(crate) async fn delete(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: DeleteActivityExecutionRequest,
+) -> Result<DeleteActivityExecutionResponse, Error> {
+    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
+    frontend.tell(workflow, run, io::Call::Delete).await?;
+    Ok(DeleteActivityExecutionResponse::default())
+}
+
+pub(crate) async fn list(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: ListActivityExecutionsRequest,
+) -> Result<ListActivityExecutionsResponse, Error> {
+    let query = filter::parse_activities(&request.query, names(call)).map_err(Error::invalid)?;
+    let page = standalone::list(frontend, call, &query, request.page_size, &request.next_page_token).await?;
+    let Page { records, next } = page;
+    let executions = records.into_iter().map(|record| entry(record, call)).collect();
+    Ok(ListActivityExecutionsResponse { executions, next_page_token: next })
+}
+
+pub(crate) async fn count(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: CountActivityExecutionsRequest,
+) -> Result<CountActivityExecutionsResponse, Error> {
+    let query = filter::parse_activities(&request.query, names(call)).map_err(Error::invalid)?;
+    let counted = standalone::count(frontend, call, &query).await?;
+    let group =
+        |group: proto::temporal::api::workflowservice::v1::count_workflow_executions_response::AggregationGroup| {
+            AggregationGroup { group_values: group.group_values, count: group.count }
+        };
+    Ok(CountActivityExecutionsResponse {
+        count: counted.count,
+        groups: counted.groups.into_iter().map(group).collect(),
+    })
+}
+
+fn workflow(call: Call<'_>, id: &str) -> WorkflowKey {
+    WorkflowKey { namespace: call.id(), workflow: activity::workflow_id(id).as_str().into() }
+}
+
+/// The run of an activity that a request names.
+fn named(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<RunId>), Error> {
+    if id.is_empty() {
+        return Err(Error::invalid("activity ID is required"));
+    }
+    Ok((workflow(call, id), run_id(run)?))
+}
+
+impl Described for DescribeActivityExecutionResponse {
+    const CALL: io::Call = io::Call::DescribeActivityExecution;
+
+    fn of(response: Response) -> Result<Self, Error> {
+        if let Response::DescribedActivity(described) = response { Ok(*described) } else { Err(unexpected(&response)) }
+    }
+
+    fn run_id(&self) -> &str {
+        &self.run_id
+    }
+
+    fn transitions(&self) -> i64 {
+        self.info.as_ref().map_or(0, |info| info.state_transition_count)
+    }
+}
+
+/// An activity in a list.
+fn entry(record: VisibilityRecord, call: Call<'_>) -> ActivityExecutionListInfo {
+    let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
+    let status = match WorkflowExecutionStatus::try_from(record.status).unwrap_or_default() {
+        WorkflowExecutionStatus::TimedOut => ActivityExecutionStatus::TimedOut,
+        WorkflowExecutionStatus::Paused => ActivityExecutionStatus::Paused,
+        // The others have the same numbers.
+        status => ActivityExecutionStatus::try_from(i32::from(status)).unwrap_or_default(),
+    };
+    ActivityExecutionListInfo {
+        activity_id: record.run.workflow.workflow.as_str().trim_start_matches(activity::PREFIX).to_owned(),
+        run_id: record.run.run.to_string(),
+        activity_type: Some(ActivityType { name: record.workflow_type }),
+        schedule_time: Some(record.start_time.into()),
+        close_time: record.close_time.map(Into::into),
+        status: status.into(),
+        search_attributes: Some(shown(attributes, names(call))),
+        task_queue: record.task_queue,
+        state_transition_count: record.state_transitions,
+        execution_duration: record.close_time.map(|closed| proto_duration(closed.since(record.execution_time))),
+        execution_time: Some(record.execution_time.into()),
+        ..ActivityExecutionListInfo::default()
+    }
+}
