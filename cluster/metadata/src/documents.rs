@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use prost::Message;
 use store::Unavailable;
+use tokio::time::timeout;
 use tonic::Status;
 
-use crate::{Ports, status::unavailable};
+use crate::{Clusters, Peer, Ports, status::unavailable};
 
 /// A document and its version. One that was never written is empty, and has none.
 pub(crate) async fn read<M: Message + Default>(ports: &Ports, name: &str) -> Result<(M, Option<i64>), Unavailable> {
@@ -35,6 +37,26 @@ pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
         }
     }
     Err(Status::unavailable("other hosts are changing the same; try again"))
+}
+
+/// Compare documents with all peers at once, for `patience` at most. `subject` names the documents in the log.
+pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
+    clusters: &Clusters,
+    subject: &str,
+    patience: Duration,
+    compare: impl Fn(Peer) -> F,
+) {
+    let mut comparisons = Vec::new();
+    for peer in clusters.view().peers.values() {
+        let (cluster, comparison) = (peer.name.clone(), compare(peer.clone()));
+        comparisons.push(async move {
+            if let Err(status) = comparison.await {
+                tracing::debug!(%cluster, %status, "{subject} are not compared");
+            }
+        });
+    }
+    // A peer that is late gets the change with the next comparison.
+    let _ = timeout(patience, join_all(comparisons)).await;
 }
 
 /// A number by which clusters compare a document: FNV-1a. That of an empty one is 0.

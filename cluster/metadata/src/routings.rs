@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use prost::Message;
 use proto::meridian::routing::v1::{
     Index, Record, TellRoutingsRequest, TellRoutingsResponse, routing_service_client::RoutingServiceClient,
@@ -20,7 +20,7 @@ use replicator_types::{
     routing::{self, Routing},
 };
 use store::Unavailable;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -167,14 +167,8 @@ impl Routings {
     }
 
     async fn meet_peers(&self, namespaces: &[NamespaceId], patience: Duration) {
-        let peers: Vec<Peer> = self.0.clusters.view().peers.values().cloned().collect();
-        let meetings = peers.into_iter().map(|peer| async move {
-            if let Err(status) = self.meet(&peer, namespaces).await {
-                tracing::debug!(cluster = %peer.name, %status, "worker deployments are not compared");
-            }
-        });
-        // Whoever is late hears of it next time.
-        let _ = timeout(patience, join_all(meetings)).await;
+        let compare = |peer: Peer| async move { self.meet(&peer, namespaces).await };
+        documents::compare_with_peers(&self.0.clusters, "worker deployments", patience, compare).await;
     }
 
     async fn meet(&self, peer: &Peer, namespaces: &[NamespaceId]) -> Result<(), Status> {

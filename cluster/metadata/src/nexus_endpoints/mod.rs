@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
 use prost::Message;
 use proto::{
     meridian::nexus::v1::{
@@ -23,7 +22,7 @@ use proto::{
 };
 use replicator_types::entropy::Entropy;
 use store::Unavailable;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::{Code, Status};
 
 pub use self::table::Table;
@@ -160,14 +159,8 @@ impl NexusEndpoints {
     }
 
     async fn meet_peers(&self, patience: Duration) {
-        let peers: Vec<Peer> = self.0.clusters.view().peers.values().cloned().collect();
-        let meetings = peers.into_iter().map(|peer| async move {
-            if let Err(status) = self.meet(&peer).await {
-                tracing::debug!(cluster = %peer.name, %status, "Nexus endpoints are not compared");
-            }
-        });
-        // Whoever is late hears of it next time.
-        let _ = timeout(patience, join_all(meetings)).await;
+        let compare = |peer: Peer| async move { self.meet(&peer).await };
+        documents::compare_with_peers(&self.0.clusters, "Nexus endpoints", patience, compare).await;
     }
 
     async fn meet(&self, peer: &Peer) -> Result<(), Status> {
