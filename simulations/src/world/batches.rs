@@ -12,23 +12,19 @@ use proto::{
 };
 use replicator::{
     batch,
-    ids::{EventId, RunKey, WorkflowKey},
+    ids::WorkflowKey,
     io::{Call, Failure, Reply, Request},
     workflow::MutableState,
 };
 
-use super::{Event, World, calls::Purpose, requests::signal};
+use super::{Event, World, calls::Purpose, offers::Offer, requests::signal};
 use crate::{checkers::Seen, plan::workflow_name, trace::Place};
 
 /// A job that a host carries out.
 #[derive(Clone)]
 pub(super) struct Part {
-    cluster: usize,
-    incarnation: u64,
-    run: RunKey,
     /// By which the job was offered.
-    scheduled: EventId,
-    ticket: u64,
+    offer: Offer,
     /// How far the job is when this is done, and whether it is over then.
     progress: Progress,
     is_over: bool,
@@ -51,7 +47,8 @@ pub(super) fn request(workflow_id: &str) -> Call {
 
 impl World {
     /// A job is offered to a host, or goes on there.
-    pub(super) fn carry_on(&mut self, cluster: usize, run: &RunKey, scheduled: EventId, ticket: u64) {
+    pub(super) fn carry_on(&mut self, offer: Offer) {
+        let Offer { cluster, ref run, scheduled, ticket, .. } = offer;
         let stored = self.clusters[cluster].store.run(run).and_then(|stored| MutableState::decode(stored).ok());
         let Some(mut progress) = stored.filter(MutableState::is_open).and_then(|state| state.batch_progress()) else {
             return self.clusters[cluster].matching.remove(run, scheduled, ticket);
@@ -60,27 +57,25 @@ impl World {
         let workflow = WorkflowKey { namespace: run.workflow.namespace, workflow: target.as_str().into() };
         (progress.named, progress.complete) = (progress.named + 1, progress.complete + 1);
         let is_over = progress.named == progress.total;
-        let incarnation = self.clusters[cluster].incarnation;
-        let part = Part { cluster, incarnation, run: run.clone(), scheduled, ticket, progress, is_over };
         // A workflow that is signalled again by the same job has the signal once.
         let request_id = format!("{} {target}", run.workflow.workflow);
         self.show(&Seen::Asked { workflow: &workflow, request_id: &request_id });
         let request = Request { call: signal(&workflow, &request_id), workflow, run: None };
-        self.call(cluster, cluster, request, Purpose::Batch(part, false));
+        self.call(cluster, cluster, request, Purpose::Batch(Part { offer, progress, is_over }, false));
     }
 
     /// A workflow was signalled, or it was noted how far the job has come.
     pub(super) fn on_part_answered(&mut self, part: Part, is_noted: bool, reply: Option<Reply>) {
-        let Part { cluster, incarnation, run, scheduled, ticket, .. } = part.clone();
-        let here = &mut self.clusters[cluster];
-        if here.incarnation != incarnation {
+        let offer = part.offer.clone();
+        let Offer { cluster, incarnation, ref run, .. } = offer;
+        if self.clusters[cluster].incarnation != incarnation {
             return;
         }
         match reply {
             // Shards hear of a failover one after the other. Where the namespace is active now, another host gets the job, too.
             None
             | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. } | Failure::NotActive { .. })) => {
-                self.after(PUT_OFF, Event::Offer(cluster, incarnation, run, scheduled, ticket));
+                self.after(PUT_OFF, Event::Offer(offer));
             }
             // A workflow that is not there is done with.
             Some(_) if !is_noted => {
@@ -93,7 +88,7 @@ impl World {
                     self.coverage.hit("path: batch job done");
                     self.note(Place::World, "batch", Some(&run.workflow.workflow), format_args!("is done"));
                 }
-                self.after(PAUSE, Event::Offer(cluster, incarnation, run, scheduled, ticket));
+                self.after(PAUSE, Event::Offer(offer));
             }
         }
     }

@@ -15,6 +15,7 @@ mod faults;
 mod handlers;
 mod handovers;
 mod namespaces;
+mod offers;
 mod paths;
 mod promptness;
 mod removals;
@@ -40,7 +41,7 @@ use std::{
 
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator::{
-    ids::{BranchId, ClusterId, EventId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
+    ids::{BranchId, ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, LoadId, Loaded, Reply, Transaction, TransactionId},
     namespace::Namespace,
     task::TaskKey,
@@ -68,6 +69,7 @@ pub use storage::is_decided_here;
 
 use calls::{Call, CallId};
 use clients::Order;
+use offers::Offer;
 use shards::{Node, NodeId};
 use streams::{Connection, ConnectionId, End, Line, Parcel};
 use workers::Job;
@@ -251,7 +253,7 @@ enum Event {
     /// A client goes on.
     Client(usize),
     /// Matching offers a task to workers.
-    Offer(usize, u64, RunKey, EventId, u64),
+    Offer(Offer),
     /// A worker has done its work.
     Work(Box<Job>),
     /// A cluster tells another one about a namespace.
@@ -410,9 +412,7 @@ impl World {
             Event::Answer(call, reply) => self.on_answer(call, Some(*reply)),
             Event::Deadline(call) => self.on_answer(call, None),
             Event::Client(order) => self.on_client(order),
-            Event::Offer(cluster, incarnation, run, scheduled, ticket) => {
-                self.on_offer(cluster, incarnation, &run, scheduled, ticket);
-            }
+            Event::Offer(offer) => self.on_offer(offer),
             Event::Work(job) => self.on_work(*job),
             Event::Publish(from, to, namespace) => self.on_publish(from, to, namespace),
             Event::Published(from, to, task) => self.on_published(from, to, task),
@@ -451,7 +451,7 @@ impl World {
             | Event::Sync(cluster, _)
             | Event::Read(cluster, ..)
             | Event::Request(_, cluster)
-            | Event::Offer(cluster, ..)
+            | Event::Offer(Offer { cluster, .. })
             | Event::Publish(cluster, ..)
             | Event::Published(_, cluster, _)
             | Event::Recall(cluster, _)

@@ -22,6 +22,7 @@ use replicator::{
 use super::{
     Event, World,
     calls::Purpose,
+    offers::Offer,
     requests::signal,
     rollouts::{self, Worker},
     updates::answer_updates,
@@ -38,11 +39,7 @@ use crate::{
 
 /// A worker takes what was offered.
 pub(super) struct Take {
-    cluster: usize,
-    incarnation: u64,
-    run: RunKey,
-    scheduled: EventId,
-    ticket: u64,
+    offer: Offer,
     request_id: String,
     worker: Worker,
 }
@@ -69,12 +66,13 @@ impl World {
         let incarnation = self.clusters[cluster].incarnation;
         let delay = self.random.workers.duration(self.plan.workers.poll);
         self.note_busy(&run, delay + STICKY_TIME);
+        let offer = Offer { cluster, incarnation, run, scheduled, ticket };
         if self.random.workers.chance(self.plan.workers.repeat) {
             self.coverage.hit("path: offer repeated");
             let again = delay + self.random.workers.duration(Range::millis(0, 200));
-            self.after(again, Event::Offer(cluster, incarnation, run.clone(), scheduled, ticket));
+            self.after(again, Event::Offer(offer.clone()));
         }
-        self.after(delay, Event::Offer(cluster, incarnation, run, scheduled, ticket));
+        self.after(delay, Event::Offer(offer));
     }
 
     fn note_busy(&mut self, run: &RunKey, time: Duration) {
@@ -82,7 +80,8 @@ impl World {
         *until = (*until).max(self.now + time + PUT_OFF * 2);
     }
 
-    pub(super) fn on_offer(&mut self, cluster: usize, incarnation: u64, run: &RunKey, scheduled: EventId, ticket: u64) {
+    pub(super) fn on_offer(&mut self, offer: Offer) {
+        let Offer { cluster, incarnation, ref run, scheduled, ticket } = offer;
         let here = &mut self.clusters[cluster];
         if here.incarnation != incarnation {
             return;
@@ -90,7 +89,7 @@ impl World {
         here.matching.take_renewal(run, scheduled, ticket);
         let Some(dispatch) = here.matching.get(run, scheduled, ticket).cloned() else { return };
         if matches!(&dispatch.queue, DispatchQueue::Workflow(queue) if queue == batch::QUEUE) {
-            return self.carry_on(cluster, run, scheduled, ticket);
+            return self.carry_on(offer);
         }
         let request_id = format!("poll-{}", self.fresh());
         let identity = request_id.clone();
@@ -124,28 +123,29 @@ impl World {
             }
         };
         let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call };
-        let take = Take { cluster, incarnation, run: run.clone(), scheduled, ticket, request_id, worker };
+        let take = Take { offer, request_id, worker };
         self.call(cluster, cluster, request, Purpose::Take(take));
     }
 
     pub(super) fn on_taken(&mut self, take: Take, reply: Option<Reply>) {
-        let Take { cluster, incarnation, run, scheduled, ticket, request_id, worker } = take;
+        let Take { offer, request_id, worker } = take;
+        let Offer { cluster, incarnation, ref run, scheduled, ticket } = offer;
         let here = &mut self.clusters[cluster];
         if here.incarnation != incarnation {
             return;
         }
         match reply {
             None | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. })) => {
-                self.after(PUT_OFF, Event::Offer(cluster, incarnation, run, scheduled, ticket));
+                self.after(PUT_OFF, Event::Offer(offer));
             }
-            Some(Err(_)) if here.matching.take_renewal(&run, scheduled, ticket) => {
-                self.after(PUT_OFF, Event::Offer(cluster, incarnation, run, scheduled, ticket));
+            Some(Err(_)) if here.matching.take_renewal(run, scheduled, ticket) => {
+                self.after(PUT_OFF, Event::Offer(offer));
             }
-            Some(Err(_)) => here.matching.remove(&run, scheduled, ticket),
+            Some(Err(_)) => here.matching.remove(run, scheduled, ticket),
             Some(Ok(response)) => {
-                here.matching.remove(&run, scheduled, ticket);
-                self.show_grant(cluster, &run, scheduled, &request_id, &response);
-                self.hand_over(cluster, run, response, worker, request_id);
+                here.matching.remove(run, scheduled, ticket);
+                self.show_grant(cluster, run, scheduled, &request_id, &response);
+                self.hand_over(cluster, offer.run, response, worker, request_id);
             }
         }
     }
