@@ -29,6 +29,7 @@ use simulations::{
 };
 
 use super::{Moment, Rule, Scene, fields::Fields};
+use crate::sights::EVERYDAY;
 
 pub(super) struct Kept;
 
@@ -207,10 +208,7 @@ fn check_errand(scene: Scene<'_>, run: &MutableState, event: EventId, errand: &E
 /// An event, and the earlier ones that it follows from.
 fn check_event(scene: Scene<'_>, run: &MutableState, event: &HistoryEvent) -> Verdict {
     // Most events are these, and they repeat nothing of earlier ones.
-    if matches!(
-        event.event_type(),
-        Kind::WorkflowTaskScheduled | Kind::WorkflowTaskStarted | Kind::WorkflowTaskCompleted
-    ) {
+    if EVERYDAY.contains(&event.event_type()) {
         return Ok(());
     }
     let fields = Fields::of_event(event);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Name;
 use prost_reflect::DynamicMessage;
-use proto::temporal::api::history::v1::HistoryEvent;
+use proto::temporal::api::{enums::v1::EventType, history::v1::HistoryEvent};
 use replicator::{
     ids::{ClusterId, RunId},
     io::Report,
@@ -93,7 +93,7 @@ impl Sights {
     fn event(&self, event: &HistoryEvent) -> String {
         let kind =
             SHORTER.iter().fold(format!("{:?}", event.event_type()), |kind, (long, short)| kind.replace(long, short));
-        let is_everyday = EVERYDAY.contains(&kind.as_str());
+        let is_everyday = EVERYDAY.contains(&event.event_type());
         let is_whole = self.detail >= if is_everyday { Detail::All } else { Detail::Most };
         let when = self.when(event.event_time.map_or(Timestamp::ZERO, Timestamp::from));
         let title = format!("{} {kind}{when}", event.event_id);
@@ -185,8 +185,10 @@ const SHORTER: [(&str, &str); 4] = [
     ("ActivityTask", "Activity"),
     ("NexusOperation", "Operation"),
 ];
-/// They have none of the fields that are always shown.
-const EVERYDAY: [&str; 3] = ["TaskScheduled", "TaskStarted", "TaskCompleted"];
+/// The events of a workflow task that succeeds. They have none of the fields that are always shown, and repeat nothing
+/// of earlier events, so the rule that compares fields skips them.
+pub(crate) const EVERYDAY: [EventType; 3] =
+    [EventType::WorkflowTaskScheduled, EventType::WorkflowTaskStarted, EventType::WorkflowTaskCompleted];
 /// Fields of events that are always shown.
 const TELLING: [&str; 4] = ["cause", "retry_state", "signal_name", "timeout_type"];
 /// What an event has beside its attributes.

@@ -158,14 +158,13 @@ impl Stage {
     }
 
     fn read(&mut self, at: usize, id: LoadId, load: Load, fault: Option<&str>) {
-        let store = &mut self.clusters[at].store;
         let loaded = match (load, fault) {
-            (Load::PeerHistory { from, run, after, before }, None) if self.links.contains(&(at, number_of(from))) => {
+            (Load::PeerHistory { from, run, after, before }, None) if self.are_linked(at, number_of(from)) => {
                 let request = Request { workflow: run.workflow, run: Some(run.run), call: Call::View };
                 return self.ask(number_of(from), request, Caller::Peer(at, id, [after, before]));
             }
-            (load, None) => store.read(SHARD, &load, PAGE),
-            (load, Some("damaged")) => damaged(store.read(SHARD, &load, PAGE)),
+            (load, None) => self.clusters[at].store.read(SHARD, &load, PAGE),
+            (load, Some("damaged")) => damaged(self.clusters[at].store.read(SHARD, &load, PAGE)),
             (_, Some(_)) => Loaded::Failed("no answer".into()),
         };
         self.clusters[at].shard.handle_loaded(self.now, id, loaded);
@@ -193,7 +192,7 @@ impl Stage {
 
     fn send(&mut self, at: usize, key: StreamKey, mut frame: Box<Frame>, fault: Option<&str>) {
         let to = number_of(key.cluster);
-        if !self.links.contains(&(at, to)) || fault == Some("") {
+        if !self.are_linked(at, to) || fault == Some("") {
             return;
         }
         if let Some(Err(mistake)) = fault.map(|fields| alter(&mut frame, fields))
