@@ -58,7 +58,7 @@ use replicator::{
 
 use crate::{plan::Plan, program::Errand, store::Store};
 
-pub use answers::{Exchange, Setting};
+pub use answers::{Exchange, Setting, is_pending_task, is_refused_for};
 pub use filled::priority;
 pub use granted::Attempt;
 pub use replay::{Replay, history};

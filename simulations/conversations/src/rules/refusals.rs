@@ -8,11 +8,11 @@ use proto::temporal::api::{
     workflowservice::v1::RespondWorkflowTaskCompletedRequest as Completion,
 };
 use replicator::{
-    io::{Call, Output, Reply},
+    io::{Call, Output},
     workflow::MutableState,
 };
 use simulations::checkers::{
-    Exchange,
+    Exchange, is_pending_task, is_refused_for,
     verdict::{Verdict, require, same},
 };
 
@@ -28,9 +28,12 @@ impl Rule for Refusals {
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         match *moment {
             Moment::Said(Output::Reply(_, reply)) if reply.is_err() => {
-                require(!says(reply, "from a backup") || scene.past.had(&[Trouble::Restore]), "a store was restored")?;
+                require(
+                    !is_refused_for(reply, "from a backup") || scene.past.had(&[Trouble::Restore]),
+                    "a store was restored",
+                )?;
                 let runs = scene.here().states().count();
-                require(!says(reply, "runs followed") || LONGEST_CHAIN <= runs, "so many runs followed")
+                require(!is_refused_for(reply, "runs followed") || LONGEST_CHAIN <= runs, "so many runs followed")
             }
             Moment::Answered(exchange) if exchange.is_alone => {
                 exchange.before.map_or(Ok(()), |before| check(exchange, before))
@@ -40,11 +43,6 @@ impl Rule for Refusals {
     }
 }
 
-/// Whether a reply is a refusal with these words.
-pub(super) fn says(reply: &Reply, words: &str) -> bool {
-    reply.as_ref().is_err_and(|failure| format!("{failure:?}").contains(words))
-}
-
 fn check(exchange: &Exchange<'_>, before: &MutableState) -> Verdict {
     let has_moved = exchange.after.is_some_and(|after| after.last_write_version() != before.last_write_version());
     let changes_nothing = match exchange.call {
@@ -52,21 +50,17 @@ fn check(exchange: &Exchange<'_>, before: &MutableState) -> Verdict {
         Call::RequestCancel(_) => before.execution.cancel_requested.is_some(),
         Call::View | Call::Describe => true,
         Call::CompleteWorkflowTask(claim, completion) => {
-            let task = before.workflow_task.pending.as_ref().filter(|task| {
-                let start = task.started.as_ref().map(|start| (start.event, start.time));
-                (task.scheduled, task.attempt, task.version, start)
-                    == (claim.scheduled, claim.attempt, claim.version, Some((claim.started, claim.started_time)))
-            });
+            let task = before.workflow_task.pending.as_ref().filter(|_| is_pending_task(before, claim));
             if let Some(task) = task.filter(|_| is_heartbeat(completion) && !has_moved) {
                 let is_overdue = LONGEST_HEARTBEAT < exchange.now.since(task.original_scheduled_time);
-                same("whether its time is over", says(exchange.reply, "task not found"), is_overdue)?;
+                same("whether its time is over", is_refused_for(exchange.reply, "task not found"), is_overdue)?;
             }
             return check_memo(exchange, before, completion);
         }
         _ => false,
     };
     require(
-        !changes_nothing || has_moved || !says(exchange.reply, "Workflow history "),
+        !changes_nothing || has_moved || !is_refused_for(exchange.reply, "Workflow history "),
         "the call would add to the run",
     )
 }
@@ -83,7 +77,7 @@ fn check_memo(exchange: &Exchange<'_>, before: &MutableState, completion: &Compl
             require(bytes <= most || exchange.reply.is_err(), "a memo that grows too large is refused")?;
         }
     }
-    require(is_large || !says(exchange.reply, "UpsertedMemo exceeds"), "the memo would be too large")
+    require(is_large || !is_refused_for(exchange.reply, "UpsertedMemo exceeds"), "the memo would be too large")
 }
 
 /// A reset brings along the inputs of so many runs.

@@ -13,12 +13,14 @@ use replicator::{
     io::{Call, Failure, Output, Reply, Request, RequestId, Response, TaskClaim, UpdateOutcome},
     workflow::MutableState,
 };
-use simulations::checkers::verdict::{Verdict, require, same};
+use simulations::checkers::{
+    is_refused_for,
+    verdict::{Verdict, require, same},
+};
 
 use super::{
     Moment, Rule, Scene, Trouble, is_heartbeat, is_worked_on,
     past::{Asked, named},
-    refusals::says,
     task_of, update_of,
 };
 
@@ -84,7 +86,10 @@ impl Updates {
         let workflow = self.workflows.entry((scene.at, request.workflow.clone())).or_default();
         if let Some(update) = update_of(&request.call) {
             let is_at_once = is_sure && asked.commits == 0 && asked.time == scene.stage.now;
-            require(!is_at_once || !says(reply, "is closing") || workflow.closes(run), "its run is about to close")?;
+            require(
+                !is_at_once || !is_refused_for(reply, "is closing") || workflow.closes(run),
+                "its run is about to close",
+            )?;
             workflow.on_answer(update, run, reply)?;
         }
         if let Call::CompleteWorkflowTask(claim, completion) = &request.call {
@@ -120,7 +125,7 @@ impl Workflow {
     }
 
     fn on_answer(&mut self, update: &str, run: &MutableState, reply: &Reply) -> Verdict {
-        if says(reply, "concurrent in-flight") {
+        if is_refused_for(reply, "concurrent in-flight") {
             let all = BTreeSet::from_iter(self.sent.iter().chain(run.updates.open.values()));
             let is_open = |id: &&&String| **id != update && run.updates.get(id).is_none_or(|it| !it.is_completed());
             return require(MOST_OPEN <= all.iter().filter(is_open).count(), "its run has no room for it");

@@ -15,11 +15,11 @@ use replicator::{
     workflow::MutableState,
 };
 use simulations::checkers::{
-    Exchange, is_ordinary,
+    Exchange, is_ordinary, is_refused_for,
     verdict::{Verdict, require, same},
 };
 
-use super::{Moment, Rule, Scene, Trouble, refusals::says};
+use super::{Moment, Rule, Scene, Trouble};
 use crate::stage::FIRST;
 
 pub(super) struct Versions;
@@ -73,11 +73,13 @@ fn judge(scene: Scene<'_>, given: &VersioningOverride, queue: &str) -> Option<(b
 fn check_call(scene: Scene<'_>, exchange: &Exchange<'_>, before: &MutableState, after: &MutableState) -> Verdict {
     let queue = before.execution.start.task_queue();
     match (exchange.call, exchange.reply) {
-        (Call::UpdateOptions(wanted), reply) if before.is_open() && !says(reply, "upgrade it") => {
+        (Call::UpdateOptions(wanted), reply) if before.is_open() && !is_refused_for(reply, "upgrade it") => {
             let is_whole = wanted.update_mask.as_ref().is_some_and(|mask| mask.paths == ["versioning_override"]);
             let given = wanted.workflow_execution_options.as_ref().and_then(|it| it.versioning_override.as_ref());
             // The change may be too much for the run's history.
-            let Some(given) = given.filter(|_| is_whole && !says(reply, "Workflow history ")) else { return Ok(()) };
+            let Some(given) = given.filter(|_| is_whole && !is_refused_for(reply, "Workflow history ")) else {
+                return Ok(());
+            };
             let Some((is_proper, polls)) = judge(scene, given, queue) else { return Ok(()) };
             same("whether it is wrong", matches!(reply, Err(Failure::InvalidArgument(_))), !is_proper)?;
             let Ok(Response::Options(told)) = reply else { return require(!is_proper || !polls, "it is taken") };
@@ -104,7 +106,7 @@ fn check_call(scene: Scene<'_>, exchange: &Exchange<'_>, before: &MutableState, 
                 });
                 require(is_kept || reply.is_err(), "a child has its override")?;
             }
-            require(has_unpolled || !says(reply, "has polled"), "no worker of a child's version polls")
+            require(has_unpolled || !is_refused_for(reply, "has polled"), "no worker of a child's version polls")
         }
         (_, Ok(Response::Described(told))) => {
             told.workflow_execution_info.as_ref().map_or(Ok(()), |info| check_shown(after, info))

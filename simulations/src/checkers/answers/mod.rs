@@ -25,6 +25,13 @@ use super::{
 };
 use crate::store::Store;
 
+pub use workflow_tasks::is_pending_task;
+
+/// Whether a reply is a refusal with these words.
+pub fn is_refused_for(reply: &Reply, words: &str) -> bool {
+    reply.as_ref().is_err_and(|failure| format!("{failure:?}").contains(words))
+}
+
 /// A request and its reply.
 pub struct Exchange<'a> {
     /// What was asked.
@@ -158,7 +165,7 @@ impl<'a> Exchange<'a> {
 
     /// Whether the call is refused with these words.
     fn is_refused_for(&self, words: &str) -> bool {
-        self.reply.as_ref().is_err_and(|failure| format!("{failure:?}").contains(words))
+        is_refused_for(self.reply, words)
     }
 
     /// Whether the call is refused as wrong in itself.

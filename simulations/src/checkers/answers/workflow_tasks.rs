@@ -128,11 +128,15 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
 }
 
 fn has(state: &MutableState, claim: &TaskClaim) -> bool {
-    runs(state)
-        && state.workflow_task.pending.as_ref().is_some_and(|task| {
-            (task.scheduled, task.attempt, task.version, task.started.as_ref().map(|start| (start.event, start.time)))
-                == (claim.scheduled, claim.attempt, claim.version, Some((claim.started, claim.started_time)))
-        })
+    runs(state) && is_pending_task(state, claim)
+}
+
+/// Whether a task token names the workflow task that is started in a run.
+pub fn is_pending_task(state: &MutableState, claim: &TaskClaim) -> bool {
+    state.workflow_task.pending.as_ref().is_some_and(|task| {
+        (task.scheduled, task.attempt, task.version, task.started.as_ref().map(|start| (start.event, start.time)))
+            == (claim.scheduled, claim.attempt, claim.version, Some((claim.started, claim.started_time)))
+    })
 }
 
 fn check_completion<'a>(
