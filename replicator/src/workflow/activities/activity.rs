@@ -17,7 +17,6 @@ use proto::{
     },
 };
 
-use super::activity_control::Control;
 use crate::{
     history::event::{self, Attributes},
     ids::EventId,
@@ -27,11 +26,12 @@ use crate::{
     version::{FailoverVersion, VersionHistoryItem},
     workflow::{
         MutableState,
+        activities::control_state::Control,
         comparison::digest::Digest,
         state::{
-            apply::{At, Reason},
+            encoding::{self, MalformedRun},
+            event_context::{At, Reason},
             items::{Compared, Kind},
-            stored::{self, MalformedRun},
             table::{Item, NAME, Table},
             weight,
         },
@@ -332,7 +332,7 @@ impl Kind for Activities {
     }
 
     fn key(scheduled: &EventId) -> Bytes {
-        stored::event_key(*scheduled)
+        encoding::event_key(*scheduled)
     }
 
     fn encode(activity: &Activity) -> Bytes {
@@ -364,7 +364,7 @@ impl Kind for Activities {
                 attempt: task.attempt,
                 version: task.version.0,
                 changes: task.changes,
-                key: Some(stored::key_to_wire(task.key)),
+                key: Some(encoding::key_to_wire(task.key)),
             }),
             told_event: activity.changed_at.map_or(0, |item| item.event_id.0),
             told_version: activity.changed_at.map_or(0, |item| item.version.0),
@@ -374,7 +374,7 @@ impl Kind for Activities {
     }
 
     fn decode(key: &[u8], value: Bytes) -> Result<(EventId, Activity), MalformedRun> {
-        let scheduled = stored::event_of(key)?;
+        let scheduled = encoding::event_of(key)?;
         let activity = wire::Activity::decode(value).map_err(|_| MalformedRun("activity"))?;
         let mut item = Activity {
             version: FailoverVersion(activity.version),
@@ -393,7 +393,7 @@ impl Kind for Activities {
             heartbeat: activity
                 .heartbeat
                 .map(|heartbeat| Heartbeat { time: Timestamp(heartbeat.time), details: heartbeat.details }),
-            cancel_requested: stored::event(activity.cancel_requested),
+            cancel_requested: encoding::event(activity.cancel_requested),
             last_failure: activity.last_failure.map(Arc::new),
             last_worker_identity: activity.last_worker_identity,
             last_started_time: activity.last_started_time.map(Timestamp),
@@ -404,9 +404,9 @@ impl Kind for Activities {
                 attempt: task.attempt,
                 version: FailoverVersion(task.version),
                 changes: task.changes,
-                key: stored::key_from_wire(task.key.unwrap_or_default()),
+                key: encoding::key_from_wire(task.key.unwrap_or_default()),
             }),
-            changed_at: stored::event(activity.told_event)
+            changed_at: encoding::event(activity.told_event)
                 .map(|event_id| VersionHistoryItem { event_id, version: FailoverVersion(activity.told_version) }),
             control: Control::default(),
             is_closing: false,

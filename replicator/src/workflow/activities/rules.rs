@@ -7,7 +7,7 @@ use proto::meridian::routing::v1::{
     test::{Fact, Relation},
 };
 
-use super::{activity::Activity, activity_control::Pause};
+use super::{activity::Activity, control_state::Pause};
 use crate::{
     defects::{Defect, planted},
     ids::EventId,

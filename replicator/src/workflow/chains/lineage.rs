@@ -15,7 +15,7 @@ use crate::{
     ids::{EventId, RunId, TaskId},
     time::Timestamp,
     version::FailoverVersion,
-    workflow::{MutableState, state::apply::At},
+    workflow::{MutableState, state::event_context::At},
 };
 
 /// The resets on a run's current branch, oldest first. Empty for a run that was started.

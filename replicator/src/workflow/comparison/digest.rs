@@ -11,7 +11,10 @@ use crate::{
     time::Timestamp,
     workflow::{
         MutableState,
-        state::{execution::Phase, items::AnyKind, mutable_state::Payloads},
+        state::{
+            execution::{Payloads, Phase},
+            items::AnyKind,
+        },
         workflow_tasks::workflow_task::WorkflowTasks,
     },
 };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::meridian::persistence::v1 as wire;
 
-use crate::{version::VersionHistories, workflow::state::stored::MalformedRun};
+use crate::{version::VersionHistories, workflow::state::encoding::MalformedRun};
 
 /// Numbers that stand for a stored run. They are equal in clusters that hold the same, in whatever order it came.
 #[derive(Clone, Debug, Eq, PartialEq)]

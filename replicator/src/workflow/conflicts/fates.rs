@@ -11,8 +11,8 @@ use crate::{
     workflow::{
         MutableState,
         state::{
+            encoding::{self, MalformedRun},
             items::{Compared, Kind},
-            stored::{self, MalformedRun},
             table::{Item, Table},
         },
     },
@@ -68,7 +68,7 @@ impl Kind for Table<Origin, Outcome> {
         let value = wire::Fate::decode(value).map_err(|_| MalformedRun("fate"))?;
         let into = match &value.into[..] {
             [] => None,
-            bytes => Some(stored::run_id(bytes).ok_or(MalformedRun("fate"))?),
+            bytes => Some(encoding::run_id(bytes).ok_or(MalformedRun("fate"))?),
         };
         let fate = Fate::from_number(value.fate).ok_or(MalformedRun("fate"))?;
         Ok((origin, Outcome { fate, into }))

@@ -26,8 +26,8 @@ use crate::{
         MutableState,
         request::{SERVER, terminate::RESETTER},
         state::{
+            encoding::MalformedRun,
             items::{Compared, Kind},
-            stored::MalformedRun,
             table::{Item, Table},
         },
     },

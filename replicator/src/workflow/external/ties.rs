@@ -33,9 +33,9 @@ use crate::{
         comparison::digest::Digest,
         kinds::schedules,
         state::{
-            apply::{At, Reason},
+            encoding::{self, MalformedRun},
+            event_context::{At, Reason},
             items::{Compared, Kind},
-            stored::{self, MalformedRun},
             table::{Item, Table},
             weight,
         },
@@ -231,7 +231,7 @@ impl Kind for Ties {
     }
 
     fn key(event: &EventId) -> Bytes {
-        stored::event_key(*event)
+        encoding::event_key(*event)
     }
 
     fn encode(tie: &Tie) -> Bytes {
@@ -261,8 +261,8 @@ impl Kind for Ties {
         let tie = wire::Tie::decode(value).map_err(|_| MalformedRun("tie"))?;
         let what = match tie.what.ok_or(MalformedRun("tie"))? {
             wire::tie::What::Child(attributes) => {
-                let started = stored::event(tie.started);
-                let run = stored::run_id(&tie.run);
+                let started = encoding::event(tie.started);
+                let run = encoding::run_id(&tie.run);
                 What::Child(Child {
                     attributes: attributes.into(),
                     user_metadata: tie.user_metadata,
@@ -275,7 +275,7 @@ impl Kind for Ties {
             wire::tie::What::Closed(closed) => What::Closed(closed.into()),
         };
         let version = FailoverVersion(tie.version);
-        Ok((stored::event_of(key)?, Tie { version, what, is_left: tie.is_left, is_answered: false }))
+        Ok((encoding::event_of(key)?, Tie { version, what, is_left: tie.is_left, is_answered: false }))
     }
 
     fn set_over(&mut self, event: &Attributes, is_over: bool) {

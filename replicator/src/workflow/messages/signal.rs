@@ -13,8 +13,8 @@ use crate::{
         MutableState,
         comparison::digest::Digest,
         state::{
+            encoding::MalformedRun,
             items::{Compared, Kind},
-            stored::MalformedRun,
             table::{Item, Table},
         },
     },

@@ -27,9 +27,9 @@ use crate::{
         MutableState,
         comparison::digest::Digest,
         state::{
-            apply::{At, Reason},
+            encoding::MalformedRun,
+            event_context::{At, Reason},
             items::{Compared, Kind},
-            stored::MalformedRun,
             table::{Item, NAME, Table},
         },
     },

@@ -36,9 +36,9 @@ use crate::{
         conflicts::failover,
         request::is_running,
         state::{
-            apply::At,
+            encoding::MalformedRun,
+            event_context::At,
             items::{Compared, Kind},
-            stored::MalformedRun,
             table::{Item, Table},
             weight,
         },

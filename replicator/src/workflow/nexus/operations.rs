@@ -23,9 +23,9 @@ use crate::{
         MutableState,
         comparison::digest::Digest,
         state::{
-            apply::{At, Reason},
+            encoding::{self, MalformedRun},
+            event_context::{At, Reason},
             items::{Compared, Kind},
-            stored::{self, MalformedRun},
             table::{Item, Table},
             weight,
         },
@@ -195,7 +195,7 @@ impl Kind for Operations {
     }
 
     fn key(scheduled: &EventId) -> Bytes {
-        stored::event_key(*scheduled)
+        encoding::event_key(*scheduled)
     }
 
     fn encode(operation: &Operation) -> Bytes {
@@ -221,7 +221,7 @@ impl Kind for Operations {
             cancellation: row.cancellation.map(Box::new),
             buffered: Buffered::default(),
         };
-        Ok((stored::event_of(key)?, operation))
+        Ok((encoding::event_of(key)?, operation))
     }
 
     fn set_over(&mut self, event: &Attributes, is_over: bool) {

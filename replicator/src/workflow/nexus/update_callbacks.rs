@@ -15,7 +15,7 @@ use super::{Callbacks, callbacks::update_of};
 use crate::{
     history::event::Attributes,
     time::Timestamp,
-    workflow::{MutableState, messages::updates_in_memory::id_of, state::apply::At},
+    workflow::{MutableState, messages::updates_in_memory::id_of, state::event_context::At},
 };
 
 impl MutableState {

@@ -22,7 +22,8 @@ use crate::{
     workflow::{
         activities::{
             activity::Activity,
-            activity_control::{Anew, Pause, options_of},
+            activity_control::{Anew, options_of},
+            control_state::Pause,
         },
         command::normalized_activity,
         request::normal_queue,

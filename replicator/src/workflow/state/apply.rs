@@ -4,13 +4,16 @@ use core::fmt;
 
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
 
-use super::{execution::Phase, items::AnyKind};
+use super::{
+    event_context::{At, Reason},
+    execution::Phase,
+    items::AnyKind,
+};
 use crate::{
     defects::{Defect, planted},
     history::event::{self, Attributes, HistoryEvent, event_type},
     ids::{EventId, TaskId},
-    time::Timestamp,
-    version::{FailoverVersion, VersionHistoryItem},
+    version::VersionHistoryItem,
     workflow::{
         MutableState,
         chains::lineage::Reset,
@@ -47,33 +50,6 @@ impl fmt::Display for ApplyError {
             Self::Unsupported { event, kind } => write!(f, "event {event} is of a type that is not supported: {kind}"),
             Self::Inconsistent { event, reason } => write!(f, "event {event} cannot have happened: {reason}"),
         }
-    }
-}
-
-/// What is wrong with an event; the sub-state that notices does not know its id.
-pub(in crate::workflow) type Reason = &'static str;
-
-/// Where and when an event happened.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::workflow) struct At {
-    /// The event.
-    pub(in crate::workflow) event: EventId,
-    /// First event of its batch.
-    pub(in crate::workflow) batch: EventId,
-    /// When.
-    pub(in crate::workflow) time: Timestamp,
-    /// Under which version.
-    pub(in crate::workflow) version: FailoverVersion,
-}
-
-impl At {
-    pub(in crate::workflow) fn of(event: &HistoryEvent, batch: EventId) -> Result<Self, Reason> {
-        let time = event.event_time.as_ref().ok_or("it has no time")?;
-        let version = FailoverVersion(event.version);
-        if event.event_id < 1 || version < FailoverVersion::EMPTY {
-            return Err("its id or version is negative");
-        }
-        Ok(Self { event: EventId(event.event_id), batch, time: time.into(), version })
     }
 }
 

@@ -5,7 +5,8 @@ use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use proto::temporal::api::history::v1::WorkflowExecutionStartedEventAttributes;
 
 use super::{
-    apply::{ApplyError, At},
+    apply::ApplyError,
+    event_context::At,
     execution::{Execution, Start},
     mutable_state::Local,
     weight::Stored,
@@ -30,6 +31,7 @@ use crate::{
             draft::{Changes, Draft, Run},
             transition::{EventMeta, born},
         },
+        versions::versioning,
         workflow_tasks::workflow_task::WorkflowTasks,
     },
 };
@@ -67,7 +69,7 @@ impl MutableState {
         callbacks.register(at, "", &attributes.completion_callbacks, None);
         Ok(Self {
             run,
-            execution: Execution::begin(start),
+            execution: Execution::begin(start, versioning::begin(attributes)),
             workflow_task: WorkflowTasks { next_attempt: 1, ..WorkflowTasks::default() },
             activities: Activities::default(),
             timers: Timers::default(),

@@ -2,6 +2,7 @@
 
 use alloc::{
     boxed::Box,
+    collections::BTreeMap,
     string::{String, ToString as _},
     sync::Arc,
     vec::Vec,
@@ -22,8 +23,7 @@ use proto::{
 };
 
 use super::{
-    apply::{At, Reason},
-    mutable_state::Payloads,
+    event_context::{At, Reason},
     options::Options,
 };
 use crate::{
@@ -32,8 +32,11 @@ use crate::{
     schedule,
     time::Timestamp,
     version::FailoverVersion,
-    workflow::versions::{builds::Build, versioning},
+    workflow::versions::builds::Build,
 };
+
+/// Search attributes and memo: ordered maps of payloads.
+pub type Payloads = BTreeMap<String, Payload>;
 
 /// How a run was started, whether it is open, how it closed.
 #[derive(Clone, Debug, PartialEq)]
@@ -125,7 +128,7 @@ impl Close {
 
 impl Execution {
     /// A run that was just started.
-    pub(in crate::workflow) fn begin(start: Start) -> Self {
+    pub(in crate::workflow) fn begin(start: Start, versioning: Option<Box<Versioning>>) -> Self {
         Self {
             phase: Phase::Running,
             backoff_pending: !start.backoff().is_zero(),
@@ -134,7 +137,7 @@ impl Execution {
             search_attributes: start.search_attributes(),
             options: Options::default(),
             builds: Vec::new(),
-            versioning: versioning::begin(&start.attributes),
+            versioning,
             start: Arc::new(start),
         }
     }
@@ -194,6 +197,12 @@ impl Execution {
             Phase::Closed(close) => Some(close),
             Phase::Running | Phase::Zombie => None,
         }
+    }
+
+    /// Priority of the run's tasks.
+    #[must_use]
+    pub fn priority(&self) -> Option<&Priority> {
+        self.options.priority.as_ref().or_else(|| self.start.priority())
     }
 
     /// Public status.

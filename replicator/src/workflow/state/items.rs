@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{
-    stored::MalformedRun,
+    encoding::MalformedRun,
     table::{Item, Table},
 };
 use crate::{

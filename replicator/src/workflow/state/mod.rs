@@ -2,6 +2,8 @@
 
 pub mod apply;
 pub mod begin;
+pub mod encoding;
+pub(in crate::workflow) mod event_context;
 pub mod execution;
 pub mod items;
 pub mod mutable_state;

@@ -4,7 +4,7 @@
 //! cluster. What no event records is in three places: the attempts of activities (replicated by SyncActivity), the
 //! start of a transient workflow task, and [`Local`], which never leaves the cluster.
 
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use alloc::{string::String, vec::Vec};
 
 use super::{execution::Execution, table::Table};
 use crate::{
@@ -143,6 +143,3 @@ impl MutableState {
         self.execution.is_open()
     }
 }
-
-/// Search attributes and memo: ordered maps of payloads.
-pub type Payloads = BTreeMap<String, proto::temporal::api::common::v1::Payload>;

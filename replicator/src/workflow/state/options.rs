@@ -5,11 +5,10 @@ use alloc::{boxed::Box, collections::BTreeMap, string::String};
 
 use proto::temporal::api::{common::v1::Priority, history::v1::WorkflowExecutionOptionsUpdatedEventAttributes};
 
-use super::execution::Execution;
 use crate::{
     history::event::{Attributes::WorkflowExecutionOptionsUpdatedEventAttributes as Changed, HistoryEvent},
     ids::EventId,
-    workflow::{MutableState, activities::activity_control::Pause},
+    workflow::{MutableState, activities::control_state::Pause},
 };
 
 /// What was changed since the start.
@@ -38,16 +37,8 @@ impl Options {
     }
 }
 
-impl Execution {
-    /// Priority of the run's tasks.
-    #[must_use]
-    pub fn priority(&self) -> Option<&Priority> {
-        self.options.priority.as_ref().or_else(|| self.start.priority())
-    }
-}
-
 impl MutableState {
-    /// The same, with a change of which no event tells yet, because a worker has a workflow task.
+    /// Priority of the run's tasks, with a change of which no event tells yet, because a worker has a workflow task.
     #[must_use]
     pub fn priority(&self) -> Option<&Priority> {
         let changed = |event: &'_ HistoryEvent| matches!(&event.attributes, Some(Changed(a)) if a.priority.is_some());

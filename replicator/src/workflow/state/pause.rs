@@ -7,12 +7,11 @@ use alloc::boxed::Box;
 
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
 
-use super::apply::At;
 use crate::{
     defects::{Defect, planted},
     history::event::{Attributes, HistoryEvent},
     time::Timestamp,
-    workflow::{MutableState, activities::activity_control::Pause},
+    workflow::{MutableState, activities::control_state::Pause, state::event_context::At},
 };
 
 impl MutableState {

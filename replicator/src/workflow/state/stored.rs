@@ -3,30 +3,30 @@
 //! Decoding never panics: a row that cannot be read is an error which names its bad part.
 
 use alloc::{sync::Arc, vec::Vec};
-use core::{fmt, time::Duration};
+use core::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
 use proto::meridian::persistence::v1 as wire;
 
 use super::{
-    execution::{Close, Execution, Phase, Start},
+    encoding::{MalformedRun, event, key_from_wire, key_to_wire, run_id},
+    execution::{Close, Execution, Payloads, Phase, Start},
     items::AnyKind,
-    mutable_state::{Local, Payloads, Sticky},
+    mutable_state::{Local, Sticky},
     options::Options,
     table::Table,
 };
 use crate::{
     defects::{Defect, planted},
     divergence::GaveWay,
-    ids::{EventId, RunId, TaskId},
+    ids::{EventId, TaskId},
     io::{ItemKey, ItemKind, StoredRun},
-    task::TaskKey,
     time::Timestamp,
     version::{FailoverVersion, VersionHistories, VersionHistoryItem},
     workflow::{
         MutableState,
-        activities::{activity::Activities, activity_control::Pause},
+        activities::{activity::Activities, control_state::Pause},
         chains::lineage::{Lineage, Reset},
         comparison::contents::Contents,
         conflicts::reapplied::{Owed, Reapplied},
@@ -41,16 +41,6 @@ use crate::{
         workflow_tasks::workflow_task::{WorkflowTask, WorkflowTaskStart, WorkflowTasks},
     },
 };
-
-/// Bytes that are no run; names the part that is wrong.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct MalformedRun(pub &'static str);
-
-impl fmt::Display for MalformedRun {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "stored run is malformed: {}", self.0)
-    }
-}
 
 impl MutableState {
     /// The value of the run's record.
@@ -436,30 +426,6 @@ fn reset_from_wire(reset: &wire::Reset) -> Result<Reset, MalformedRun> {
         base: run_id(&reset.base).ok_or(MalformedRun("reset"))?,
         run: run_id(&reset.run).ok_or(MalformedRun("reset"))?,
     })
-}
-
-pub(in crate::workflow) fn key_to_wire(key: TaskKey) -> wire::TaskKey {
-    wire::TaskKey { fire_time: key.fire_time.0, id: key.id.0 }
-}
-
-pub(in crate::workflow) fn key_from_wire(key: wire::TaskKey) -> TaskKey {
-    TaskKey { fire_time: Timestamp(key.fire_time), id: TaskId(key.id) }
-}
-
-pub(in crate::workflow) fn event_key(event: EventId) -> Bytes {
-    Bytes::copy_from_slice(&event.0.to_be_bytes())
-}
-
-pub(in crate::workflow) fn event_of(key: &[u8]) -> Result<EventId, MalformedRun> {
-    key.try_into().map(|bytes| EventId(i64::from_be_bytes(bytes))).map_err(|_| MalformedRun("item key"))
-}
-
-pub(in crate::workflow) fn event(id: i64) -> Option<EventId> {
-    (id > 0).then_some(EventId(id))
-}
-
-pub(in crate::workflow) fn run_id(bytes: &[u8]) -> Option<RunId> {
-    bytes.try_into().ok().map(RunId::from_bytes)
 }
 
 fn nanos(duration: Duration) -> i64 {

@@ -17,9 +17,9 @@ use crate::{
         MutableState,
         comparison::digest::Digest,
         state::{
-            apply::{At, Reason},
+            encoding::{self, MalformedRun},
+            event_context::{At, Reason},
             items::{Compared, Kind},
-            stored::{self, MalformedRun},
             table::{Item, NAME, Table},
         },
     },
@@ -113,7 +113,7 @@ impl Kind for Timers {
     }
 
     fn key(started: &EventId) -> Bytes {
-        stored::event_key(*started)
+        encoding::event_key(*started)
     }
 
     fn encode(timer: &Timer) -> Bytes {
@@ -122,7 +122,7 @@ impl Kind for Timers {
     }
 
     fn decode(key: &[u8], value: Bytes) -> Result<(EventId, Timer), MalformedRun> {
-        let started = stored::event_of(key)?;
+        let started = encoding::event_of(key)?;
         let timer = wire::Timer::decode(value).map_err(|_| MalformedRun("timer"))?;
         let timer = Timer {
             id: timer.id,

@@ -17,7 +17,7 @@ use crate::{
     ids::{EventId, TaskId},
     time::{Timestamp, proto_duration},
     workflow::{
-        ExecutionKind, MutableState, activities::activity::Activity, state::apply::At, tasks::timer::Timer,
+        ExecutionKind, MutableState, activities::activity::Activity, state::event_context::At, tasks::timer::Timer,
         workflow_tasks::speculative,
     },
 };

@@ -20,7 +20,7 @@ use proto::{
 use crate::{
     ids::EventId,
     time::Timestamp,
-    workflow::{MutableState, state::apply::At},
+    workflow::{MutableState, state::event_context::At},
 };
 
 /// The first workflow task that a build completed.

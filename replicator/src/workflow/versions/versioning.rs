@@ -35,7 +35,7 @@ use crate::{
     workflow::{
         MutableState,
         activities::activity::Activity,
-        state::{execution::Execution, mutable_state::Payloads},
+        state::execution::{Execution, Payloads},
         transaction::draft::Transition,
     },
 };

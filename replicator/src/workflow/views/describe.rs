@@ -27,10 +27,7 @@ use crate::{
     time::{Timestamp, proto_duration},
     workflow::{
         MutableState,
-        activities::{
-            activity::Activity,
-            activity_control::{Pause, options_of},
-        },
+        activities::{activity::Activity, activity_control::options_of, control_state::Pause},
         external::{
             errand::type_name,
             ties::{Tie, What},

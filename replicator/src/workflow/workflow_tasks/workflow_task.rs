@@ -15,7 +15,7 @@ use crate::{
     ids::EventId,
     time::{Timestamp, duration},
     version::FailoverVersion,
-    workflow::state::apply::{At, Reason},
+    workflow::state::event_context::{At, Reason},
 };
 
 /// The workflow task, and its place in a streak of failed attempts.

@@ -24,7 +24,7 @@ use crate::{
             signal::{self, Signal},
             start,
         },
-        state::mutable_state::Payloads as Fields,
+        state::execution::Payloads as Fields,
         transaction::draft::{Draft, Transition},
     },
 };

@@ -1,0 +1,46 @@
+//! Stored forms of the ids and keys that a run's record and its items share, and the error for a row that cannot be read.
+
+use core::fmt;
+
+use bytes::Bytes;
+use proto::meridian::persistence::v1 as wire;
+
+use crate::{
+    ids::{EventId, RunId, TaskId},
+    task::TaskKey,
+    time::Timestamp,
+};
+
+/// Bytes that are no run; names the part that is wrong.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct MalformedRun(pub &'static str);
+
+impl fmt::Display for MalformedRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "stored run is malformed: {}", self.0)
+    }
+}
+
+pub(in crate::workflow) fn key_to_wire(key: TaskKey) -> wire::TaskKey {
+    wire::TaskKey { fire_time: key.fire_time.0, id: key.id.0 }
+}
+
+pub(in crate::workflow) fn key_from_wire(key: wire::TaskKey) -> TaskKey {
+    TaskKey { fire_time: Timestamp(key.fire_time), id: TaskId(key.id) }
+}
+
+pub(in crate::workflow) fn event_key(event: EventId) -> Bytes {
+    Bytes::copy_from_slice(&event.0.to_be_bytes())
+}
+
+pub(in crate::workflow) fn event_of(key: &[u8]) -> Result<EventId, MalformedRun> {
+    key.try_into().map(|bytes| EventId(i64::from_be_bytes(bytes))).map_err(|_| MalformedRun("item key"))
+}
+
+pub(in crate::workflow) fn event(id: i64) -> Option<EventId> {
+    (id > 0).then_some(EventId(id))
+}
+
+pub(in crate::workflow) fn run_id(bytes: &[u8]) -> Option<RunId> {
+    bytes.try_into().ok().map(RunId::from_bytes)
+}
