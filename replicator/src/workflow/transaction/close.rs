@@ -6,7 +6,7 @@ use prost::Message;
 
 use super::{
     draft::{Changes, Draft, Run, TaskIds},
-    limits::Grown,
+    growth::Grown,
 };
 use crate::{
     defects::{Defect, planted},

@@ -2,5 +2,7 @@
 
 pub mod close;
 pub mod draft;
+mod growth;
 pub mod limits;
 pub mod transition;
+mod weight;

@@ -1,0 +1,38 @@
+//! Warnings about a history that a transaction takes beyond a limit.
+
+use super::{draft::Run, limits::RunLimits};
+use crate::{
+    ids::EventId,
+    io::{Measure, Report},
+};
+
+impl RunLimits {
+    /// The warnings for operators about a run that has just grown beyond a limit.
+    pub(in crate::workflow) fn warnings(&self, run: &Run, before: Grown) -> impl Iterator<Item = Report> {
+        let now = Grown::stored(run);
+        let measures = [
+            (Measure::Size, self.history_size.warning, before.size, now.size),
+            (Measure::Count, self.history_count.warning, before.count, now.count),
+        ];
+        let passed = measures.into_iter().filter(|(_, warning, before, now)| before <= warning && warning < now);
+        passed.map(|(measure, _, _, now)| Report::Grown { run: run.state.run.clone(), measure, now })
+    }
+}
+
+/// How large the history of a run is.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(in crate::workflow) struct Grown {
+    size: i64,
+    count: i64,
+}
+
+impl Grown {
+    /// As it is stored, without the current draft.
+    pub(in crate::workflow) fn stored(run: &Run) -> Self {
+        let (state, changes) = (&run.state, &run.changes);
+        let next = changes.batches.first().map(|batch| batch.first());
+        let next = next.or_else(|| changes.events.first().map(|event| EventId(event.event_id)));
+        let last = next.unwrap_or_else(|| state.next_event_id()).previous();
+        Self { size: state.local.history_size, count: last.0 }
+    }
+}

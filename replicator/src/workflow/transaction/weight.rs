@@ -1,0 +1,44 @@
+//! About how many bytes of memory a loaded run takes.
+//!
+//! The estimate uses what is known already: the sizes of the stored rows, the sums that the run's tables keep, and the
+//! sizes of the structures around them. Nothing is encoded for it, and only what changed is looked at.
+
+use prost::Message;
+use proto::temporal::api::history::v1::HistoryEvent;
+
+use super::draft::Run;
+use crate::workflow::state::{
+    execution::{Execution, Start},
+    items::AnyKind,
+    weight::{PAYLOAD, count, count_headers},
+};
+
+impl Run {
+    /// About how many bytes of memory it takes.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        let state = &self.state;
+        let items: usize = state.kinds().map(AnyKind::weight).sum();
+        let buffered = state.local.buffered.len() * (size_of::<HistoryEvent>() + PAYLOAD);
+        let buffered = buffered + size_of_val(state.local.abandoned.as_slice());
+        let questions = self.callers().count() * QUESTION;
+        let updates = self.updates.admitted.iter().map(|update| 2 * update.encoded_len()).sum::<usize>();
+        let fixed = size_of::<Self>() + size_of::<Start>();
+        let stored = self.stored.record + self.stored.start;
+        fixed + stored + fields_of(&state.execution) * PAYLOAD + items + buffered + questions + updates
+    }
+}
+
+/// Payloads that a run holds from its start.
+fn fields_of(execution: &Execution) -> usize {
+    let attributes = &execution.start.attributes;
+    let memo = attributes.memo.as_ref().map_or(0, |memo| memo.fields.len());
+    let search = attributes.search_attributes.as_ref().map_or(0, |fields| fields.indexed_fields.len());
+    let given = count(attributes.input.as_ref()) + count(attributes.last_completion_result.as_ref());
+    let headers = count_headers(attributes.header.as_ref());
+    let changed = execution.memo.len() + execution.search_attributes.len() + execution.options.attached.len();
+    memo + search + given + headers + changed
+}
+
+/// What a caller takes that waits for a workflow task.
+const QUESTION: usize = 1 << 10;
