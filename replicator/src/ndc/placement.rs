@@ -13,6 +13,7 @@ use crate::{
     workflow::{
         MutableState,
         conflicts::reapplied,
+        identity::SERVER,
         request::terminate,
         state::execution::Phase,
         transaction::draft::{Draft, Run, Transition},
@@ -259,7 +260,7 @@ fn end(transition: &mut Transition<'_>, reason: &str) {
     let order = terminate::Order {
         reason: reason.into(),
         details: None,
-        identity: terminate::SERVER.into(),
+        identity: SERVER.into(),
         links: alloc::vec::Vec::new(),
     };
     terminate::terminate(transition, order);

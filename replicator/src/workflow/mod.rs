@@ -15,8 +15,10 @@ pub mod versions;
 pub mod views;
 pub mod workflow_tasks;
 
+mod api_values;
 mod command;
 pub mod failure;
+pub(crate) mod identity;
 pub mod request;
 pub mod retry;
 

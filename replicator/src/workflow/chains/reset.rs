@@ -33,8 +33,9 @@ use crate::{
             rebuild,
         },
         external::ties::What,
+        identity::{RESETTER, SERVER},
         messages::updates_in_memory::UpdatesInMemory,
-        request::{self, SERVER, find, record_transient, start_pending, terminate},
+        request::{self, record_transient, start_pending, terminate},
         state::weight::Stored,
         transaction::draft::{Changes, Draft, Run, Transition},
     },
@@ -244,13 +245,9 @@ fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &Histor
 fn end_current(draft: &mut Draft<'_>, reason: &str) {
     let Some(current) = *draft.current else { return };
     let Some(mut transition) = draft.transition(current) else { return };
-    if find::is_running(&transition.run.state) {
-        let order = terminate::Order {
-            reason: reason.into(),
-            details: None,
-            identity: terminate::RESETTER.into(),
-            links: Vec::new(),
-        };
+    if transition.run.state.execution.is_running() {
+        let order =
+            terminate::Order { reason: reason.into(), details: None, identity: RESETTER.into(), links: Vec::new() };
         terminate::terminate(&mut transition, order);
     }
 }

@@ -21,10 +21,7 @@ use crate::{
     history::event::Attributes,
     ids::RunId,
     version::Feature,
-    workflow::{
-        EventMeta,
-        external::{errand::execution, ties::What},
-    },
+    workflow::{EventMeta, api_values::execution, external::ties::What},
 };
 
 impl Completion<'_, '_> {

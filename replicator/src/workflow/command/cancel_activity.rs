@@ -12,7 +12,7 @@ use super::{Completion, Refusal};
 use crate::{
     history::event::Attributes,
     ids::EventId,
-    workflow::{EventMeta, request::json_string},
+    workflow::{EventMeta, api_values::json_string},
 };
 
 const BAD: Cause = Cause::BadRequestCancelActivityAttributes;

@@ -18,8 +18,9 @@ use crate::{
     time::{duration, proto_duration},
     workflow::{
         EventMeta,
+        api_values::normal_queue,
         chains::succession::{self, Successor},
-        request::{Timeouts, normal_queue},
+        request::Timeouts,
         retry,
         state::execution::Start,
         transaction::limits::RunLimits,

@@ -12,7 +12,7 @@ use super::{Completion, LONGEST_NAME, Refusal, check_queue, check_size};
 use crate::{
     history::event::Attributes,
     time::{duration, proto_duration},
-    workflow::{EventMeta, request::normal_queue, retry, transaction::limits::RunLimits},
+    workflow::{EventMeta, api_values::normal_queue, retry, transaction::limits::RunLimits},
 };
 
 const BAD: Cause = Cause::BadScheduleActivityAttributes;

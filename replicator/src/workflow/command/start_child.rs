@@ -22,9 +22,10 @@ use crate::{
     version::Feature,
     workflow::{
         EventMeta,
+        api_values::{normal_queue, type_name},
         chains::cron::Cron,
-        external::{errand::type_name, ties::What},
-        request::{Timeouts, normal_queue},
+        external::ties::What,
+        request::Timeouts,
         retry,
         versions::overrides,
     },

@@ -6,7 +6,8 @@ use crate::{
     defects::{Defect, planted},
     version::FailoverVersion,
     workflow::{
-        MutableState, request,
+        MutableState,
+        identity::SERVER,
         transaction::draft::Transition,
         workflow_tasks::{speculative, task_failure},
     },
@@ -19,7 +20,7 @@ use crate::{
 /// scheduled and not started may stay: it starts under the new version. Answers whether anything changed.
 pub fn on_version_change(transition: &mut Transition<'_>) -> bool {
     // Only replication changes a run that lost to another one.
-    if !request::is_running(&transition.run.state) {
+    if !transition.run.state.execution.is_running() {
         return false;
     }
     let is_older = |version| version < transition.version;
@@ -59,7 +60,7 @@ pub fn version_of_buffered(state: &MutableState) -> Option<FailoverVersion> {
 
 fn end_task(transition: &mut Transition<'_>) {
     speculative::forget(transition);
-    task_failure::end_started(transition, WorkflowTaskFailedCause::FailoverCloseCommand, None, request::SERVER);
+    task_failure::end_started(transition, WorkflowTaskFailedCause::FailoverCloseCommand, None, SERVER);
     task_failure::forget_transient(transition);
     task_failure::follow(transition);
 }

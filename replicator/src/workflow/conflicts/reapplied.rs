@@ -24,7 +24,7 @@ use crate::{
     version::{FailoverVersion, VersionHistories},
     workflow::{
         MutableState,
-        request::{SERVER, terminate::RESETTER},
+        identity::{RESETTER, SERVER},
         state::{
             encoding::MalformedRun,
             items::{Compared, Kind},

@@ -13,7 +13,7 @@ use alloc::{
 use proto::{
     meridian::errand::v1::{AskChild, Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
     temporal::api::{
-        common::v1::{WorkflowExecution, WorkflowType},
+        common::v1::WorkflowExecution,
         enums::v1::{
             CancelExternalWorkflowExecutionFailedCause, ParentClosePolicy, SignalExternalWorkflowExecutionFailedCause,
             StartChildWorkflowExecutionFailedCause,
@@ -42,8 +42,10 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         EventMeta, MutableState,
+        api_values::execution,
         comparison::digest::{self, Digest},
         conflicts::failover,
+        identity::SERVER,
         kinds::schedules,
         request,
         transaction::draft::{Draft, Run},
@@ -86,7 +88,7 @@ pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &T
                 workflow_execution: Some(to.clone()),
                 signal_name: signal.signal_name.clone(),
                 input: signal.input.clone(),
-                identity: request::SERVER.into(),
+                identity: SERVER.into(),
                 request_id,
                 header: signal.header.clone(),
                 ..SignalWorkflowExecutionRequest::default()
@@ -106,7 +108,7 @@ pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &T
             let request = RequestCancelWorkflowExecutionRequest {
                 namespace: name.into(),
                 workflow_execution: Some(to.clone()),
-                identity: request::SERVER.into(),
+                identity: SERVER.into(),
                 request_id,
                 reason: cancel.reason.clone(),
                 ..RequestCancelWorkflowExecutionRequest::default()
@@ -158,7 +160,7 @@ fn report_to_schedule(state: &MutableState, closed: &HistoryEvent, name: &str, r
         workflow_execution: Some(to.clone()),
         signal_name: schedule::CLOSED.into(),
         input: Some(schedules::report(state, closed)),
-        identity: request::SERVER.into(),
+        identity: SERVER.into(),
         request_id,
         ..SignalWorkflowExecutionRequest::default()
     };
@@ -241,7 +243,7 @@ pub fn conclude(draft: &mut Draft<'_>, run: RunId, event: EventId, was_left: boo
         entry.changes.changed = true;
         return;
     }
-    if !request::is_running(&entry.state) {
+    if !entry.state.execution.is_running() {
         return;
     }
     let attributes = match &tie.what {
@@ -400,14 +402,4 @@ pub(in crate::workflow) fn child_news(
             },
         ),
     })
-}
-
-/// A run by its ids; an empty run id is the current run.
-pub(in crate::workflow) fn execution(workflow: &str, run: &str) -> WorkflowExecution {
-    WorkflowExecution { workflow_id: workflow.to_string(), run_id: run.to_string() }
-}
-
-/// A type by its name.
-pub(in crate::workflow) fn type_name(workflow_type: Option<&WorkflowType>) -> &str {
-    workflow_type.map_or("", |workflow_type| &workflow_type.name)
 }

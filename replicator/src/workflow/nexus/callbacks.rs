@@ -34,7 +34,6 @@ use crate::{
     workflow::{
         EventMeta, ExecutionKind, MutableState,
         conflicts::failover,
-        request::is_running,
         state::{
             encoding::MalformedRun,
             event_context::At,
@@ -264,7 +263,7 @@ impl Transition<'_> {
     pub fn take_over_callbacks(&mut self, mut callbacks: Vec<common::Callback>) -> bool {
         let own = self.run.state.waiting_callbacks();
         callbacks.retain(|callback| !own.contains(callback));
-        if callbacks.is_empty() || !is_running(&self.run.state) {
+        if callbacks.is_empty() || !self.run.state.execution.is_running() {
             return false;
         }
         failover::on_version_change(self);

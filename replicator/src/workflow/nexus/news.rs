@@ -26,7 +26,6 @@ use crate::{
         EventMeta,
         conflicts::failover,
         failure::{caused_by, truncated},
-        request::is_running,
         transaction::draft::Transition,
     },
 };
@@ -129,7 +128,9 @@ impl Transition<'_> {
     /// A losing branch or the base of a reset has this event. If it starts or ends an operation that waits for that here,
     /// this run gets it, too. Answers whether it did.
     pub fn hear_again(&mut self, event: &HistoryEvent) -> bool {
-        let Some(attributes) = event.attributes.as_ref().filter(|_| is_running(&self.run.state)) else { return false };
+        let Some(attributes) = event.attributes.as_ref().filter(|_| self.run.state.execution.is_running()) else {
+            return false;
+        };
         let operations = &self.run.state.operations;
         let is_awaited = match event::of_operation(attributes) {
             Some((scheduled, OperationNews::Started(request))) => {

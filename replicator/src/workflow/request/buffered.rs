@@ -2,10 +2,9 @@
 
 use proto::temporal::api::enums::v1::WorkflowTaskFailedCause;
 
-use super::terminate;
 use crate::{
     ids::RunId,
-    workflow::{transaction::draft::Draft, workflow_tasks::task_failure},
+    workflow::{identity::SERVER, transaction::draft::Draft, workflow_tasks::task_failure},
 };
 
 /// Fail the started workflow task when too many events wait for it, or too large ones. They are written, and the next
@@ -14,6 +13,6 @@ pub(crate) fn enforce_limit(draft: &mut Draft<'_>, run: RunId) {
     let Some(mut transition) = draft.transition(run) else { return };
     if transition.buffer_is_full() {
         let cause = WorkflowTaskFailedCause::ForceCloseCommand;
-        task_failure::fail(&mut transition, cause, None, terminate::SERVER);
+        task_failure::fail(&mut transition, cause, None, SERVER);
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn cancel(
     meta: EventMeta,
 ) -> Result<Response, Failure> {
     let mut transition = draft.transition(run).expect("the run is loaded");
-    if !find::is_running(&transition.run.state) || transition.cancel_requested() {
+    if !transition.run.state.execution.is_running() || transition.cancel_requested() {
         return Ok(Response::Done);
     }
     transition.receive(Attributes::WorkflowExecutionCancelRequestedEventAttributes(attributes), meta);

@@ -5,7 +5,6 @@ use core::time::Duration;
 
 use proto::meridian::nexus::v1::{Completion, Reference};
 
-use super::find;
 use crate::{
     defects::{Defect, planted},
     ids::{EventId, RunId},
@@ -24,7 +23,7 @@ pub(super) fn handle(
     let scheduled = EventId(named.event_id);
     let waits = |run: &RunId| {
         let state = &draft.runs[run].state;
-        find::is_running(state) && state.operations.of_request(scheduled, &named.request_id).is_some()
+        state.execution.is_running() && state.operations.of_request(scheduled, &named.request_id).is_some()
     };
     // After a reset, the new run goes on with the operation.
     let Some(run) = draft.resolve(None).filter(waits) else {

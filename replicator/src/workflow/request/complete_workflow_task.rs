@@ -28,6 +28,7 @@ use crate::{
         chains::succession,
         command::{self, Completion, Refusal},
         failure,
+        identity::SERVER,
         state::mutable_state::Sticky,
         transaction::draft::{Draft, Transition},
         workflow_tasks::{speculative, task_failure, workflow_task::WorkflowTask},
@@ -161,12 +162,8 @@ fn refuse(
     let failure = Some(failure::server(message.clone()));
     if refusal.terminates {
         task_failure::end_started(transition, refusal.cause, failure, identity);
-        let order = terminate::Order {
-            reason: message.clone(),
-            details: None,
-            identity: terminate::SERVER.into(),
-            links: Vec::new(),
-        };
+        let order =
+            terminate::Order { reason: message.clone(), details: None, identity: SERVER.into(), links: Vec::new() };
         terminate::terminate(transition, order);
     } else if task.attempt == 1 || refusal.cause == WorkflowTaskFailedCause::UnhandledCommand {
         transition.run.updates.is_closing = refusal.cause == WorkflowTaskFailedCause::UnhandledCommand;

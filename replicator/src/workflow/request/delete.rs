@@ -10,21 +10,17 @@ use super::{find, terminate};
 use crate::{
     ids::RunId,
     io::{Call, Failure, Request, Response},
-    workflow::{state::execution::Phase, transaction::draft::Draft},
+    workflow::{identity::SERVER, state::execution::Phase, transaction::draft::Draft},
 };
 
 pub(super) fn handle(draft: &mut Draft<'_>, request: &Request) -> Result<Response, Failure> {
     let run = find::run(draft, request)?;
     let stays = draft.namespace.is_removed();
     let mut transition = draft.transition(run).expect("the run is loaded");
-    if find::is_running(&transition.run.state) {
+    if transition.run.state.execution.is_running() {
         // So callers that wait for its end, and peers, learn that it closed before it is gone.
-        let order = terminate::Order {
-            reason: DELETED.into(),
-            details: None,
-            identity: terminate::SERVER.into(),
-            links: Vec::new(),
-        };
+        let order =
+            terminate::Order { reason: DELETED.into(), details: None, identity: SERVER.into(), links: Vec::new() };
         terminate::terminate(&mut transition, order);
     }
     // In a removed namespace the run goes with the next request, once others have heard of its end.

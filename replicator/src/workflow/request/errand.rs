@@ -31,6 +31,7 @@ use crate::{
             errand::child_news,
             ties::{Child, Tie, What},
         },
+        identity::SERVER,
         kinds::schedules,
         transaction::draft::{Draft, Need, Transition},
     },
@@ -133,13 +134,13 @@ fn close_child(draft: &mut Draft<'_>, from: &Sender, wanted: CloseChild) -> Resu
         // Both clusters may have been active when the parent began it, and then the other one's child has won.
         let is_same = start.parent_initiated_event_id == from.event_id;
         let is_twin = start.parent_initiated_event_version != from.version;
-        find::is_running(state) && is_parent(state, from) && (is_same || is_twin || is_schedule(from))
+        state.execution.is_running() && is_parent(state, from) && (is_same || is_twin || is_schedule(from))
     };
     let Some(run) = draft.resolve(None).filter(is_child) else { return Ok(Response::Done) };
     if wanted.asks {
         let attributes = WorkflowExecutionCancelRequestedEventAttributes {
             external_workflow_execution: from.execution.clone(),
-            identity: terminate::SERVER.into(),
+            identity: SERVER.into(),
             ..WorkflowExecutionCancelRequestedEventAttributes::default()
         };
         return cancel::cancel(draft, run, attributes, EventMeta::default());
@@ -147,7 +148,7 @@ fn close_child(draft: &mut Draft<'_>, from: &Sender, wanted: CloseChild) -> Resu
     let order = terminate::Order {
         reason: if is_schedule(from) { schedules::TERMINATED } else { CLOSED }.into(),
         details: None,
-        identity: terminate::SERVER.into(),
+        identity: SERVER.into(),
         links: alloc::vec::Vec::new(),
     };
     terminate::terminate(&mut draft.transition(run).expect("the run is loaded"), order);
@@ -223,7 +224,7 @@ fn child_closed(
     let waiting = |run: RunId| {
         let state = &draft.runs[&run].state;
         let is_writer = request.run.is_none_or(|named| state.lineage.writer(run, begun.event_id) == named);
-        if !is_writer || !find::is_running(state) {
+        if !is_writer || !state.execution.is_running() {
             return None;
         }
         // On the branch that won, another child may have the same event id.

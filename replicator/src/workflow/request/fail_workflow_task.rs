@@ -7,7 +7,7 @@ use proto::temporal::api::{enums::v1::WorkflowTaskFailedCause, workflowservice::
 use super::{find, terminate};
 use crate::{
     io::{Failure, Request, Response, TaskClaim},
-    workflow::{transaction::draft::Draft, workflow_tasks::task_failure},
+    workflow::{identity::SERVER, transaction::draft::Draft, workflow_tasks::task_failure},
 };
 
 pub(super) fn handle(
@@ -25,7 +25,7 @@ pub(super) fn handle(
         let order = terminate::Order {
             reason: "GrpcMessageTooLarge".into(),
             details: None,
-            identity: terminate::SERVER.into(),
+            identity: SERVER.into(),
             links: Vec::new(),
         };
         terminate::terminate(&mut transition, order);

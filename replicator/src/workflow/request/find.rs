@@ -11,7 +11,6 @@ use crate::{
     workflow::{
         MutableState,
         activities::activity::Activity,
-        state::execution::Phase,
         transaction::draft::{Draft, Transition},
         workflow_tasks::workflow_task::WorkflowTask,
     },
@@ -25,7 +24,7 @@ pub(in crate::workflow) fn run(draft: &Draft<'_>, request: &Request) -> Result<R
 /// The same, if it is open.
 pub(in crate::workflow) fn open_run(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
     let run = run(draft, request)?;
-    if is_running(&draft.runs[&run].state) { Ok(run) } else { Err(completed()) }
+    if draft.runs[&run].state.execution.is_running() { Ok(run) } else { Err(completed()) }
 }
 
 /// The current run, if it belongs to the chain that `first_run` began; for requests that name a chain instead of a run.
@@ -40,11 +39,6 @@ pub(super) fn run_of_chain(draft: &Draft<'_>, request: &Request, first_run: &str
     Err(Failure::NotFound("workflow execution not found".into()))
 }
 
-/// Whether requests may change the run. Only replication changes one that lost to another run of its workflow.
-pub(in crate::workflow) fn is_running(state: &MutableState) -> bool {
-    state.execution.phase == Phase::Running
-}
-
 /// The started workflow task that a worker's token claims.
 pub(super) fn started_task<'a>(state: &'a MutableState, claim: &TaskClaim) -> Result<&'a WorkflowTask, Failure> {
     let task = state.workflow_task.pending.as_ref().filter(|task| {
@@ -52,7 +46,7 @@ pub(super) fn started_task<'a>(state: &'a MutableState, claim: &TaskClaim) -> Re
             task.started.as_ref().is_some_and(|start| start.event == claim.started && start.time == claim.started_time);
         started && task.scheduled == claim.scheduled && task.attempt == claim.attempt && task.version == claim.version
     });
-    task.filter(|_| is_running(state)).ok_or_else(no_task)
+    task.filter(|_| state.execution.is_running()).ok_or_else(no_task)
 }
 
 /// The pending activity that a caller names. A token names the attempt for which it was given.

@@ -2,12 +2,13 @@
 
 use alloc::{boxed::Box, vec::Vec};
 
-use super::{find::is_running, terminate};
+use super::terminate;
 use crate::{
     history::event::{self, HistoryEvent},
     ids::{EventId, RunId},
     io::{Call, Failure, Measure, Report},
     workflow::{
+        identity::SERVER,
         state::items::AnyKind,
         transaction::draft::{Draft, Run},
     },
@@ -24,7 +25,7 @@ pub(crate) struct Guarded {
 /// Before a change: remember what to restore if the change is too much. `None` when the run is far from its limits.
 pub(crate) fn guard(draft: &Draft<'_>, id: RunId, commands: usize) -> Option<Guarded> {
     // A schedule bounds its own history: it continues as new.
-    let run = draft.runs.get(&id).filter(|run| is_running(&run.state) && !run.state.is_schedule())?;
+    let run = draft.runs.get(&id).filter(|run| run.state.execution.is_running() && !run.state.is_schedule())?;
     let (state, limits) = (&run.state, draft.limits);
     // The change may write everything that is buffered or pending, and two events for each command.
     let waiting = state.local.buffered.len() + state.kinds().map(AnyKind::events_to_come).sum::<usize>();
@@ -39,7 +40,8 @@ pub(crate) fn guard(draft: &Draft<'_>, id: RunId, commands: usize) -> Option<Gua
 pub(crate) fn enforce(draft: &mut Draft<'_>, guarded: Guarded) -> Result<(), Failure> {
     let Guarded { run: id, before, replies } = guarded;
     let limits = draft.limits;
-    let Some(run) = draft.runs.get(&id).filter(|run| is_running(&run.state) && run.changes.is_touched()) else {
+    let Some(run) = draft.runs.get(&id).filter(|run| run.state.execution.is_running() && run.changes.is_touched())
+    else {
         return Ok(());
     };
     let state = &run.state;
@@ -54,12 +56,7 @@ pub(crate) fn enforce(draft: &mut Draft<'_>, guarded: Guarded) -> Result<(), Fai
     draft.runs.insert(id, before);
     draft.replies.truncate(replies);
     let reason = reason(measure);
-    let order = terminate::Order {
-        reason: reason.into(),
-        details: None,
-        identity: terminate::SERVER.into(),
-        links: Vec::new(),
-    };
+    let order = terminate::Order { reason: reason.into(), details: None, identity: SERVER.into(), links: Vec::new() };
     let mut transition = draft.transition(id).expect("it was put back");
     terminate::terminate(&mut transition, order);
     let run = transition.run.state.run.clone();

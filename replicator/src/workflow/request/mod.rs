@@ -43,13 +43,11 @@ pub(crate) use buffered::enforce_limit;
 pub(super) use complete_workflow_task::record_transient;
 pub(crate) use delete::quietly_deleted;
 pub(super) use fail_activity::decide as decide_activity;
-pub(super) use find::is_running;
 pub(super) use history_limit::{enforce, guard};
+pub(super) use start::Timeouts;
 pub use start::check as check_start;
-pub(super) use start::{Timeouts, json_string, normal_queue};
 pub(super) use start_workflow_task::start as start_pending;
-pub(super) use terminate::{SERVER, make_way};
-pub(super) use update_options::buffered as buffered_requests;
+pub(super) use terminate::make_way;
 pub(crate) use update_options::is_attached;
 pub(super) use updates::{
     closed_before, has_callers_of_admitted, has_undecided_updates, has_unsent_updates, reject as reject_update,

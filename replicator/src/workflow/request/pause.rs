@@ -9,13 +9,14 @@ use proto::temporal::api::{
     workflowservice::v1::{PauseWorkflowExecutionRequest, UnpauseWorkflowExecutionRequest},
 };
 
-use super::{find, terminate::SERVER};
+use super::find;
 use crate::{
     history::event::Attributes,
     io::{Failure, Request, Response},
     version::Feature,
     workflow::{
         EventMeta, MutableState,
+        identity::SERVER,
         transaction::draft::{Draft, Transition},
     },
 };

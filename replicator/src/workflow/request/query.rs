@@ -35,7 +35,7 @@ pub(super) fn handle(
         check_ready(state)?;
     }
     let has_completed = state.workflow_task.last_completed_started > EventId::NONE;
-    let is_idle = !find::is_running(state) || state.workflow_task.pending.is_none();
+    let is_idle = !state.execution.is_running() || state.workflow_task.pending.is_none();
     if has_completed && (is_idle || !is_active) {
         return Ok(Some(Response::QueryDirectly(Box::new(direct(state)))));
     }
@@ -57,7 +57,7 @@ pub(super) fn handle(
 pub(super) fn check_ready(state: &MutableState) -> Result<(), Failure> {
     let not_ready = |text: &str| Err(Failure::WorkflowNotReady(text.into()));
     let has_completed = state.workflow_task.last_completed_started > EventId::NONE;
-    if has_completed && !find::is_running(state) {
+    if has_completed && !state.execution.is_running() {
         return Ok(());
     }
     match &state.workflow_task.pending {
@@ -72,7 +72,7 @@ pub(super) fn check_ready(state: &MutableState) -> Result<(), Failure> {
 
 /// Whether the first workflow task is still delayed, and ready in time to bring an answer.
 fn begins_by(state: &MutableState, deadline: Timestamp) -> bool {
-    find::is_running(state) && state.execution.backoff_pending && state.execution_time() <= deadline
+    state.execution.is_running() && state.execution.backoff_pending && state.execution_time() <= deadline
 }
 
 /// A query for a worker, without a workflow task.

@@ -48,7 +48,7 @@ pub(super) fn signal(
     if signal.is_known(&transition) {
         return Ok(Response::Signaled { run });
     }
-    if !find::is_running(&transition.run.state) {
+    if !transition.run.state.execution.is_running() {
         return Err(find::completed());
     }
     check_count(&transition)?;

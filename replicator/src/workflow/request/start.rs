@@ -12,19 +12,17 @@ use core::time::Duration;
 use proto::{
     meridian::errand::v1::{Sender, StartChild},
     temporal::api::{
-        common::v1::{Link, Payload, Payloads, link},
+        common::v1::{Link, link},
         enums::v1::{
             ContinueAsNewInitiator, EventType, TaskQueueType, WorkflowExecutionStatus, WorkflowIdConflictPolicy,
             WorkflowIdReusePolicy,
         },
         history::v1::WorkflowExecutionStartedEventAttributes,
-        taskqueue::v1::TaskQueue,
         workflowservice::v1::{StartWorkflowExecutionRequest, StartWorkflowExecutionResponse},
     },
 };
 
 use super::{
-    find,
     start_workflow_task::{start as start_pending, started as started_task},
     terminate, unsupported,
     update_options::{attach, is_attached},
@@ -40,7 +38,9 @@ use crate::{
     time::{Timestamp, duration, proto_duration},
     workflow::{
         EventMeta, ExecutionKind, MutableState,
+        api_values::{json_string, normal_queue},
         chains::cron::Cron,
+        identity::SERVER,
         retry,
         transaction::{draft::Draft, limits::RunLimits},
         versions::{overrides, versioning},
@@ -91,7 +91,7 @@ fn eager_task(
 ) -> Option<StartedWorkflowTask> {
     let mut transition = draft.transition(run)?;
     let state = &transition.run.state;
-    if !state.execution.start.attributes.eager_execution_accepted || !find::is_running(state) {
+    if !state.execution.start.attributes.eager_execution_accepted || !state.execution.is_running() {
         return None;
     }
     let task = state.workflow_task.pending.as_ref().filter(|task| task.attempt == 1)?;
@@ -118,7 +118,7 @@ pub(super) fn start(
         Plan::Repeated(run)
             if parent.is_some()
                 && planted(Defect::ChildIsStartedAgain)
-                && find::is_running(&draft.runs[&run].state) =>
+                && draft.runs[&run].state.execution.is_running() =>
         {
             Plan::Replace(run)
         }
@@ -214,7 +214,7 @@ pub(in crate::workflow) fn plan(
     }
     let refuse = |text: String| already_started(state, current, text);
     let workflow = &state.run.workflow.workflow;
-    if find::is_running(state) {
+    if state.execution.is_running() {
         return match conflict {
             WorkflowIdConflictPolicy::UseExisting => Ok(Plan::Use(current)),
             WorkflowIdConflictPolicy::TerminateExisting => Ok(Plan::Replace(current)),
@@ -258,7 +258,7 @@ pub(super) fn replace(
     let order = terminate::Order {
         reason: "TerminateIfRunning WorkflowIdReusePolicy".into(),
         details: Some(json_string(&format!("terminated by new runID: {run}"))),
-        identity: terminate::SERVER.into(),
+        identity: SERVER.into(),
         links: Vec::new(),
     };
     terminate::terminate(&mut draft.transition(old).expect("the run is loaded"), order);
@@ -385,19 +385,6 @@ fn within(time: Duration, limit: Duration) -> Duration {
 /// A duration that is left unset when it is zero.
 fn optional(duration: Duration) -> Option<prost_types::Duration> {
     (!duration.is_zero()).then(|| proto_duration(duration))
-}
-
-/// A task queue that any worker may poll.
-pub(in crate::workflow) fn normal_queue(name: &str) -> TaskQueue {
-    use proto::temporal::api::enums::v1::TaskQueueKind;
-    TaskQueue { name: name.into(), kind: TaskQueueKind::Normal.into(), normal_name: String::new() }
-}
-
-/// A payload with a JSON string. `text` must need no escapes.
-pub(in crate::workflow) fn json_string(text: &str) -> Payloads {
-    let metadata = [("encoding".into(), "json/plain".into())].into();
-    let data = crate::search::quoted(text).into();
-    Payloads { payloads: [Payload { metadata, data, ..Payload::default() }].into() }
 }
 
 fn policies(

@@ -15,6 +15,7 @@ use crate::{
     io::{Failure, Request, Response},
     workflow::{
         EventMeta, ExecutionKind,
+        identity::SERVER,
         transaction::draft::{Draft, Transition},
         workflow_tasks::task_failure,
     },
@@ -26,7 +27,7 @@ pub(super) fn handle(
     terminate: &TerminateWorkflowExecutionRequest,
 ) -> Result<Response, Failure> {
     let run = find::run_of_chain(draft, request, &terminate.first_execution_run_id)?;
-    if !find::is_running(&draft.runs[&run].state) {
+    if !draft.runs[&run].state.execution.is_running() {
         return Err(find::completed());
     }
     let or = |text: &String, default: &str| if text.is_empty() { default.into() } else { text.clone() };
@@ -75,9 +76,3 @@ pub(crate) fn make_way(transition: &mut Transition<'_>) {
     task_failure::end_started(transition, WorkflowTaskFailedCause::ForceCloseCommand, None, SERVER);
     transition.flush_buffered();
 }
-
-/// The identity of the server.
-pub(crate) const SERVER: &str = "history-service";
-
-/// The identity of the server when a run gives way to a reset.
-pub(crate) const RESETTER: &str = "history-resetter";

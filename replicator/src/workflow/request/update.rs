@@ -53,7 +53,7 @@ pub(super) fn handle(
 /// A caller asks for an update that the run knows. Its callbacks join those of the update, unless that is over.
 pub(super) fn repeat(draft: &mut Draft<'_>, run: RunId, asked: &Asked) -> Result<(), Failure> {
     let (entry, id) = (&draft.runs[&run], id_of(asked));
-    let is_open = find::is_running(&entry.state) && entry.state.updates.get(id).is_none_or(|it| !it.is_completed());
+    let is_open = entry.state.execution.is_running() && entry.state.updates.get(id).is_none_or(|it| !it.is_completed());
     let in_memory = entry.updates.get(id).map_or(&[][..], |first| &first.completion_callbacks);
     let is_new = |callback: &&Callback| !entry.state.callbacks.has(Some(id), callback) && !in_memory.contains(callback);
     let callbacks: Vec<_> = asked.completion_callbacks.iter().filter(|_| is_open).filter(is_new).cloned().collect();
@@ -125,7 +125,7 @@ pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, asked: &Asked) -> Res
     let run = run.map(|run| &*draft.runs[&run]);
     check_callbacks(draft, run, asked.completion_callbacks.len())?;
     let Some(run) = run else { return Ok(()) };
-    if !find::is_running(&run.state) {
+    if !run.state.execution.is_running() {
         return Err(find::completed());
     }
     pause::check_update(&run.state)?;

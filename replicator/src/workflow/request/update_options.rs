@@ -13,7 +13,7 @@ use proto::temporal::api::{
 use super::find;
 use crate::{
     defects::{Defect, planted},
-    history::event::{Attributes, HistoryEvent},
+    history::event::Attributes,
     ids::RunId,
     io::{Failure, Request, Response},
     routing::Version,
@@ -129,17 +129,5 @@ pub(crate) fn is_attached(state: &MutableState, request_id: &str) -> bool {
     !planted(Defect::JoinIsForgotten)
         && !request_id.is_empty()
         && (state.execution.options.attached.contains_key(request_id)
-            || buffered(state).any(|attached| attached == request_id))
-}
-
-/// The same requests, of which no event tells yet.
-pub(in crate::workflow) fn buffered(state: &MutableState) -> impl Iterator<Item = &str> {
-    state.local.buffered.iter().filter_map(attached).filter(|attached| !attached.is_empty())
-}
-
-fn attached(event: &HistoryEvent) -> Option<&str> {
-    match &event.attributes {
-        Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a)) => Some(&a.attached_request_id),
-        _ => None,
-    }
+            || state.buffered_request_ids().any(|attached| attached == request_id))
 }

@@ -10,7 +10,7 @@ use proto::temporal::api::{
 };
 
 use super::{
-    Handled, find,
+    Handled,
     start::{self, Plan},
     update, updates,
 };
@@ -36,7 +36,7 @@ pub(super) fn handle(
     let is_known = |run: &RunId| {
         let run = &draft.runs[run];
         // The id of an update that a closed run left unfinished is free for another request.
-        let counts = find::is_running(&run.state)
+        let counts = run.state.execution.is_running()
             || run.state.updates.get(id_of(asked)).is_some_and(Update::is_completed)
             || run.state.execution.start.request_id == start.request_id;
         counts && updates::standing(run, id_of(asked)).is_some()

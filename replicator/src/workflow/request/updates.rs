@@ -15,7 +15,7 @@ use proto::temporal::api::{
     update::v1::{Outcome, Request, outcome},
 };
 
-use super::{find, view};
+use super::view;
 use crate::{
     ids::{EventId, RunId},
     io::{Failure, Reply, RequestId, Response, UpdateOutcome, UpdateStage, Updated},
@@ -179,7 +179,7 @@ pub(super) fn reject_ignored(run: &mut Run, now: Timestamp, replies: &mut Vec<(R
 /// answer all.
 pub(super) fn tell_of_updates(draft: &mut Draft<'_>, run: RunId) {
     let Some(entry) = draft.runs.get_mut(&run) else { return };
-    if find::is_running(&entry.state) {
+    if entry.state.execution.is_running() {
         let known = &entry.state.updates;
         entry.updates.admitted.retain(|update| known.get(id_of(update)).is_none());
         for caller in core::mem::take(&mut entry.updates.callers) {

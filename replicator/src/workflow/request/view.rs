@@ -6,13 +6,15 @@ use proto::temporal::api::{
     enums::v1::TaskQueueKind, history::v1::WorkflowTaskScheduledEventAttributes, taskqueue::v1::TaskQueue,
 };
 
-use super::{find, start, start_workflow_task};
+use super::{find, start_workflow_task};
 use crate::{
     history::event::{Attributes, EventType, HistoryEvent},
     ids::EventId,
     io::{Failure, Request, Response, RunView},
     time::{Timestamp, proto_duration},
-    workflow::{MutableState, transaction::draft::Draft, workflow_tasks::workflow_task::WorkflowTask},
+    workflow::{
+        MutableState, api_values::normal_queue, transaction::draft::Draft, workflow_tasks::workflow_task::WorkflowTask,
+    },
 };
 
 pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
@@ -66,7 +68,7 @@ fn transient_events(state: &MutableState) -> Vec<HistoryEvent> {
 
 /// The attributes that the scheduled event of a transient task would have.
 pub(super) fn scheduled_attributes(state: &MutableState, task: &WorkflowTask) -> WorkflowTaskScheduledEventAttributes {
-    let normal = start::normal_queue(state.execution.start.task_queue());
+    let normal = normal_queue(state.execution.start.task_queue());
     let task_queue = match state.local.sticky.as_ref().filter(|_| task.sticky) {
         Some(sticky) => {
             TaskQueue { name: sticky.task_queue.clone(), kind: TaskQueueKind::Sticky.into(), normal_name: normal.name }

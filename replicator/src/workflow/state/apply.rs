@@ -19,7 +19,8 @@ use crate::{
         chains::lineage::Reset,
         conflicts::reapplied,
         external::ties::{Child, What},
-        request::{SERVER, closed_before, terminate::RESETTER},
+        identity::{RESETTER, SERVER},
+        request::closed_before,
         views::describe,
     },
 };

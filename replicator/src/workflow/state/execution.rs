@@ -184,6 +184,12 @@ impl Execution {
         !matches!(self.phase, Phase::Closed(_))
     }
 
+    /// Whether requests may change the run. Only replication changes one that lost to another run of its workflow.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.phase == Phase::Running
+    }
+
     /// Whether it is open beside the current run of its workflow, so that only replication changes it.
     #[must_use]
     pub fn is_zombie(&self) -> bool {

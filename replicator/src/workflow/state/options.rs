@@ -38,6 +38,15 @@ impl Options {
 }
 
 impl MutableState {
+    /// Ids of start requests that were attached to the run by events which are still buffered.
+    pub(in crate::workflow) fn buffered_request_ids(&self) -> impl Iterator<Item = &str> {
+        let ids = self.local.buffered.iter().filter_map(|event| match &event.attributes {
+            Some(Changed(attributes)) => Some(attributes.attached_request_id.as_str()),
+            _ => None,
+        });
+        ids.filter(|id| !id.is_empty())
+    }
+
     /// Priority of the run's tasks, with a change of which no event tells yet, because a worker has a workflow task.
     #[must_use]
     pub fn priority(&self) -> Option<&Priority> {

@@ -11,7 +11,7 @@ use crate::{
 #[must_use]
 pub fn dispatch(state: &MutableState, task: &HistoryTask) -> Option<Dispatch> {
     let TaskKind::Transfer(transfer) = task.kind else { return None };
-    if !crate::workflow::request::is_running(state) || state.is_paused() {
+    if !state.execution.is_running() || state.is_paused() {
         return None;
     }
     let (scheduled, attempt, version) = match transfer {
@@ -67,7 +67,7 @@ fn of_activity(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
 /// Whether a run still needs what was to be offered.
 #[must_use]
 pub fn is_wanted(state: &MutableState, offer: &Dispatch) -> bool {
-    let is_open = crate::workflow::request::is_running(state) && !state.is_paused();
+    let is_open = state.execution.is_running() && !state.is_paused();
     let waits_for = match &offer.queue {
         DispatchQueue::Activity(_) => {
             let activity = state.activities.table.get(&offer.scheduled);

@@ -78,7 +78,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
             _ => Fired::Stale,
         };
     }
-    if !request::is_running(&entry.state) {
+    if !entry.state.execution.is_running() {
         return Fired::Stale;
     }
     let mut transition = draft.transition(run).expect("the run is loaded");

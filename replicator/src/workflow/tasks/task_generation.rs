@@ -18,7 +18,6 @@ use crate::{
         activities::activity::{Activity, ActivityTaskRef},
         conflicts::fates,
         nexus,
-        state::execution::Phase,
         transaction::draft::TaskIds,
     },
 };
@@ -81,8 +80,8 @@ impl MutableState {
     }
 
     /// Whether the run has tasks of its own. A zombie has not: only replication changes it.
-    fn is_running(&self) -> bool {
-        self.execution.phase == Phase::Running || planted(Defect::ZombieHasTasks) && self.execution.is_zombie()
+    fn has_own_tasks(&self) -> bool {
+        self.execution.is_running() || planted(Defect::ZombieHasTasks) && self.execution.is_zombie()
     }
 
     /// Whether a deadline comes before the run's own.
@@ -171,7 +170,7 @@ impl Plan<'_> {
 
     fn workflow_task(&mut self, state: &mut MutableState) {
         let sticky_timeout = state.local.sticky.as_ref().map(|sticky| sticky.schedule_to_start);
-        let task = state.workflow_task.pending.as_ref().filter(|_| state.is_running());
+        let task = state.workflow_task.pending.as_ref().filter(|_| state.has_own_tasks());
         let (mut waits, mut waits_sticky, mut runs) = (None, None, None);
         if let Some(task) = task {
             let (scheduled, attempt, version) = (task.scheduled, task.attempt, task.version);
@@ -201,7 +200,7 @@ impl Plan<'_> {
     }
 
     fn timers(&mut self, state: &mut MutableState) {
-        let running = state.is_running();
+        let running = state.has_own_tasks();
         let start = &state.execution.start;
         let at = |time: Option<Timestamp>, timer| {
             time.filter(|_| running).and_then(|time| Wanted::timer(time, start.version, timer))
@@ -295,7 +294,7 @@ impl Plan<'_> {
         for (scheduled, task) in state.activities.take_released() {
             self.complete_activity(scheduled, task, false);
         }
-        let running = state.is_running() && !state.is_paused();
+        let running = state.has_own_tasks() && !state.is_paused();
         let table = &mut state.activities.table;
         let keys: Vec<EventId> = match scope {
             Scope::Changed => table.changed().copied().collect(),

@@ -28,11 +28,8 @@ use crate::{
     workflow::{
         MutableState,
         activities::{activity::Activity, activity_control::options_of, control_state::Pause},
-        external::{
-            errand::type_name,
-            ties::{Tie, What},
-        },
-        request::{self, normal_queue},
+        api_values::{normal_queue, type_name},
+        external::ties::{Tie, What},
         workflow_tasks::workflow_task::WorkflowTask,
     },
 };
@@ -143,7 +140,7 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
         buffered,
     };
     let requests = options.attached.iter().map(|(id, event)| (id.clone(), attached(event.0, false)));
-    let buffered = request::buffered_requests(state).map(|id| (id.to_string(), attached(0, true)));
+    let buffered = state.buffered_request_ids().map(|id| (id.to_string(), attached(0, true)));
     let signal = |event_id, buffered| RequestIdInfo {
         event_type: EventType::WorkflowExecutionSignaled.into(),
         event_id,

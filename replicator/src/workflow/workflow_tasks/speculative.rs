@@ -46,7 +46,7 @@ pub(in crate::workflow) fn schedule(transition: &mut Transition<'_>) {
 
 fn add_task(transition: &mut Transition<'_>) {
     let state = &transition.run.state;
-    let goes_on = request::is_running(state) && !state.is_paused() && !state.execution.backoff_pending;
+    let goes_on = state.execution.is_running() && !state.is_paused() && !state.execution.backoff_pending;
     if !goes_on || state.workflow_task.pending.is_some() {
         return;
     }

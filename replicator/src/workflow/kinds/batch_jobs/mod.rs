@@ -19,8 +19,9 @@ use crate::{
     io::{Failure, Request, Response},
     workflow::{
         ExecutionKind, MutableState,
+        api_values::normal_queue,
         kinds::schedules::payload,
-        request::{find, normal_queue, start},
+        request::{find, start},
         transaction::draft::Draft,
     },
 };

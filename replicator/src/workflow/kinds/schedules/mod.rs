@@ -48,10 +48,10 @@ use crate::{
     time::{Timestamp, proto_duration},
     workflow::{
         EventMeta, ExecutionKind, MutableState,
+        api_values::execution,
         chains::succession::{self, Successor},
         comparison::digest::{self, Digest},
-        external::errand::execution,
-        request,
+        identity::SERVER,
         transaction::draft::{Draft, Transition},
     },
 };
@@ -126,7 +126,7 @@ impl Draft<'_> {
             let changes = &run.changes;
             changes.wants_workflow_task
                 && !changes.passive
-                && request::is_running(&run.state)
+                && run.state.execution.is_running()
                 && run.state.is_schedule()
         })
     }
@@ -256,7 +256,7 @@ fn wake(transition: &mut Transition<'_>, time: Option<Timestamp>) {
         let attributes = TimerCanceledEventAttributes {
             timer_id: TIMER.into(),
             started_event_id: started.0,
-            identity: request::SERVER.into(),
+            identity: SERVER.into(),
             ..TimerCanceledEventAttributes::default()
         };
         transition.record(Attributes::TimerCanceledEventAttributes(attributes));

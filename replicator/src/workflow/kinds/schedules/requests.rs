@@ -33,7 +33,7 @@ pub(in crate::workflow) fn create(draft: &mut Draft<'_>, wanted: &CreateSchedule
     draft.require_known(Feature::Schedules)?;
     draft.require_known(Feature::OtherWorkflows)?;
     let current = draft.resolve(None).map(|run| (run, &draft.runs[&run].state));
-    if let Some((run, state)) = current.filter(|(_, state)| find::is_running(state)) {
+    if let Some((run, state)) = current.filter(|(_, state)| state.execution.is_running()) {
         let start = &state.execution.start;
         if start.request_id == wanted.request_id {
             return Ok(Response::Done);

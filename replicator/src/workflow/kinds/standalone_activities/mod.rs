@@ -31,7 +31,7 @@ use crate::{
     ids::EventId,
     time::{Timestamp, proto_duration},
     workflow::{
-        ExecutionKind, MutableState, activities::activity::Activity, request::json_string,
+        ExecutionKind, MutableState, activities::activity::Activity, api_values::json_string,
         transaction::draft::Transition, views::describe::pending_activity,
     },
 };

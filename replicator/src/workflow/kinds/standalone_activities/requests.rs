@@ -98,7 +98,7 @@ pub(in crate::workflow) fn start(
     let response = start_run(draft, &request, |transition| transition.begin_standalone(attributes))?;
     if wanted.on_conflict_options.is_some_and(|options| options.attach_links)
         && let Some(mut transition) = draft.resolve(None).and_then(|run| draft.transition(run))
-        && find::is_running(&transition.run.state)
+        && transition.run.state.execution.is_running()
     {
         transition.link_standalone(&wanted.links);
     }
@@ -141,7 +141,7 @@ pub(in crate::workflow) fn cancel(
 ) -> Result<Response, Failure> {
     let run = found(draft, request)?;
     let state = &draft.runs[&run].state;
-    if let Some(before) = state.remembered().cancel.filter(|_| find::is_running(state)) {
+    if let Some(before) = state.remembered().cancel.filter(|_| state.execution.is_running()) {
         return match before.request_id == wanted.request_id {
             true => Ok(Response::Done),
             false => {
@@ -191,7 +191,7 @@ fn found(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
 
 fn require_open(draft: &Draft<'_>, run: RunId) -> Result<(), Failure> {
     let state = &draft.runs[&run].state;
-    if find::is_running(state) {
+    if state.execution.is_running() {
         return Ok(());
     }
     let status = state.execution.status().as_str_name().trim_start_matches("WORKFLOW_EXECUTION_STATUS_");

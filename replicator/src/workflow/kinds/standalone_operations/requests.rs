@@ -20,9 +20,10 @@ use crate::{
     nexus,
     version::Feature,
     workflow::{
+        api_values::normal_queue,
         command::normalized_operation,
         kinds::{schedules::payload, standalone_activities::requests::start_run},
-        request::{find, normal_queue},
+        request::find,
         transaction::draft::Draft,
     },
 };
@@ -116,7 +117,7 @@ fn is_news(
     match before(state.standalone_operation()) {
         Some(before) if before.request_id == order.request_id => Ok(false),
         Some(before) => Err(Failure::FailedPrecondition(format!("{refusal} with request ID {}", before.request_id))),
-        None if find::is_running(state) => Ok(true),
+        None if state.execution.is_running() => Ok(true),
         None => Err(Failure::FailedPrecondition("operation already completed".into())),
     }
 }
