@@ -33,7 +33,6 @@ fn fields_of_a_part_of_the_shard_are_private_to_its_folder() {
     none(&findings);
 }
 
-/// The files of `workflow/` are not held to this: several of them import each other.
 #[test]
 fn no_two_files_import_each_other() {
     let mut findings = Vec::new();
@@ -49,8 +48,7 @@ fn no_two_files_import_each_other() {
         let edges = files.iter().flat_map(|(from, code)| imports(from, code).into_iter().map(move |to| (from, to)));
         let edges: BTreeSet<_> = edges.map(|(from, to)| (from.clone(), file_of(to))).collect();
         for (one, other) in edges.iter().filter(|(one, other)| one < other) {
-            let is_of_workflow = [one, other].iter().all(|path| path.first().is_some_and(|top| top == "workflow"));
-            if !is_of_workflow && edges.contains(&(other.clone(), one.clone())) {
+            if edges.contains(&(other.clone(), one.clone())) {
                 findings.push(format!("{package}: {} and {} import each other", one.join("::"), other.join("::")));
             }
         }

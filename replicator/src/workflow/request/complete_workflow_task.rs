@@ -181,7 +181,7 @@ pub(in crate::workflow) fn record_transient(transition: &mut Transition<'_>, tas
     let scheduled = view::scheduled_attributes(&transition.run.state, task);
     transition.record_at(task.scheduled_time, Attributes::WorkflowTaskScheduledEventAttributes(scheduled));
     if let Some(start) = &task.started {
-        let started = start_workflow_task::started_attributes(task, start);
+        let started = view::started_attributes(task, start);
         transition.record_at(start.time, Attributes::WorkflowTaskStartedEventAttributes(started));
     }
 }

@@ -16,11 +16,14 @@ use proto::temporal::api::{
     workflowservice::v1::QueryWorkflowResponse,
 };
 
-use super::query;
+use super::view;
 use crate::{
     ids::{EventId, RunId},
-    io::{Failure, QueryResults, Reply, RequestId, Response},
-    workflow::transaction::draft::{BufferedQuery, Draft, Run, Transition},
+    io::{DirectQuery, Failure, QueryResults, Reply, RequestId, Response},
+    workflow::{
+        MutableState,
+        transaction::draft::{BufferedQuery, Draft, Run, Transition},
+    },
 };
 
 /// Let a query wait for the next workflow task.
@@ -67,9 +70,38 @@ pub(super) fn release_queries(draft: &mut Draft<'_>, run: RunId) {
     let released = core::mem::take(&mut entry.queries);
     let state = &entry.state;
     draft.replies.extend(released.into_values().map(|waiting| {
-        let reply = query::check_ready(state).map(|()| Response::QueryDirectly(Box::new(query::direct(state))));
+        let reply = check_ready(state).map(|()| Response::QueryDirectly(Box::new(direct(state))));
         (waiting.request, reply)
     }));
+}
+
+/// Refuse when no worker can answer for this run, now or soon.
+pub(super) fn check_ready(state: &MutableState) -> Result<(), Failure> {
+    let not_ready = |text: &str| Err(Failure::WorkflowNotReady(text.into()));
+    let has_completed = state.workflow_task.last_completed_started > EventId::NONE;
+    if has_completed && !state.execution.is_running() {
+        return Ok(());
+    }
+    match &state.workflow_task.pending {
+        _ if !state.is_open() => not_ready("Workflow execution closed before WorkflowTaskStarted event"),
+        Some(task) if task.attempt >= FAILING_ATTEMPT => {
+            not_ready("Unable to query workflow due to Workflow Task in failed state.")
+        }
+        None if !has_completed => not_ready("Workflow task is not scheduled yet."),
+        _ => Ok(()),
+    }
+}
+
+/// A query for a worker, without a workflow task.
+pub(super) fn direct(state: &MutableState) -> DirectQuery {
+    DirectQuery {
+        view: view::view(state),
+        workflow_type: state.execution.start.workflow_type().into(),
+        task_queue: state.execution.start.task_queue().into(),
+        previous_started: state.workflow_task.last_completed_started,
+        sticky: state.local.sticky.as_ref().map(|sticky| (sticky.task_queue.clone(), sticky.schedule_to_start)),
+        affinity: state.affinity_of_task(),
+    }
 }
 
 fn started_event(run: &Run) -> Option<EventId> {
@@ -85,3 +117,6 @@ fn reply(result: &WorkflowQueryResult) -> Reply {
     }
     Err(Failure::QueryFailed { message: result.error_message.clone(), failure: result.failure.clone().map(Box::new) })
 }
+
+/// From this attempt on, a workflow task is expected to go on failing.
+pub(super) const FAILING_ATTEMPT: i32 = 3;

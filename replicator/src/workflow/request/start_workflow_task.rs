@@ -156,20 +156,6 @@ pub(super) fn claim(task: &WorkflowTask) -> TaskClaim {
     }
 }
 
-/// The events that a transient task would have.
-pub(super) fn started_attributes(task: &WorkflowTask, start: &WorkflowTaskStart) -> WorkflowTaskStartedEventAttributes {
-    WorkflowTaskStartedEventAttributes {
-        scheduled_event_id: task.scheduled.0,
-        identity: start.identity.clone(),
-        request_id: start.request_id.clone(),
-        suggest_continue_as_new: start.suggest_continue_as_new,
-        suggest_continue_as_new_reasons: start.reasons.clone(),
-        history_size_bytes: start.history_size,
-        target_worker_deployment_version_changed: start.is_outdated,
-        ..WorkflowTaskStartedEventAttributes::default()
-    }
-}
-
 fn reasons_to_continue_as_new(state: &MutableState, limits: &RunLimits) -> Vec<i32> {
     let (size, next_event, updates) = (state.local.history_size, state.next_event_id().0, limits.updates);
     let reasons = [

@@ -16,7 +16,7 @@ use proto::temporal::api::{
     },
 };
 
-use super::{Handled, find, pause, query::FAILING_ATTEMPT, updates};
+use super::{Handled, find, pause, queries::FAILING_ATTEMPT, updates};
 use crate::{
     history::event::Attributes,
     ids::RunId,

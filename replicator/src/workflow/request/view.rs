@@ -3,17 +3,22 @@
 use alloc::{boxed::Box, vec, vec::Vec};
 
 use proto::temporal::api::{
-    enums::v1::TaskQueueKind, history::v1::WorkflowTaskScheduledEventAttributes, taskqueue::v1::TaskQueue,
+    enums::v1::TaskQueueKind,
+    history::v1::{WorkflowTaskScheduledEventAttributes, WorkflowTaskStartedEventAttributes},
+    taskqueue::v1::TaskQueue,
 };
 
-use super::{find, start_workflow_task};
+use super::find;
 use crate::{
     history::event::{Attributes, EventType, HistoryEvent},
     ids::EventId,
     io::{Failure, Request, Response, RunView},
     time::{Timestamp, proto_duration},
     workflow::{
-        MutableState, api_values::normal_queue, transaction::draft::Draft, workflow_tasks::workflow_task::WorkflowTask,
+        MutableState,
+        api_values::normal_queue,
+        transaction::draft::Draft,
+        workflow_tasks::workflow_task::{WorkflowTask, WorkflowTaskStart},
     },
 };
 
@@ -59,7 +64,7 @@ fn transient_events(state: &MutableState) -> Vec<HistoryEvent> {
     let scheduled = Attributes::WorkflowTaskScheduledEventAttributes(scheduled_attributes(state, task));
     let mut events = vec![event(task.scheduled, task.scheduled_time, EventType::WorkflowTaskScheduled, scheduled)];
     if let Some(start) = &task.started {
-        let started = start_workflow_task::started_attributes(task, start);
+        let started = started_attributes(task, start);
         let started = Attributes::WorkflowTaskStartedEventAttributes(started);
         events.push(event(start.event, start.time, EventType::WorkflowTaskStarted, started));
     }
@@ -79,5 +84,19 @@ pub(super) fn scheduled_attributes(state: &MutableState, task: &WorkflowTask) ->
         task_queue: Some(task_queue),
         start_to_close_timeout: Some(proto_duration(task.timeout)),
         attempt: task.attempt,
+    }
+}
+
+/// The attributes that its started event would have.
+pub(super) fn started_attributes(task: &WorkflowTask, start: &WorkflowTaskStart) -> WorkflowTaskStartedEventAttributes {
+    WorkflowTaskStartedEventAttributes {
+        scheduled_event_id: task.scheduled.0,
+        identity: start.identity.clone(),
+        request_id: start.request_id.clone(),
+        suggest_continue_as_new: start.suggest_continue_as_new,
+        suggest_continue_as_new_reasons: start.reasons.clone(),
+        history_size_bytes: start.history_size,
+        target_worker_deployment_version_changed: start.is_outdated,
+        ..WorkflowTaskStartedEventAttributes::default()
     }
 }
