@@ -6,9 +6,6 @@ use alloc::{format, string::String};
 /// Workflow ids that begin so are those of standalone activities. The rest is the activity's id.
 pub const PREFIX: &str = "temporal-sys-activity:";
 
-/// The entry of the run's memo with what it remembers ([`proto::meridian::activity::v1::State`]).
-pub const STATE: &str = "meridian-activity";
-
 /// The workflow id of an activity.
 #[must_use]
 pub fn workflow_id(activity: &str) -> String {

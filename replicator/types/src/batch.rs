@@ -12,12 +12,6 @@ pub const TYPE: &str = "temporal-sys-batch-workflow";
 /// The task queue of batch jobs.
 pub const QUEUE: &str = "/_sys/batcher";
 
-/// The entry of a job's memo with what its caller wants.
-pub const REQUEST: &str = "meridian-batch";
-
-/// The entry of its memo with how far it has come ([`proto::meridian::batch::v1::Progress`]).
-pub const PROGRESS: &str = "meridian-batch-progress";
-
 /// The workflow id of a job.
 #[must_use]
 pub fn workflow_id(job: &str) -> String {

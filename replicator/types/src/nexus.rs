@@ -56,9 +56,6 @@ pub fn system_request(
 /// Workflow ids that begin so are those of operations without a workflow. The rest is the operation's id.
 pub const PREFIX: &str = "temporal-sys-nexus:";
 
-/// The entry of the memo of such a run with what it remembers ([`proto::meridian::nexus::v1::Standalone`]).
-pub const STATE: &str = "meridian-nexus";
-
 /// Bytes of the token by which a handler names an operation.
 pub const LONGEST_TOKEN: usize = 4096;
 

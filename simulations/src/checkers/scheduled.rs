@@ -4,7 +4,7 @@ use proto::meridian::schedule::v1::State;
 use replicator::{
     schedule::spec::Times,
     time::Timestamp,
-    workflow::{MutableState, kinds::schedules},
+    workflow::{MutableState, kinds::SchedulerState},
 };
 
 use super::{Checker, Finding, Seen};
@@ -24,7 +24,7 @@ impl Checker for Scheduled {
 }
 
 fn check(run: &MutableState) -> Result<(), Finding> {
-    let Some((schedule, state)) = schedules::read(&run.execution.memo) else {
+    let Some(SchedulerState { schedule, state }) = run.kind_state() else {
         return Err(Finding::of(&run.run, "it remembers nothing".into()));
     };
     let State { info, looked, starting, waiting, refused, .. } = state;

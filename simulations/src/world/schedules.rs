@@ -15,7 +15,7 @@ use replicator::{
     ids::RunKey,
     schedule,
     time::proto_duration,
-    workflow::{MutableState, kinds::schedules},
+    workflow::{MutableState, kinds::SchedulerState},
 };
 
 use super::World;
@@ -54,7 +54,7 @@ impl World {
     /// Whether a schedule has done all that it had to.
     pub(super) fn has_acted(&self, cluster: usize, run: &RunKey) -> bool {
         let stored = self.clusters[cluster].store.run(run).and_then(|stored| MutableState::decode(stored).ok());
-        let state = stored.and_then(|run| schedules::read(&run.execution.memo)).map(|(_, state)| state);
+        let state = stored.and_then(|run| run.kind_state::<SchedulerState>()).map(|it| it.state);
         let left = |state: proto::meridian::schedule::v1::State| {
             let remaining = state.state.map_or(0, |state| state.remaining_actions);
             remaining > 0 || !state.starting.is_empty()

@@ -7,7 +7,6 @@ pub(crate) mod request;
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
-use prost::Message;
 use proto::{
     meridian::batch::v1::Progress,
     temporal::api::{
@@ -17,11 +16,12 @@ use proto::{
     },
 };
 use replicator::{
-    activity, batch,
+    activity,
     ids::WorkflowKey,
     io::{Call, Failure, Response},
     search::Names,
     time::Timestamp,
+    workflow::kinds::{BatchJobState, KindState},
 };
 use store::visibility::{
     MAX_PAGE_SIZE,
@@ -140,12 +140,9 @@ impl Frontend {
             return Ok(None);
         };
         let run = described.workflow_execution_info.unwrap_or_default();
-        let entries = run.memo.clone().unwrap_or_default().fields;
-        let entry = |name: &str| entries.get(name).map(|payload| payload.data.clone());
-        let request = entry(batch::REQUEST).and_then(|data| StartBatchOperationRequest::decode(data).ok());
-        let progress = entry(batch::PROGRESS).and_then(|data| Progress::decode(data).ok());
+        let state = run.memo.as_ref().and_then(|memo| BatchJobState::decode(&memo.fields));
         let began = run.start_time.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
-        let job = request.zip(progress).map(|(request, progress)| Job { request, progress, began });
+        let job = state.map(|BatchJobState { request, progress }| Job { request, progress, began });
         Ok(job.filter(|_| run.status() == Status::Running))
     }
 

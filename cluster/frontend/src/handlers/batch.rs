@@ -22,6 +22,7 @@ use replicator::{
     batch,
     ids::WorkflowKey,
     io::{self, Failure, Response},
+    workflow::kinds::BatchJobState,
 };
 use store::visibility::{Page, filter};
 
@@ -136,7 +137,8 @@ pub(crate) async fn describe(
         Response::Described(described) => described.workflow_execution_info.unwrap_or_default(),
         other => return Err(unexpected(&other)),
     };
-    let (wanted, progress) = read(&run.memo.clone().unwrap_or_default());
+    let memo = run.memo.clone().unwrap_or_default();
+    let BatchJobState { request: wanted, progress } = BatchJobState::decode_or_default(&memo.fields);
     let executions = named(&wanted).into_iter().map(|target| Execution {
         r#type: target_type(&wanted).into(),
         business_id: target.workflow_id,
@@ -171,16 +173,12 @@ pub(crate) async fn list(
         state: state(Status::try_from(record.status).unwrap_or_default()).into(),
         start_time: Some(record.start_time.into()),
         close_time: record.close_time.map(Into::into),
-        operation_type: kind(&read(&Memo::decode(record.memo).unwrap_or_default()).0).into(),
+        operation_type: kind(
+            &BatchJobState::decode_or_default(&Memo::decode(record.memo).unwrap_or_default().fields).request,
+        )
+        .into(),
     });
     Ok(ListBatchOperationsResponse { operation_info: operations.collect(), next_page_token: next })
-}
-
-/// What a job's caller wants, and how far it has come.
-fn read(memo: &Memo) -> (StartBatchOperationRequest, Progress) {
-    let entry = |name: &str| memo.fields.get(name).map(|payload| payload.data.clone()).unwrap_or_default();
-    let wanted = StartBatchOperationRequest::decode(entry(batch::REQUEST)).unwrap_or_default();
-    (wanted, Progress::decode(entry(batch::PROGRESS)).unwrap_or_default())
 }
 
 fn state(status: Status) -> State {

@@ -28,7 +28,7 @@ use replicator::{
     schedule::{self, decide, spec::Times},
     search::{self, value::shown},
     time::Timestamp,
-    workflow::kinds::schedules,
+    workflow::kinds::{KindState, SchedulerState, schedules},
 };
 use store::visibility::{Page, filter};
 use tokio::time::{sleep, timeout};
@@ -165,7 +165,8 @@ impl Known {
             other => return Err(unexpected(&other)),
         };
         let memo = run.memo.clone().unwrap_or_default();
-        let Some((schedule, state)) = schedules::read(&memo.fields).filter(|_| run.status() == Status::Running) else {
+        let scheduler = SchedulerState::decode(&memo.fields).filter(|_| run.status() == Status::Running);
+        let Some(SchedulerState { schedule, state }) = scheduler else {
             return Err(Error::not_found("schedule not found"));
         };
         let seed = RunId::parse(&run.first_run_id).map_or(0, schedules::seed);
@@ -196,7 +197,7 @@ pub(crate) async fn describe(
 
 /// What callers gave a schedule, without what it remembers.
 fn own_memo(mut memo: Memo) -> Memo {
-    memo.fields.retain(|name, _| name != schedule::SCHEDULE && name != schedule::STATE);
+    SchedulerState::remove_from(&mut memo.fields);
     memo
 }
 
@@ -245,7 +246,7 @@ pub(crate) async fn count(
 /// A schedule in a list.
 fn entry(record: VisibilityRecord, call: Call<'_>, now: Timestamp) -> ScheduleListEntry {
     let memo = Memo::decode(record.memo).unwrap_or_default();
-    let (schedule, state) = schedules::read(&memo.fields).unwrap_or_default();
+    let SchedulerState { schedule, state } = SchedulerState::decode(&memo.fields).unwrap_or_default();
     // A list does not say which run was the first. So times of schedules that spread their actions are the nominal ones.
     let spec = ScheduleSpec { jitter: None, ..schedule.spec.clone().unwrap_or_default() };
     let plain = Schedule { spec: Some(spec), ..schedule.clone() };

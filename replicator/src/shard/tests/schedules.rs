@@ -21,7 +21,7 @@ use crate::{
     ids::{RunKey, WorkflowKey},
     io::{Call, Failure, Reply, Request},
     schedule,
-    workflow::{MutableState, kinds::schedules},
+    workflow::{MutableState, kinds::SchedulerState},
 };
 
 fn key() -> WorkflowKey {
@@ -73,7 +73,7 @@ fn current(world: &World, cluster: usize, workflow: &WorkflowKey) -> Option<Muta
 
 fn remembered(world: &World, cluster: usize) -> State {
     let run = current(world, cluster, &key()).expect("the schedule is there");
-    schedules::read(&run.execution.memo).expect("it remembers something").1
+    run.kind_state::<SchedulerState>().expect("it remembers something").state
 }
 
 /// What it has started, with the status of each.

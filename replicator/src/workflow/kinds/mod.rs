@@ -1,16 +1,23 @@
 //! The kinds of execution, a folder for each that is not a workflow.
 //!
 //! All are stored and replicated as runs. A kind is known by the prefix of the run's workflow id and by how the run began.
+//! Each has a type for its state ([`KindState`], in its `state.rs`), and only that file knows how the memo encodes it.
 //! Code in which kinds differ matches on [`ExecutionKind`] without a wildcard, so the compiler names each place that a
 //! new kind has to decide.
 
 pub(crate) mod batch_jobs;
+mod definition;
+mod memo;
 pub mod schedules;
 pub(crate) mod standalone_activities;
 pub(crate) mod standalone_operations;
 
+pub use batch_jobs::state::BatchJobState;
+pub use definition::{Definition, KindState};
+pub use schedules::state::SchedulerState;
+
+use self::{standalone_activities::state::ActivityState, standalone_operations::state::OperationState};
 use super::MutableState;
-use crate::{activity, batch, nexus, schedule};
 
 /// What a run is.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -28,36 +35,36 @@ pub enum ExecutionKind {
 }
 
 impl ExecutionKind {
+    /// The kinds that have a definition, and so reserve workflow ids.
+    const RESERVED: [Self; 4] = [Self::Schedule, Self::BatchJob, Self::StandaloneActivity, Self::StandaloneOperation];
+
+    /// A kind that gets an arm here also belongs in [`Self::RESERVED`].
+    fn definition(self) -> Option<Definition> {
+        match self {
+            Self::Workflow => None,
+            Self::Schedule => Some(SchedulerState::DEFINITION),
+            Self::BatchJob => Some(BatchJobState::DEFINITION),
+            Self::StandaloneActivity => Some(ActivityState::DEFINITION),
+            Self::StandaloneOperation => Some(OperationState::DEFINITION),
+        }
+    }
+
     /// The kind for which a workflow id is reserved.
     #[must_use]
     pub fn of_id(id: &str) -> Self {
-        let mut reserved =
-            [Self::Schedule, Self::BatchJob, Self::StandaloneActivity, Self::StandaloneOperation].into_iter();
-        reserved.find(|kind| id.starts_with(kind.prefix())).unwrap_or(Self::Workflow)
+        Self::RESERVED.into_iter().find(|kind| id.starts_with(kind.prefix())).unwrap_or(Self::Workflow)
     }
 
     /// What its workflow ids begin with. Callers know the rest as the id of the schedule, the job, and so on.
     #[must_use]
     pub fn prefix(self) -> &'static str {
-        match self {
-            Self::Workflow => "",
-            Self::Schedule => schedule::PREFIX,
-            Self::BatchJob => batch::PREFIX,
-            Self::StandaloneActivity => activity::PREFIX,
-            Self::StandaloneOperation => nexus::PREFIX,
-        }
+        self.definition().map_or("", |definition| definition.prefix)
     }
 
     /// Its name in messages.
     #[must_use]
     pub fn plural(self) -> &'static str {
-        match self {
-            Self::Workflow => "workflows",
-            Self::Schedule => "schedules",
-            Self::BatchJob => "batch jobs",
-            Self::StandaloneActivity => "standalone activities",
-            Self::StandaloneOperation => "standalone Nexus operations",
-        }
+        self.definition().map_or("workflows", |definition| definition.plural)
     }
 }
 
@@ -66,14 +73,11 @@ impl MutableState {
     #[must_use]
     pub fn kind(&self) -> ExecutionKind {
         let kind = ExecutionKind::of_id(self.run.workflow.workflow.as_str());
-        let began_as_one = match kind {
-            ExecutionKind::Workflow => true,
-            ExecutionKind::Schedule => self.execution.start.workflow_type() == schedule::TYPE,
-            ExecutionKind::BatchJob => self.execution.start.workflow_type() == batch::TYPE,
-            ExecutionKind::StandaloneActivity => self.execution.memo.contains_key(activity::STATE),
-            ExecutionKind::StandaloneOperation => self.execution.memo.contains_key(nexus::STATE),
-        };
-        if began_as_one { kind } else { ExecutionKind::Workflow }
+        if kind.definition().is_some_and(|definition| definition.matches(self)) {
+            kind
+        } else {
+            ExecutionKind::Workflow
+        }
     }
 
     /// The id under which callers know the run's execution.
@@ -85,7 +89,29 @@ impl MutableState {
 
 #[cfg(test)]
 mod tests {
+    use std::{string::String, vec::Vec};
+
+    use proto::{
+        meridian::{activity::v1::Order, batch::v1::Progress},
+        temporal::api::{
+            common::v1::{Memo, WorkflowType},
+            history::v1::WorkflowExecutionStartedEventAttributes,
+        },
+    };
+
     use super::*;
+    use crate::{
+        activity, batch,
+        entropy::Entropy,
+        history::{
+            Branch,
+            event::{Attributes, HistoryEvent},
+        },
+        ids::{NamespaceId, RunKey, WorkflowKey},
+        nexus, schedule,
+        time::Timestamp,
+        workflow::state::execution::Payloads,
+    };
 
     #[test]
     fn an_id_names_its_kind() {
@@ -100,5 +126,92 @@ mod tests {
         for (id, kind) in table {
             assert_eq!(ExecutionKind::of_id(&id), kind, "{id}");
         }
+    }
+
+    /// The keys are those that earlier releases have stored.
+    #[test]
+    fn a_state_is_read_as_it_was_written() {
+        #[track_caller]
+        fn check<S: KindState + PartialEq + core::fmt::Debug>(
+            kind: ExecutionKind,
+            name: &str,
+            state: S,
+            keys: &[&str],
+        ) {
+            let run = run(kind, name, state.encode());
+            assert_eq!(run.execution.memo.keys().collect::<Vec<_>>(), keys);
+            assert_eq!((run.kind(), run.public_id(), run.kind_state()), (kind, "a", Some(state)));
+        }
+        let mut scheduler = SchedulerState::default();
+        (scheduler.schedule.spec, scheduler.state.conflict_token) = (Some(Default::default()), 7);
+        check(ExecutionKind::Schedule, schedule::TYPE, scheduler, &["meridian-schedule", "meridian-schedule-state"]);
+        check(ExecutionKind::BatchJob, batch::TYPE, job(), &["meridian-batch", "meridian-batch-progress"]);
+        let cancel = Some(Order { reason: "late".into(), ..Order::default() });
+        let activity = ActivityState { cancel: cancel.clone(), ..ActivityState::default() };
+        check(ExecutionKind::StandaloneActivity, "pack", activity, &["meridian-activity"]);
+        let operation = OperationState { cancel, ..OperationState::default() };
+        check(ExecutionKind::StandaloneOperation, "pack", operation, &["meridian-nexus"]);
+    }
+
+    #[test]
+    fn a_workflow_with_a_reserved_id_stays_a_workflow() {
+        for kind in ExecutionKind::RESERVED {
+            let run = run(kind, "order", Payloads::new());
+            assert_eq!((run.kind(), run.public_id()), (ExecutionKind::Workflow, run.run.workflow.workflow.as_str()));
+        }
+        let run = run(ExecutionKind::BatchJob, "order", job().encode());
+        assert_eq!((run.kind_state::<BatchJobState>(), run.batch_progress()), (None, None));
+    }
+
+    #[test]
+    fn the_memo_of_a_workflow_is_no_state() {
+        let run = run(ExecutionKind::Workflow, "order", ActivityState::default().encode());
+        assert_eq!((run.kind(), run.kind_state::<ActivityState>()), (ExecutionKind::Workflow, None));
+    }
+
+    #[test]
+    fn a_run_with_a_malformed_state_keeps_its_kind() {
+        let damaged = |mut memo: Payloads| {
+            memo.first_entry().unwrap().get_mut().data = [0xff].as_slice().into();
+            memo
+        };
+        let scheduler = run(ExecutionKind::Schedule, schedule::TYPE, damaged(SchedulerState::default().encode()));
+        assert_eq!((scheduler.kind(), scheduler.kind_state::<SchedulerState>()), (ExecutionKind::Schedule, None));
+
+        let activity = run(ExecutionKind::StandaloneActivity, "pack", damaged(ActivityState::default().encode()));
+        assert_eq!((activity.is_activity(), activity.kind_state::<ActivityState>()), (true, None));
+        assert_eq!(activity.activity_state(), ActivityState::default());
+
+        // Only its request is damaged.
+        let batch = run(ExecutionKind::BatchJob, batch::TYPE, damaged(job().encode()));
+        assert_eq!((batch.kind_state::<BatchJobState>(), batch.batch_progress()), (None, Some(job().progress)));
+        let shown = BatchJobState::decode_or_default(&batch.execution.memo);
+        assert_eq!(shown, BatchJobState { request: Default::default(), ..job() });
+    }
+
+    fn job() -> BatchJobState {
+        let mut job = BatchJobState { progress: Progress { total: 3, ..Progress::default() }, ..Default::default() };
+        job.request.job_id = "a".into();
+        job
+    }
+
+    /// A run that was just started with the id `a` after the prefix of a kind.
+    fn run(kind: ExecutionKind, workflow_type: &str, fields: Payloads) -> MutableState {
+        let mut entropy = Entropy::new(1);
+        let namespace = NamespaceId::from_bytes([1; 16]);
+        let workflow = WorkflowKey { namespace, workflow: [kind.prefix(), "a"].concat().as_str().into() };
+        let run = entropy.run_id_at(Timestamp::ZERO);
+        let started = WorkflowExecutionStartedEventAttributes {
+            workflow_type: Some(WorkflowType { name: workflow_type.into() }),
+            memo: Some(Memo { fields }),
+            ..Default::default()
+        };
+        let event = HistoryEvent {
+            event_id: 1,
+            event_time: Some(Timestamp::ZERO.into()),
+            attributes: Some(Attributes::WorkflowExecutionStartedEventAttributes(started)),
+            ..HistoryEvent::default()
+        };
+        MutableState::begin(RunKey { workflow, run }, Branch::root(run, &mut entropy), String::new(), &event).unwrap()
     }
 }

@@ -217,8 +217,8 @@ impl MutableState {
             ..Outcome::default()
         };
         let of_activity = match self.kind() {
-            ExecutionKind::StandaloneOperation => return self.standalone_operation().outcome.unwrap_or_default(),
-            ExecutionKind::StandaloneActivity => self.remembered().outcome.and_then(|outcome| outcome.value),
+            ExecutionKind::StandaloneOperation => return self.operation_state().outcome.unwrap_or_default(),
+            ExecutionKind::StandaloneActivity => self.activity_state().outcome.and_then(|outcome| outcome.value),
             ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => None,
         };
         match (of_activity, closed) {

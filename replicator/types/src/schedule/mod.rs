@@ -17,12 +17,6 @@ pub const PREFIX: &str = "temporal-sys-scheduler:";
 /// The workflow type of schedules.
 pub const TYPE: &str = "temporal-sys-scheduler-workflow";
 
-/// The entry of a schedule's memo with what callers want ([`proto::temporal::api::schedule::v1::Schedule`]).
-pub const SCHEDULE: &str = "meridian-schedule";
-
-/// The entry of its memo with what it remembers ([`proto::meridian::schedule::v1::State`]).
-pub const STATE: &str = "meridian-schedule-state";
-
 /// The signals of a schedule: what a caller wants besides, what a caller wants from now on, and that a workflow is over.
 pub const PATCHED: &str = "patch";
 /// See [`PATCHED`].

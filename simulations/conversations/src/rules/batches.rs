@@ -1,7 +1,7 @@
 //! A batch job is offered to the server's own worker, and never goes back.
 
 use prost::Message;
-use replicator::{batch, io::Call};
+use replicator::{batch, io::Call, workflow::kinds::BatchJobState};
 use simulations::checkers::verdict::{Verdict, require, same};
 
 use super::{Moment, Rule, Scene};
@@ -22,9 +22,9 @@ impl Rule for Batches {
                 if exchange.before.is_some() {
                     return Ok(());
                 }
-                let (start, order) = (&job.execution.start, job.execution.memo.get(batch::REQUEST));
+                let (start, order) = (&job.execution.start, job.kind_state::<BatchJobState>());
                 same("its type and queue", (start.workflow_type(), start.task_queue()), (batch::TYPE, batch::QUEUE))?;
-                same("its order", order.map(|it| it.data.to_vec()), Some(wanted.encode_to_vec()))?;
+                same("its order", order.map(|it| it.request.encode_to_vec()), Some(wanted.encode_to_vec()))?;
                 require(job.workflow_task.pending.is_some(), "it has a task")?;
                 same("its progress", job.batch_progress().as_ref(), Some(progress))
             }

@@ -18,7 +18,7 @@ use replicator::{
     divergence::Origin,
     ids::{EventId, NamespaceId, RunId, WorkflowKey},
     io::{Call, Output, Request},
-    workflow::{MutableState, kinds::schedules},
+    workflow::{MutableState, kinds::SchedulerState},
 };
 use simulations::{
     checkers::{
@@ -231,7 +231,7 @@ fn check_event(scene: Scene<'_>, run: &MutableState, event: &HistoryEvent) -> Ve
             before.map_or(Ok(()), |it| it.are_in(&fields, "user_metadata event_group_markers identity", Duration::ZERO))
         }
         Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(_)) => {
-            let action = schedules::read(&run.execution.memo).and_then(|(schedule, _)| schedule.action?.action);
+            let action = run.kind_state::<SchedulerState>().and_then(|it| it.schedule.action?.action);
             action.map_or(Ok(()), |proto::temporal::api::schedule::v1::schedule_action::Action::StartWorkflow(it)| {
                 Fields::of(&it).are_in(&fields, "workflow_id", Duration::ZERO)
             })

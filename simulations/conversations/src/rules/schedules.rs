@@ -6,7 +6,7 @@ use proto::temporal::api::workflowservice::v1::UpdateScheduleRequest;
 use replicator::{
     io::{Call, Failure},
     schedule::PREFIX,
-    workflow::{MutableState, kinds::schedules},
+    workflow::{MutableState, kinds::SchedulerState},
 };
 use simulations::checkers::{
     Exchange,
@@ -43,7 +43,7 @@ fn check_call(exchange: &Exchange<'_>) -> Verdict {
         && exchange.is_alone
         && before.signals.requests.get(&it.request_id).is_none()
     {
-        let last = schedules::read(&before.execution.memo).map_or(0, |(_, state)| state.conflict_token);
+        let last = before.kind_state::<SchedulerState>().map_or(0, |it| it.state.conflict_token);
         let is_stale = !it.conflict_token.is_empty() && *it.conflict_token != last.to_be_bytes();
         let is_refused = matches!(exchange.reply, Err(Failure::FailedPrecondition(why)) if why.contains("token"));
         same("whether its token is refused", is_refused, is_stale)?;
@@ -79,7 +79,7 @@ fn check_update(wanted: &UpdateScheduleRequest, before: &MutableState, after: &M
 }
 
 fn check(scene: Scene<'_>, run: &MutableState) -> Verdict {
-    let (_, state) = schedules::read(&run.execution.memo).ok_or("it has forgotten what it is")?;
+    let SchedulerState { state, .. } = run.kind_state().ok_or("it has forgotten what it is")?;
     require(
         0 < state.version || scene.stage.clusters.iter().any(|it| it.records.values().any(|it| !it.is_global)),
         "it has decided",

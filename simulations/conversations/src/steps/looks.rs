@@ -11,7 +11,7 @@ use replicator::{
     io::{Call, Dispatch, VisibilityRecord},
     routing::Affinity,
     shard::{Exposure, Standing},
-    workflow::{MutableState, comparison::summary::Summary, conflicts::reapplied::is_input, kinds::schedules},
+    workflow::{MutableState, comparison::summary::Summary, conflicts::reapplied::is_input, kinds::SchedulerState},
 };
 
 use super::Speakers;
@@ -50,7 +50,7 @@ impl Speakers {
             "summary" => vec![format!("{:x?}", Summary::of(self.state()?.encode_record()))],
             "progress" => self.state()?.batch_progress().iter().map(show).collect(),
             "actions" => {
-                let info = schedules::read(&self.state()?.execution.memo).and_then(|(_, state)| state.info);
+                let info = self.state()?.kind_state::<SchedulerState>().and_then(|it| it.state.info);
                 vec![self.stage.sights.news(&info.context("it is no schedule")?)]
             }
             "fates" => return self.ask_for_fates(rest).map(|()| true),

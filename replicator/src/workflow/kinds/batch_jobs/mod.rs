@@ -1,26 +1,27 @@
 //! Batch jobs begin, and say how far they have come.
 
+pub(super) mod state;
+
 use alloc::format;
 
-use prost::Message;
 use proto::{
     meridian::batch::v1::Progress,
     temporal::api::{
         common::v1::{Memo, WorkflowType},
-        history::v1::{WorkflowExecutionCompletedEventAttributes, WorkflowPropertiesModifiedEventAttributes},
+        history::v1::WorkflowExecutionCompletedEventAttributes,
         workflowservice::v1::{StartBatchOperationRequest, StartWorkflowExecutionRequest},
     },
 };
 
+use self::state::BatchJobState;
 use crate::{
     batch,
     defects::{Defect, planted},
     history::event::Attributes,
     io::{Failure, Request, Response},
     workflow::{
-        ExecutionKind, MutableState,
         api_values::normal_queue,
-        kinds::schedules::payload,
+        kinds::definition::KindState,
         request::{find, start},
         transaction::draft::Draft,
     },
@@ -40,12 +41,12 @@ pub(in crate::workflow) fn begin(
             first_run: start.first_run,
         });
     }
-    let entries = [(batch::REQUEST.into(), payload(wanted)), (batch::PROGRESS.into(), payload(progress))];
+    let job = BatchJobState { request: wanted.clone(), progress: progress.clone() };
     let request = StartWorkflowExecutionRequest {
         workflow_id: batch::workflow_id(&wanted.job_id),
         workflow_type: Some(WorkflowType { name: batch::TYPE.into() }),
         task_queue: Some(normal_queue(batch::QUEUE)),
-        memo: Some(Memo { fields: entries.into() }),
+        memo: Some(Memo { fields: job.encode() }),
         ..StartWorkflowExecutionRequest::default()
     };
     let run = start::create(draft, &request, None);
@@ -74,22 +75,10 @@ pub(in crate::workflow) fn go_on(
         progress
     };
     let mut transition = draft.transition(run).expect("the run is loaded");
-    let upserted_memo = Some(Memo { fields: [(batch::PROGRESS.into(), payload(progress))].into() });
-    let modified = WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };
-    transition.record(Attributes::WorkflowPropertiesModifiedEventAttributes(modified));
+    transition.upsert_memo(BatchJobState::encode_progress(progress));
     if is_over {
         let completed = WorkflowExecutionCompletedEventAttributes::default();
         transition.record(Attributes::WorkflowExecutionCompletedEventAttributes(completed));
     }
     Ok(Response::Done)
-}
-
-impl MutableState {
-    /// How far a batch job has come; `None`: the run is none.
-    #[must_use]
-    pub fn batch_progress(&self) -> Option<Progress> {
-        let is_job = self.kind() == ExecutionKind::BatchJob;
-        let payload = self.execution.memo.get(batch::PROGRESS).filter(|_| is_job)?;
-        Progress::decode(payload.data.clone()).ok()
-    }
 }

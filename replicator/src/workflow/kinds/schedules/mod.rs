@@ -5,18 +5,18 @@
 //! over. So a schedule can continue as new at any time.
 
 pub(crate) mod requests;
+pub(super) mod state;
 
 use alloc::{
     borrow::Cow,
     boxed::Box,
-    collections::BTreeMap,
     format,
     string::{String, ToString},
 };
 
 use prost::Message;
 use proto::{
-    meridian::schedule::v1::{Action, Closed, State},
+    meridian::schedule::v1::{Action, Closed},
     temporal::api::{
         common::v1::{Memo, Payload, Payloads, SearchAttributes, WorkflowExecution},
         enums::v1::{ContinueAsNewInitiator, ParentClosePolicy, WorkflowIdReusePolicy},
@@ -26,7 +26,7 @@ use proto::{
             StartChildWorkflowExecutionInitiatedEventAttributes, TimerCanceledEventAttributes,
             TimerStartedEventAttributes, UpsertWorkflowSearchAttributesEventAttributes,
             WorkflowExecutionCompletedEventAttributes, WorkflowExecutionContinuedAsNewEventAttributes,
-            WorkflowExecutionStartedEventAttributes, WorkflowPropertiesModifiedEventAttributes,
+            WorkflowExecutionStartedEventAttributes,
         },
         schedule::v1::{Schedule, SchedulePatch, schedule_action},
         workflow::v1::NewWorkflowExecutionInfo,
@@ -34,6 +34,7 @@ use proto::{
     },
 };
 
+use self::state::SchedulerState;
 use crate::{
     history::event::{Attributes, HistoryEvent},
     ids::{EventId, RunId},
@@ -52,6 +53,7 @@ use crate::{
         chains::succession::{self, Successor},
         comparison::digest::{self, Digest},
         identity::SERVER,
+        kinds::{definition::KindState, memo::payload},
         transaction::draft::{Draft, Transition},
     },
 };
@@ -77,27 +79,6 @@ impl MutableState {
             Value::Number(_) => None,
         }
     }
-}
-
-/// What a schedule remembers, as its memo has it.
-#[must_use]
-pub fn read(memo: &BTreeMap<String, Payload>) -> Option<(Schedule, State)> {
-    let schedule = Schedule::decode(memo.get(schedule::SCHEDULE)?.data.clone()).ok()?;
-    let state = State::decode(memo.get(schedule::STATE)?.data.clone()).ok()?;
-    Some((schedule, state))
-}
-
-/// The entries of the memo for it.
-#[must_use]
-pub fn memo(schedule: &Schedule, state: &State) -> [(String, Payload); 2] {
-    [(schedule::SCHEDULE.into(), payload(schedule)), (schedule::STATE.into(), payload(state))]
-}
-
-/// A message as the payload of a memo or signal.
-#[must_use]
-pub fn payload(message: &impl Message) -> Payload {
-    let metadata = [("encoding".to_string(), "binary/protobuf".into())].into();
-    Payload { metadata, data: message.encode_to_vec().into(), ..Payload::default() }
 }
 
 /// Decides how a schedule spreads its actions: the same in every cluster, and in all runs of the schedule.
@@ -134,37 +115,35 @@ impl Draft<'_> {
 
 /// Decide. Answers the run that follows, if the history has become long.
 fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
-    let (mut schedule, mut state) = read(&transition.run.state.execution.memo)?;
-    let (known, remembered, was_paused) = (schedule.clone(), state.clone(), is_paused(&state));
+    let before: SchedulerState = transition.run.state.kind_state()?;
+    let mut after = before.clone();
     let is_long = is_long(&transition.run.state);
     // Each start has a copy of the input.
-    let fitting = (STARTING_BYTES / schedule.encoded_len().max(1)).clamp(1, MOST_STARTING);
+    let fitting = (STARTING_BYTES / before.schedule.encoded_len().max(1)).clamp(1, MOST_STARTING);
     let news = transition.run.changes.events.iter().filter_map(news).collect();
     let decision = Decision {
-        schedule: &mut schedule,
-        state: &mut state,
+        schedule: &mut after.schedule,
+        state: &mut after.state,
         now: transition.now,
         seed: seed(transition.run.state.execution.start.first_run),
         most_starting: if is_long { 0 } else { fitting },
     };
     let plan = decision.decide(news);
-    let is_moved = state.version != transition.version.0;
-    state.version = transition.version.0;
+    let is_moved = after.state.version != transition.version.0;
+    after.state.version = transition.version.0;
 
-    let entries = memo(&schedule, &state).into_iter().zip([schedule != known, state != remembered]);
-    let fields: BTreeMap<_, _> = entries.filter(|(_, has_changed)| *has_changed).map(|(entry, _)| entry).collect();
+    let fields = after.encode_changes(&before);
     if !fields.is_empty() {
-        let upserted_memo = Some(Memo { fields });
-        let modified = WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };
-        transition.record(Attributes::WorkflowPropertiesModifiedEventAttributes(modified));
+        transition.upsert_memo(fields);
     }
-    if is_paused(&state) != was_paused {
+    if after.is_paused() != before.is_paused() {
         let attributes = UpsertWorkflowSearchAttributesEventAttributes {
-            search_attributes: Some(SearchAttributes { indexed_fields: [paused(is_paused(&state))].into() }),
+            search_attributes: Some(SearchAttributes { indexed_fields: [paused(after.is_paused())].into() }),
             ..UpsertWorkflowSearchAttributesEventAttributes::default()
         };
         transition.record(Attributes::UpsertWorkflowSearchAttributesEventAttributes(attributes));
     }
+    let SchedulerState { schedule, state } = after;
     if is_moved {
         // The other side may not have told of an end before it was left.
         let running = state.info.iter().flat_map(|info| &info.running_workflows);
@@ -185,10 +164,6 @@ fn is_long(state: &MutableState) -> bool {
     let memo: usize = state.execution.memo.values().map(|payload| payload.data.len()).sum();
     let size = usize::try_from(state.local.history_size).unwrap_or(0);
     state.next_event_id() > LONGEST || size > LARGEST + 4 * memo
-}
-
-fn is_paused(state: &State) -> bool {
-    state.state.as_ref().is_some_and(|state| state.paused)
 }
 
 /// The search attribute by which callers find schedules that are paused.
@@ -358,7 +333,7 @@ fn continue_as_new(transition: &mut Transition<'_>) -> Successor {
 pub(in crate::workflow) fn complete(state: &MutableState, namespace: &str, start: &mut StartWorkflowExecutionRequest) {
     let schedule = &state.run.workflow.workflow.as_str()[schedule::PREFIX.len()..];
     start.identity = format!("temporal-scheduler-{namespace}-{schedule}");
-    if let Some((_, state)) = read(&state.execution.memo) {
+    if let Some(SchedulerState { state, .. }) = SchedulerState::decode(&state.execution.memo) {
         (start.last_completion_result, start.continued_failure) = (state.last_result, state.last_failure);
     }
 }

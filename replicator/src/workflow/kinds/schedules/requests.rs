@@ -3,8 +3,8 @@
 use alloc::{format, string::String};
 
 use proto::temporal::api::{
-    common::v1::{Memo, Payload, Payloads, SearchAttributes, WorkflowType},
-    history::v1::{UpsertWorkflowSearchAttributesEventAttributes, WorkflowPropertiesModifiedEventAttributes},
+    common::v1::{Payload, Payloads, SearchAttributes, WorkflowType},
+    history::v1::UpsertWorkflowSearchAttributesEventAttributes,
     workflowservice::v1::{
         CreateScheduleRequest, PatchScheduleRequest, StartWorkflowExecutionRequest, UpdateScheduleRequest,
     },
@@ -18,7 +18,11 @@ use crate::{
     search::value,
     version::Feature,
     workflow::{
-        kinds::schedules::{self, payload},
+        kinds::{
+            definition::KindState,
+            memo::payload,
+            schedules::{self, state::SchedulerState},
+        },
         request::{
             find,
             signal::{self, Signal},
@@ -49,10 +53,10 @@ pub(in crate::workflow) fn create(draft: &mut Draft<'_>, wanted: &CreateSchedule
     let state = decide::begin(&schedule, draft.now);
     schedule.state = None;
     let mut memo = wanted.memo.clone().unwrap_or_default();
-    let is_paused = state.state.as_ref().is_some_and(|state| state.paused);
-    memo.fields.extend(schedules::memo(&schedule, &state));
+    let scheduler = SchedulerState { schedule, state };
+    memo.fields.extend(scheduler.encode());
     let mut search_attributes = wanted.search_attributes.clone().unwrap_or_default();
-    search_attributes.indexed_fields.extend([schedules::paused(is_paused)]);
+    search_attributes.indexed_fields.extend([schedules::paused(scheduler.is_paused())]);
     let request = StartWorkflowExecutionRequest {
         workflow_id: schedule::workflow_id(&wanted.schedule_id),
         workflow_type: Some(WorkflowType { name: schedule::TYPE.into() }),
@@ -77,8 +81,8 @@ pub(in crate::workflow) fn update(
     change: &UpdateScheduleRequest,
 ) -> Result<Response, Failure> {
     let run = open_schedule(draft, request)?;
-    let memo = &draft.runs[&run].state.execution.memo;
-    let token = schedules::read(memo).map_or(0, |(_, state)| state.conflict_token);
+    let scheduler = draft.runs[&run].state.kind_state::<SchedulerState>();
+    let token = scheduler.map_or(0, |scheduler| scheduler.state.conflict_token);
     let mut transition = draft.transition(run).expect("the run is loaded");
     if transition.signal_request_known(&change.request_id) {
         return Ok(Response::Done);
@@ -113,9 +117,7 @@ pub(in crate::workflow) fn update(
     }
     if let Some(memo) = &change.memo {
         let fields = replacing(&transition.run.state.execution.memo, memo.fields.clone());
-        let upserted_memo = Some(Memo { fields });
-        let modified = WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };
-        transition.record(Attributes::WorkflowPropertiesModifiedEventAttributes(modified));
+        transition.upsert_memo(fields);
     }
     Ok(Response::Done)
 }
@@ -155,7 +157,7 @@ fn tell(
 
 /// Changes after which a schedule has these fields, and of the others only what is its own.
 fn replacing(before: &Fields, mut given: Fields) -> Fields {
-    let is_own = |name: &String| name.starts_with("Temporal") || name.starts_with(schedule::SCHEDULE);
+    let is_own = |name: &String| name.starts_with("Temporal") || SchedulerState::reserves(name);
     given.retain(|name, _| !is_own(name));
     for name in before.keys().filter(|name| !is_own(name)) {
         given.entry(name.clone()).or_insert_with(value::nothing);

@@ -2,37 +2,32 @@
 //! attempts, and the memo has what callers may still ask when it is over.
 
 pub(crate) mod requests;
+pub(super) mod state;
 
 use alloc::string::{String, ToString};
 
-use prost::Message;
-use proto::{
-    meridian::activity::v1::State,
-    temporal::api::{
-        activity::v1::{ActivityExecutionInfo, ActivityExecutionOutcome, activity_execution_outcome::Value},
-        common::v1::{Link, Memo, SearchAttributes},
-        enums::v1::{ActivityExecutionStatus, PendingActivityState, RetryState, WorkflowExecutionStatus},
-        failure::v1::{CanceledFailureInfo, Failure, TerminatedFailureInfo, failure::FailureInfo},
-        history::v1::{
-            ActivityTaskScheduledEventAttributes, WorkflowExecutionCanceledEventAttributes,
-            WorkflowExecutionCompletedEventAttributes, WorkflowExecutionFailedEventAttributes,
-            WorkflowExecutionTerminatedEventAttributes, WorkflowExecutionTimedOutEventAttributes,
-            WorkflowPropertiesModifiedEventAttributes,
-        },
-        workflowservice::v1::DescribeActivityExecutionResponse,
+use proto::temporal::api::{
+    activity::v1::{ActivityExecutionInfo, ActivityExecutionOutcome, activity_execution_outcome::Value},
+    common::v1::{Link, SearchAttributes},
+    enums::v1::{ActivityExecutionStatus, PendingActivityState, RetryState, WorkflowExecutionStatus},
+    failure::v1::{CanceledFailureInfo, Failure, TerminatedFailureInfo, failure::FailureInfo},
+    history::v1::{
+        ActivityTaskScheduledEventAttributes, WorkflowExecutionCanceledEventAttributes,
+        WorkflowExecutionCompletedEventAttributes, WorkflowExecutionFailedEventAttributes,
+        WorkflowExecutionTerminatedEventAttributes, WorkflowExecutionTimedOutEventAttributes,
     },
+    workflowservice::v1::DescribeActivityExecutionResponse,
 };
 
-use super::schedules::payload;
+use self::state::ActivityState;
 use crate::{
-    activity,
     defects::{Defect, planted},
     history::event::Attributes,
     ids::EventId,
     time::{Timestamp, proto_duration},
     workflow::{
         ExecutionKind, MutableState, activities::activity::Activity, api_values::json_string,
-        transaction::draft::Transition, views::describe::pending_activity,
+        kinds::definition::KindState, transaction::draft::Transition, views::describe::pending_activity,
     },
 };
 
@@ -41,12 +36,6 @@ impl MutableState {
     #[must_use]
     pub fn is_activity(&self) -> bool {
         self.kind() == ExecutionKind::StandaloneActivity
-    }
-
-    /// What a standalone activity remembers.
-    pub(in crate::workflow) fn remembered(&self) -> State {
-        let entry = self.execution.memo.get(activity::STATE);
-        entry.and_then(|payload| State::decode(payload.data.clone()).ok()).unwrap_or_default()
     }
 
     /// The activity of the run, while it is pending.
@@ -58,7 +47,7 @@ impl MutableState {
     #[must_use]
     pub fn describe_activity(&self, now: Timestamp) -> DescribeActivityExecutionResponse {
         let start = &self.execution.start;
-        let remembered = self.remembered();
+        let remembered = self.activity_state();
         let mut info = match self.only_activity() {
             Some(activity) => info(activity, now),
             None => remembered.info.unwrap_or_default(),
@@ -153,7 +142,7 @@ impl Transition<'_> {
         let mut info = info(activity, self.now);
         info.run_state = PendingActivityState::Unspecified.into();
         (info.next_attempt_schedule_time, info.current_retry_interval) = (None, None);
-        let mut remembered = self.run.state.remembered();
+        let mut remembered = self.run.state.activity_state();
         let is_attempt = activity.started.is_some();
         let (outcome, closed) = match closing {
             Attributes::ActivityTaskCompletedEventAttributes(a) => {
@@ -206,7 +195,7 @@ impl Transition<'_> {
             remembered.outcome = Some(ActivityExecutionOutcome { value: Some(outcome), retry_state });
         }
         remembered.info = Some(info);
-        self.remember(&remembered);
+        self.upsert_memo(remembered.encode());
         self.record(closed);
     }
 
@@ -221,7 +210,7 @@ impl Transition<'_> {
             return;
         };
         let reason = order.reason.clone();
-        self.remember(&State { cancel: Some(order), ..self.run.state.remembered() });
+        self.upsert_memo(ActivityState { cancel: Some(order), ..self.run.state.activity_state() }.encode());
         self.adopt_activity(scheduled);
         let requested = ActivityTaskCancelRequestedEventAttributes {
             scheduled_event_id: scheduled.0,
@@ -256,15 +245,15 @@ impl Transition<'_> {
             ..WorkflowExecutionTerminatedEventAttributes::default()
         };
         let outcome = ActivityExecutionOutcome { value: Some(Value::Failure(failure)), retry_state: 0 };
-        let before = self.run.state.remembered();
+        let before = self.run.state.activity_state();
         let (outcome, info) = (Some(outcome), Some(info));
-        self.remember(&State { terminate: Some(order), outcome, info, ..before });
+        self.upsert_memo(ActivityState { terminate: Some(order), outcome, info, ..before }.encode());
         self.record(Attributes::WorkflowExecutionTerminatedEventAttributes(terminated));
     }
 
     /// Add the links that the activity does not have yet, as far as there is room.
     pub(in crate::workflow) fn link_standalone(&mut self, links: &[Link]) {
-        let mut state = self.run.state.remembered();
+        let mut state = self.run.state.activity_state();
         let known = state.links.len();
         for link in links {
             if state.links.len() < MOST_LINKS && !state.links.contains(link) {
@@ -272,14 +261,8 @@ impl Transition<'_> {
             }
         }
         if state.links.len() > known {
-            self.remember(&state);
+            self.upsert_memo(state.encode());
         }
-    }
-
-    fn remember(&mut self, state: &State) {
-        let upserted_memo = Some(Memo { fields: [(activity::STATE.to_string(), payload(state))].into() });
-        let modified = WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };
-        self.record(Attributes::WorkflowPropertiesModifiedEventAttributes(modified));
     }
 }
 

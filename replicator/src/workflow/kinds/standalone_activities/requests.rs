@@ -3,7 +3,7 @@
 use alloc::{boxed::Box, format, string::ToString};
 
 use proto::{
-    meridian::activity::v1::{Order, State},
+    meridian::activity::v1::Order,
     temporal::api::{
         common::v1::{Memo, WorkflowType},
         enums::v1::{ActivityIdConflictPolicy, ActivityIdReusePolicy, WorkflowIdConflictPolicy, WorkflowIdReusePolicy},
@@ -23,7 +23,7 @@ use crate::{
     version::Feature,
     workflow::{
         command::normalized_activity,
-        kinds::schedules::payload,
+        kinds::{definition::KindState, standalone_activities::state::ActivityState},
         request::{
             find,
             start::{self, Plan},
@@ -74,13 +74,7 @@ pub(in crate::workflow) fn start(
         request_id: wanted.request_id.clone(),
         workflow_id_reuse_policy: reuse.into(),
         workflow_id_conflict_policy: conflict.into(),
-        memo: Some(Memo {
-            fields: [(
-                activity::STATE.to_string(),
-                payload(&State { links: wanted.links.clone(), ..State::default() }),
-            )]
-            .into(),
-        }),
+        memo: Some(Memo { fields: ActivityState { links: wanted.links.clone(), ..ActivityState::default() }.encode() }),
         search_attributes: wanted.search_attributes.clone(),
         header: wanted.header.clone(),
         workflow_start_delay: wanted.start_delay,
@@ -141,7 +135,7 @@ pub(in crate::workflow) fn cancel(
 ) -> Result<Response, Failure> {
     let run = found(draft, request)?;
     let state = &draft.runs[&run].state;
-    if let Some(before) = state.remembered().cancel.filter(|_| state.execution.is_running()) {
+    if let Some(before) = state.activity_state().cancel.filter(|_| state.execution.is_running()) {
         return match before.request_id == wanted.request_id {
             true => Ok(Response::Done),
             false => {
@@ -162,7 +156,7 @@ pub(in crate::workflow) fn terminate(
     wanted: &TerminateActivityExecutionRequest,
 ) -> Result<Response, Failure> {
     let run = found(draft, request)?;
-    if let Some(before) = draft.runs[&run].state.remembered().terminate {
+    if let Some(before) = draft.runs[&run].state.activity_state().terminate {
         return match before.request_id == wanted.request_id {
             true => Ok(Response::Done),
             false => {

@@ -2,17 +2,14 @@
 //! may still ask when it is over.
 
 pub(crate) mod requests;
+pub(super) mod state;
 
 use alloc::string::{String, ToString};
 
-use prost::Message;
 use proto::{
-    meridian::{
-        activity::v1::Order,
-        nexus::v1::{Outcome, Standalone},
-    },
+    meridian::{activity::v1::Order, nexus::v1::Outcome},
     temporal::api::{
-        common::v1::{Memo, Payload, SearchAttributes, WorkflowExecution},
+        common::v1::{Payload, SearchAttributes, WorkflowExecution},
         enums::v1::PendingNexusOperationState as State,
         failure::v1::{Failure, TerminatedFailureInfo, failure::FailureInfo},
         history::v1 as history,
@@ -23,12 +20,13 @@ use proto::{
     },
 };
 
+use self::state::OperationState;
 use crate::{
     history::event::Attributes,
     nexus,
     time::{Timestamp, proto_duration},
     workflow::{
-        EventMeta, ExecutionKind, MutableState, kinds::schedules::payload, nexus::news::failure,
+        EventMeta, ExecutionKind, MutableState, kinds::definition::KindState, nexus::news::failure,
         transaction::draft::Transition,
     },
 };
@@ -38,12 +36,6 @@ impl MutableState {
     #[must_use]
     pub fn is_operation(&self) -> bool {
         self.kind() == ExecutionKind::StandaloneOperation
-    }
-
-    /// What such a run remembers.
-    pub(in crate::workflow) fn standalone_operation(&self) -> Standalone {
-        let entry = self.execution.memo.get(nexus::STATE);
-        entry.and_then(|payload| Standalone::decode(payload.data.clone()).ok()).unwrap_or_default()
     }
 
     pub(in crate::workflow) fn only_input(&self) -> Option<Payload> {
@@ -61,7 +53,7 @@ impl MutableState {
     /// All that callers may know of such a run.
     #[must_use]
     pub fn describe_operation(&self, now: Timestamp) -> DescribeNexusOperationExecutionResponse {
-        let (start, remembered) = (&self.execution.start, self.standalone_operation());
+        let (start, remembered) = (&self.execution.start, self.operation_state());
         let closed = self.execution.close().map(|close| close.time);
         let mut info = NexusOperationExecutionInfo {
             operation_id: self.run.workflow.workflow.as_str().strip_prefix(nexus::PREFIX).unwrap_or_default().into(),
@@ -96,7 +88,7 @@ impl MutableState {
     /// How far the operation is, or was when it ended.
     fn operation_info(&self, now: Timestamp) -> NexusOperationExecutionInfo {
         let Some((scheduled, operation)) = self.operations.open().next() else {
-            return self.standalone_operation().info.unwrap_or_default();
+            return self.operation_state().info.unwrap_or_default();
         };
         let pending = operation.describe(scheduled, now);
         // Here an attempt counts when it begins.
@@ -203,11 +195,9 @@ impl Transition<'_> {
         }
     }
 
-    fn remember_operation(&mut self, change: impl FnOnce(&mut Standalone)) {
-        let mut state = self.run.state.standalone_operation();
+    fn remember_operation(&mut self, change: impl FnOnce(&mut OperationState)) {
+        let mut state = self.run.state.operation_state();
         change(&mut state);
-        let upserted_memo = Some(Memo { fields: [(nexus::STATE.to_string(), payload(&state))].into() });
-        let modified = history::WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };
-        self.record(Attributes::WorkflowPropertiesModifiedEventAttributes(modified));
+        self.upsert_memo(state.encode());
     }
 }

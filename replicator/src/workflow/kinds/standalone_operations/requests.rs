@@ -4,7 +4,7 @@ use alloc::{boxed::Box, format, string::ToString};
 use core::time::Duration;
 
 use proto::{
-    meridian::{activity::v1::Order, nexus::v1::Standalone},
+    meridian::activity::v1::Order,
     temporal::api::{
         command::v1::ScheduleNexusOperationCommandAttributes,
         common::v1::{Memo, Payloads, WorkflowType},
@@ -22,7 +22,10 @@ use crate::{
     workflow::{
         api_values::normal_queue,
         command::normalized_operation,
-        kinds::{schedules::payload, standalone_activities::requests::start_run},
+        kinds::{
+            definition::KindState, standalone_activities::requests::start_run,
+            standalone_operations::state::OperationState,
+        },
         request::find,
         transaction::draft::Draft,
     },
@@ -58,7 +61,7 @@ pub(in crate::workflow) fn start(
         // The policies have the numbers of those for workflows.
         workflow_id_reuse_policy: wanted.id_reuse_policy().into(),
         workflow_id_conflict_policy: wanted.id_conflict_policy().into(),
-        memo: Some(Memo { fields: [(nexus::STATE.to_string(), payload(&Standalone::default()))].into() }),
+        memo: Some(Memo { fields: OperationState::default().encode() }),
         search_attributes: wanted.search_attributes.clone(),
         user_metadata: wanted.user_metadata.clone(),
         links: wanted.links.clone(),
@@ -110,11 +113,11 @@ fn is_news(
     draft: &Draft<'_>,
     run: RunId,
     order: &Order,
-    before: fn(Standalone) -> Option<Order>,
+    before: fn(OperationState) -> Option<Order>,
     refusal: &str,
 ) -> Result<bool, Failure> {
     let state = &draft.runs[&run].state;
-    match before(state.standalone_operation()) {
+    match before(state.operation_state()) {
         Some(before) if before.request_id == order.request_id => Ok(false),
         Some(before) => Err(Failure::FailedPrecondition(format!("{refusal} with request ID {}", before.request_id))),
         None if state.execution.is_running() => Ok(true),
