@@ -9,6 +9,7 @@ pub(crate) mod batch_jobs;
 mod definition;
 mod memo;
 pub mod schedules;
+mod standalone;
 pub(crate) mod standalone_activities;
 pub(crate) mod standalone_operations;
 

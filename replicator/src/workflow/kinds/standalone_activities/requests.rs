@@ -1,6 +1,6 @@
 //! What callers want of standalone activities.
 
-use alloc::{boxed::Box, format, string::ToString};
+use alloc::{boxed::Box, format};
 
 use proto::{
     meridian::activity::v1::Order,
@@ -11,7 +11,7 @@ use proto::{
         workflow::v1::OnConflictOptions,
         workflowservice::v1::{
             RequestCancelActivityExecutionRequest, StartActivityExecutionRequest, StartWorkflowExecutionRequest,
-            StartWorkflowExecutionResponse, TerminateActivityExecutionRequest,
+            TerminateActivityExecutionRequest,
         },
     },
 };
@@ -23,13 +23,13 @@ use crate::{
     version::Feature,
     workflow::{
         command::normalized_activity,
-        kinds::{definition::KindState, standalone_activities::state::ActivityState},
-        request::{
-            find,
-            start::{self, Plan},
-            update_options::{attach, is_attached},
+        kinds::{
+            definition::KindState,
+            standalone::{is_repeated, start_run},
+            standalone_activities::state::ActivityState,
         },
-        transaction::draft::{Draft, Transition},
+        request::find,
+        transaction::draft::Draft,
     },
 };
 
@@ -99,30 +99,6 @@ pub(in crate::workflow) fn start(
     Ok(response)
 }
 
-/// Start a run without a workflow, or use the one that is there. `begin` gives a new one its work.
-pub(in crate::workflow) fn start_run(
-    draft: &mut Draft<'_>,
-    request: &StartWorkflowExecutionRequest,
-    begin: impl FnOnce(&mut Transition<'_>),
-) -> Result<Response, Failure> {
-    let request = start::with_types(draft.namespace, request)?;
-    let plan = match draft.resolve(None).filter(|run| is_attached(&draft.runs[run].state, &request.request_id)) {
-        Some(run) => Plan::Repeated(run),
-        None => start::plan(draft, &request, WorkflowIdConflictPolicy::Fail)?,
-    };
-    let (run, started) = match plan {
-        Plan::Repeated(run) => (run, false),
-        Plan::Use(run) => attach(draft, run, &request).map(|_| (run, false))?,
-        Plan::Create | Plan::Replace(_) => {
-            let run = start::create(draft, &request, None);
-            begin(&mut draft.transition(run).expect("it was just created"));
-            (run, true)
-        }
-    };
-    let run_id = run.to_string();
-    Ok(Response::Started(Box::new(StartWorkflowExecutionResponse { run_id, started, ..Default::default() })))
-}
-
 pub(in crate::workflow) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
     let run = found(draft, request)?;
     Ok(Response::DescribedActivity(Box::new(draft.runs[&run].state.describe_activity(draft.now))))
@@ -135,14 +111,9 @@ pub(in crate::workflow) fn cancel(
 ) -> Result<Response, Failure> {
     let run = found(draft, request)?;
     let state = &draft.runs[&run].state;
-    if let Some(before) = state.activity_state().cancel.filter(|_| state.execution.is_running()) {
-        return match before.request_id == wanted.request_id {
-            true => Ok(Response::Done),
-            false => {
-                let text = format!("cancellation already requested with request ID {}", before.request_id);
-                Err(Failure::FailedPrecondition(text))
-            }
-        };
+    let earlier = state.activity_state().cancel.filter(|_| state.execution.is_running());
+    if is_repeated(earlier, &wanted.request_id, "cancellation already requested")? {
+        return Ok(Response::Done);
     }
     require_open(draft, run)?;
     let order = order(&wanted.request_id, &wanted.identity, &wanted.reason);
@@ -156,14 +127,8 @@ pub(in crate::workflow) fn terminate(
     wanted: &TerminateActivityExecutionRequest,
 ) -> Result<Response, Failure> {
     let run = found(draft, request)?;
-    if let Some(before) = draft.runs[&run].state.activity_state().terminate {
-        return match before.request_id == wanted.request_id {
-            true => Ok(Response::Done),
-            false => {
-                let text = format!("already terminated with request ID {}", before.request_id);
-                Err(Failure::FailedPrecondition(text))
-            }
-        };
+    if is_repeated(draft.runs[&run].state.activity_state().terminate, &wanted.request_id, "already terminated")? {
+        return Ok(Response::Done);
     }
     require_open(draft, run)?;
     let order = order(&wanted.request_id, &wanted.identity, &wanted.reason);

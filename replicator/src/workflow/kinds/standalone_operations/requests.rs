@@ -23,7 +23,8 @@ use crate::{
         api_values::normal_queue,
         command::normalized_operation,
         kinds::{
-            definition::KindState, standalone_activities::requests::start_run,
+            definition::KindState,
+            standalone::{is_repeated, start_run},
             standalone_operations::state::OperationState,
         },
         request::find,
@@ -117,11 +118,13 @@ fn is_news(
     refusal: &str,
 ) -> Result<bool, Failure> {
     let state = &draft.runs[&run].state;
-    match before(state.operation_state()) {
-        Some(before) if before.request_id == order.request_id => Ok(false),
-        Some(before) => Err(Failure::FailedPrecondition(format!("{refusal} with request ID {}", before.request_id))),
-        None if state.execution.is_running() => Ok(true),
-        None => Err(Failure::FailedPrecondition("operation already completed".into())),
+    if is_repeated(before(state.operation_state()), &order.request_id, refusal)? {
+        return Ok(false);
+    }
+    if state.execution.is_running() {
+        Ok(true)
+    } else {
+        Err(Failure::FailedPrecondition("operation already completed".into()))
     }
 }
 
