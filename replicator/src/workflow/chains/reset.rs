@@ -161,7 +161,7 @@ pub fn give_messages(
     let mut first = finish;
     let mut messages: Vec<(Origin, HistoryEvent)> = Vec::new();
     for (number, (run, stored)) in chain.iter().enumerate() {
-        let Some(run) = draft.runs.get(run) else { continue };
+        let run = draft.runs.get(run).expect("a chain is made of loaded runs");
         let read = draft.read.get(stored).into_iter().flatten();
         let batches = read.chain(&run.changes.batches).flat_map(|batch| batch.events());
         let events = batches.chain(&run.changes.events);
@@ -199,7 +199,7 @@ fn is_shared(draft: &Draft<'_>, id: RunId, shared: &BTreeSet<EventId>, origin: O
 
 /// Another workflow had answered, or a child had ended. The new run hears of it, too.
 fn give_news(draft: &mut Draft<'_>, id: RunId, begun: EventId, news: TieNews, event: HistoryEvent) {
-    let Some(mut transition) = draft.transition(id) else { return };
+    let mut transition = draft.transition(id).expect("the reset has made it");
     let Some(tie) = transition.run.state.ties.table.get(&begun) else { return };
     let started = match &tie.what {
         What::Child(child) => child.started,
@@ -225,7 +225,7 @@ fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &Histor
         links.push(origin.link(&draft.namespace.name, draft.key.workflow.as_str(), kind));
     }
     let meta = EventMeta { user_metadata: event.user_metadata.clone(), links };
-    let Some(mut transition) = draft.transition(id) else { return };
+    let mut transition = draft.transition(id).expect("the reset has made it");
     // It was accepted before the place of the reset, or came to two runs of the chain.
     let is_known = match &attributes {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {

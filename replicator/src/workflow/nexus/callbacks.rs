@@ -141,7 +141,7 @@ impl Callbacks {
 
     /// A callback has come so far.
     pub(super) fn advance(&mut self, number: u32, progress: CallbackProgress) {
-        let Some(callback) = self.table.get_mut(&number) else { return };
+        let callback = self.table.get_mut(&number).expect("the caller has just found it in the table");
         callback.progress = Some(progress);
         let update = update_of(callback).map(ToString::to_string);
         if self.due().all(|(_, due)| update_of(due) != update.as_deref()) {

@@ -89,7 +89,7 @@ fn eager_task(
     run: RunId,
     request: &StartWorkflowExecutionRequest,
 ) -> Option<StartedWorkflowTask> {
-    let mut transition = draft.transition(run)?;
+    let mut transition = draft.transition(run).expect("the caller has resolved the run");
     let state = &transition.run.state;
     if !state.execution.start.attributes.eager_execution_accepted || !state.execution.is_running() {
         return None;

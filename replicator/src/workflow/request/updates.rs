@@ -47,7 +47,7 @@ pub(in crate::workflow) fn has_callers_of_admitted(run: &Run) -> bool {
 
 /// The task that was just started takes along all updates that no worker has.
 pub(super) fn send(run: &mut Run) {
-    let Some(started) = started_event(run) else { return };
+    let started = started_event(run).expect("the workflow task was just started");
     let undecided = run.state.updates.admitted().chain(only_in_memory(run));
     let unsent = undecided.map(id_of).filter(|id| !run.updates.sent.contains_key(*id));
     let unsent: Vec<String> = unsent.map(ToString::to_string).collect();
@@ -56,7 +56,7 @@ pub(super) fn send(run: &mut Run) {
 
 /// The updates that the started task took along. Where an event tells of one, the worker takes it from the history.
 pub(super) fn messages(run: &Run) -> Vec<Message> {
-    let Some(started) = started_event(run) else { return Vec::new() };
+    let started = started_event(run).expect("only a started workflow task is given to a worker");
     let carried = only_in_memory(run).filter(|update| run.updates.sent.get(id_of(update)) == Some(&started));
     carried.map(|update| message(update, started)).collect()
 }

@@ -222,7 +222,7 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
     }
 
     fn stale(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.stale.iter().filter_map(|key| Some((key, self.get(key)?)))
+        self.stale.iter().map(|key| (key, self.get(key).expect("stale keys are present")))
     }
 }
 

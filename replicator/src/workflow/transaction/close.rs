@@ -117,7 +117,7 @@ impl Draft<'_> {
     fn finish(&mut self, id: RunId) {
         let retention = self.namespace.retention;
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
-        let Some(mut transition) = self.transition(id) else { return };
+        let mut transition = self.transition(id).expect("a key of the map");
         if !transition.run.changes.passive {
             transition.flush_buffered();
             if transition.run.changes.wants_workflow_task {
