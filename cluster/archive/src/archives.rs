@@ -1,4 +1,4 @@
-//! The two archives of a cluster.
+//! The history archive and the visibility archive of a cluster.
 
 use std::sync::Arc;
 
@@ -26,31 +26,32 @@ use crate::{
     records,
 };
 
-/// Writes runs of a store to them, and reads them back.
+/// Writes runs from a store to the archives, and reads them back.
 pub struct Archives {
     store: Arc<dyn Store>,
     history: Option<Places>,
     visibility: Option<Places>,
-    /// Kilobytes of history that may be in memory.
+    /// Limits the history held in memory, in kilobytes.
     room: Semaphore,
 }
 
 const ROOM: u32 = 128 << 10;
 
 impl Archives {
-    /// Nothing is asked yet.
+    /// Creates the archives without contacting any provider.
     #[must_use]
     pub fn new(config: config::Archival, store: Arc<dyn Store>) -> Self {
         let (history, visibility) = (config.history.map(Places::new), config.visibility.map(Places::new));
         Self { store, history, visibility, room: Semaphore::new(ROOM as usize) }
     }
 
-    /// Make sure that a run is in the archives that both the cluster and its namespace enable. A run that is gone or open
-    /// needs nothing. With `looks_first`, nothing is sent that is there already. Answers whether anything is new.
+    /// Ensures that a run is in each archive that both the cluster and its namespace enable. Does nothing for a deleted
+    /// or open run. With `looks_first`, objects that already exist are not uploaded. Returns whether any object was
+    /// created.
     ///
     /// # Errors
     ///
-    /// [`Unavailable`]: try again.
+    /// [`Unavailable`]: the caller should retry.
     pub async fn keep(
         &self,
         namespace: &Namespace,
@@ -68,7 +69,7 @@ impl Archives {
         };
         let Some(close) = state.execution.close() else { return Ok(false) };
         let mut is_new = false;
-        // The history comes first, so that every run of a list has one.
+        // Write the history first, so that every listed run has one.
         if let Some(place) = place(&self.history, &namespace.carried.history_archival)? {
             let name = format!("{}/{}.json", layout::histories(run), state.last_write_version().0);
             if !(looks_first && place.has(&name).await?) {
@@ -104,7 +105,8 @@ impl Archives {
         Ok(text.finish())
     }
 
-    /// The run may have closed on a branch that lost, and been archived so. Lists would show it twice.
+    /// Removes visibility records of losing branches. The run may have closed on such a branch and been archived from
+    /// it, and would then be listed twice.
     async fn remove_lost_ends(
         &self,
         place: &Place,
@@ -131,7 +133,7 @@ impl Archives {
         Ok(())
     }
 
-    /// Events of an archived run; `None`: there is none, or none may be read.
+    /// Reads events of an archived run. Returns `None` if the run is not archived or reading is disabled.
     ///
     /// # Errors
     ///
@@ -149,7 +151,7 @@ impl Archives {
         }
     }
 
-    /// A page of archived runs.
+    /// Lists a page of archived runs.
     ///
     /// # Errors
     ///
@@ -187,5 +189,5 @@ fn unread(error: HistoryError) -> Unavailable {
     }
 }
 
-/// Events that are read from the store at a time.
+/// Number of events read from the store at a time.
 const PAGE: usize = 500;

@@ -1,4 +1,4 @@
-//! A history is one JSON document with a line for each event. So a page is read without the rest.
+//! An archived history is one JSON document with one line per event, so a page can be read without the rest.
 
 use object_store::ObjectStoreExt as _;
 use proto::temporal::api::history::v1::HistoryEvent;
@@ -14,7 +14,7 @@ use crate::{
 const BEGINNING: &[u8] = b"{\"events\":[\n";
 const END: &[u8] = b"]}\n";
 
-/// A history that is being written.
+/// Builds the JSON document of a history.
 #[derive(Default)]
 pub(crate) struct Text(Vec<u8>);
 
@@ -31,12 +31,12 @@ impl Text {
     }
 }
 
-/// Which events.
+/// Selects the events to read.
 #[derive(Clone, Copy, Debug)]
 pub enum Wanted {
-    /// The last one.
+    /// The last event.
     Last,
-    /// At most so many, from the beginning or from where a page ended.
+    /// At most this many events, from the start or from where the previous page ended.
     Page(usize, Option<(i64, u64)>),
 }
 
@@ -45,11 +45,12 @@ pub enum Wanted {
 pub struct Events {
     /// The events.
     pub events: Vec<HistoryEvent>,
-    /// The failover version of the history, and the byte at which the next page begins.
+    /// The history's failover version, and the byte offset of the next page.
     pub next: Option<(i64, u64)>,
 }
 
-/// Read a history; `None`: there is none. If clusters ended the run differently, the highest version won.
+/// Reads a history, or returns `None` if there is none. If clusters closed the run differently, the highest version
+/// wins.
 pub(crate) async fn read(place: &Place, run: &RunKey, wanted: Wanted) -> Result<Option<Events>, Unavailable> {
     let (most, from) = match wanted {
         Wanted::Last => (None, None),
@@ -64,7 +65,7 @@ pub(crate) async fn read(place: &Place, run: &RunKey, wanted: Wanted) -> Result<
     let path = place.path(&format!("{folder}/{version}.json"));
     let (start, end) = (from.map_or(BEGINNING.len() as u64, |from| from.1), size.saturating_sub(END.len() as u64));
     let (mut stride, mut is_all) = (STRIDE, end <= start);
-    // Until a whole line is in what was read.
+    // Grow the range until it contains a whole line.
     while !is_all {
         let length = stride.min(end - start);
         let first = if most.is_some() { start } else { end - length };
@@ -85,5 +86,5 @@ pub(crate) async fn read(place: &Place, run: &RunKey, wanted: Wanted) -> Result<
     Err(trouble(format!("{path} has no event at byte {start}")))
 }
 
-/// Bytes that are read for a page, unless its first event has more.
+/// Bytes read per page, unless the page's first event is larger.
 const STRIDE: u64 = 512 << 10;

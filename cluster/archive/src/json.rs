@@ -1,4 +1,4 @@
-//! Messages in the JSON that Protocol Buffers define, which Temporal's tools read.
+//! Messages in the canonical JSON mapping of Protocol Buffers, which Temporal's tools read.
 
 use std::sync::LazyLock;
 
@@ -13,14 +13,14 @@ fn descriptor<M: Name>() -> MessageDescriptor {
     POOL.get_message_by_name(&M::full_name()).expect("a message of the public API")
 }
 
-/// Append a message, without a line break.
+/// Appends a message, without a line break.
 pub(crate) fn write<M: Name>(message: &M, to: &mut Vec<u8>) -> Result<(), Unavailable> {
     let mut dynamic = DynamicMessage::new(descriptor::<M>());
     dynamic.transcode_from(message).map_err(trouble)?;
     serde_json::to_writer(to, &dynamic).map_err(trouble)
 }
 
-/// Read the message with which a text begins. A later release may have written it.
+/// Parses the message at the start of `text`. Unknown fields are ignored, since a later release may have written it.
 pub(crate) fn read<M: Name + Default>(text: &[u8]) -> Result<M, Unavailable> {
     let (mut reader, options) =
         (serde_json::Deserializer::from_slice(text), DeserializeOptions::new().deny_unknown_fields(false));

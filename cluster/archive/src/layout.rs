@@ -1,9 +1,9 @@
-//! The names of objects. Other programs rely on them: docs/archival.md is the contract.
+//! Object names. Other programs rely on them: docs/archival.md is the contract.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use replicator::{ids::RunKey, time::Timestamp};
 
-/// A text of a user as the name of a folder.
+/// Escapes user-supplied text for use as a folder name.
 pub(crate) fn name(text: &str) -> String {
     let escaped = text.bytes().enumerate().map(|(at, byte)| match byte {
         b'.' if at > 0 => ".".into(),
@@ -23,22 +23,22 @@ pub(crate) fn histories(run: &RunKey) -> String {
     format!("histories/{}/{}", name(run.workflow.workflow.as_str()), run.run)
 }
 
-/// The folder with all records.
+/// The folder of all visibility records.
 pub(crate) const RECORDS: &str = "visibility";
 
-/// How the names of records begin whose runs closed at this time: `visibility/2026-01-31/2359/59.000000000`.
+/// The name prefix of records of runs that closed at `time`: `visibility/2026-01-31/2359/59.000000000`.
 pub(crate) fn moment(time: Timestamp) -> String {
     let time = prost_types::Timestamp::from(time.max(Timestamp::ZERO));
     let text = time.to_string();
     format!("{RECORDS}/{}/{}{}/{}.{:09}", &text[..10], &text[11..13], &text[14..16], &text[17..19], time.nanos)
 }
 
-/// How the names of the records of a workflow end.
+/// The name suffix of a workflow's records.
 pub(crate) fn ending(workflow: &str) -> String {
     format!("_{}.json", &hash(workflow)[..8])
 }
 
-/// The record of a run.
+/// The name of a run's visibility record.
 pub(crate) fn record(run: &RunKey, closed: Timestamp) -> String {
     format!("{}_{}{}", moment(closed), run.run, ending(run.workflow.workflow.as_str()))
 }

@@ -1,7 +1,7 @@
-//! Closed runs as JSON in folders and buckets.
+//! Archives closed runs as JSON in folders and buckets.
 //!
-//! This crate does not decide when a run is archived: its shard does. It never replaces an object. The name of an object
-//! follows from the run, so any cluster may archive a run again, and it is there once.
+//! This crate does not decide when a run is archived: the run's shard does. It never replaces an object. Object names
+//! are derived from the run, so any cluster may archive a run again without creating a duplicate.
 //!
 //! The modules are in reading order.
 

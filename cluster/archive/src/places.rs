@@ -1,4 +1,4 @@
-//! From a URI to the folder or bucket that it names.
+//! Resolves an archival URI to a folder or bucket.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,7 @@ use crate::{json::trouble, layout};
 /// The providers of one archive.
 pub(crate) struct Places {
     pub(crate) config: config::Archive,
-    /// By scheme and bucket.
+    /// Object store clients, keyed by scheme and bucket.
     open: Mutex<BTreeMap<String, Arc<dyn ObjectStore>>>,
 }
 
@@ -41,7 +41,7 @@ impl Places {
     pub(crate) fn of(&self, uri: &str, namespace: &str) -> Result<Place, Unavailable> {
         let (scheme, rest) = uri.split_once("://").ok_or_else(|| trouble(format!("{uri:?} is no URI")))?;
         let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
-        // Peers send URIs, too.
+        // Validate the name: URIs also come from peers.
         if !bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
             return Err(trouble(format!("{uri:?} names no bucket")));
         }
@@ -53,7 +53,7 @@ impl Places {
     }
 
     fn connect(&self, scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, Unavailable> {
-        // The shard tries again.
+        // The shard retries on top of this.
         let retry = RetryConfig { max_retries: 2, retry_timeout: PATIENCE, ..RetryConfig::default() };
         let web = || web::Client::new(&TlsClient::usual("archival")).map(Web).map_err(trouble);
         Ok(match (scheme, &self.config.s3, &self.config.gs) {
@@ -70,7 +70,7 @@ impl Places {
                     }
                     .with_allow_http(true),
                 };
-                // A bucket with Object Lock takes no object without a checksum.
+                // A bucket with Object Lock rejects objects without a checksum.
                 let builder = builder.with_checksum_algorithm(object_store::aws::Checksum::SHA256);
                 let builder = builder.with_disable_bulk_delete(true).with_retry(retry);
                 Arc::new(builder.with_http_connector(web()?).build().map_err(trouble)?)
@@ -87,7 +87,7 @@ impl Places {
     }
 }
 
-/// An endpoint with the bucket in its name; `None`: it is an IP address.
+/// The endpoint with the bucket prepended to its host name, or `None` if the host is an IP address.
 fn virtual_host(endpoint: &str, bucket: &str) -> Option<String> {
     let (scheme, rest) = endpoint.split_once("://")?;
     let is_address = rest.starts_with('[') || rest.split([':', '/']).next()?.parse::<std::net::Ipv4Addr>().is_ok();
@@ -106,17 +106,17 @@ impl Place {
         }
     }
 
-    /// Write an object, unless it is there. Answers whether it is new.
+    /// Writes an object unless it exists. Returns whether it was created.
     pub(crate) async fn add(&self, name: &str, bytes: Vec<u8>) -> Result<bool, Unavailable> {
         match self.objects.put_opts(&self.path(name), bytes.into(), PutMode::Create.into()).await {
             Ok(_) => Ok(true),
-            // S3 says the same while another write is under way, which may still fail.
+            // S3 returns the same error while another write is in flight, and that write may still fail.
             Err(Error::AlreadyExists { .. }) if self.has(name).await? => Ok(false),
             Err(error) => Err(trouble(error)),
         }
     }
 
-    /// What a folder has, in order: objects with their sizes, and folders without one.
+    /// Lists a folder in order: objects with their sizes, and subfolders without a size.
     pub(crate) async fn children(&self, folder: &str) -> Result<BTreeMap<String, Option<u64>>, Unavailable> {
         let found = self.objects.list_with_delimiter(Some(&self.path(folder))).await.map_err(trouble)?;
         let objects = found.objects.into_iter().map(|object| (object.location, Some(object.size)));
@@ -125,7 +125,7 @@ impl Place {
     }
 }
 
-/// Our client of HTTP, for the library.
+/// Adapts our HTTP client to `object_store`.
 #[derive(Clone, Debug)]
 struct Web(web::Client);
 
@@ -145,7 +145,7 @@ impl HttpService for Web {
     }
 }
 
-/// Enough for the largest history.
+/// Long enough for the largest history.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Lists of archived runs. There is no index: names order the records by close time, and a filter reads them one by one.
+//! Lists archived runs. There is no index: object names order the records by close time, and a filter reads them one by
+//! one.
 
 use futures_util::future::try_join_all;
 use object_store::{Error, ObjectStoreExt as _};
@@ -23,8 +24,8 @@ use crate::{
     places::Place,
 };
 
-/// Runs that match, the one that closed last first. What is left has names below the token. A page ends early, and may be
-/// empty, when it has cost many requests.
+/// Lists matching runs, most recently closed first. The remaining records have names below the token. A page ends
+/// early, and may be empty, once it has cost many requests.
 pub(crate) async fn list(
     place: &Place,
     namespace: NamespaceId,
@@ -36,7 +37,7 @@ pub(crate) async fn list(
     let from = layout::moment(Timestamp(earliest));
     let before = if token.is_empty() { layout::moment(Timestamp(latest)) + "~" } else { token.to_owned() };
     let ending = condition.and_then(Condition::workflow_id).map_or(".json".into(), layout::ending);
-    // What is left to look at, the latest on top: objects with their sizes, and folders.
+    // Stack of entries still to visit, latest on top: objects with their sizes, and folders.
     let mut left: Vec<(_, Option<u64>)> = vec![(layout::RECORDS.to_owned(), None)];
     let (mut page, mut rounds, mut bytes) = (Page::default(), 0, 0);
     while let Some((name, _)) = left.last() {
@@ -65,7 +66,7 @@ pub(crate) async fn list(
     Ok(page)
 }
 
-/// The earliest and the latest close time that a run may have if it matches.
+/// The earliest and latest close time that a matching run can have.
 fn close_times(condition: &Condition) -> (i64, i64) {
     const CLOSED: Attribute = Attribute::Column(Column::CloseTime);
     match condition {
@@ -81,7 +82,7 @@ fn close_times(condition: &Condition) -> (i64, i64) {
     }
 }
 
-/// `None`: it was removed meanwhile.
+/// Returns `None` if the record was removed in the meantime.
 async fn read(place: &Place, namespace: NamespaceId, name: &str) -> Result<Option<VisibilityRecord>, Unavailable> {
     let bytes = match place.objects.get(&place.path(name)).await {
         Err(Error::NotFound { .. }) => return Ok(None),
@@ -112,11 +113,11 @@ fn record(namespace: NamespaceId, info: WorkflowExecutionInfo) -> Option<Visibil
     })
 }
 
-/// Round trips of a page.
+/// Maximum round trips per page.
 const ROUNDS: usize = 64;
 
-/// Objects that are read at once.
+/// Maximum number of objects read concurrently.
 const TOGETHER: usize = 32;
 
-/// A page ends when it has more.
+/// A page ends once it exceeds this size.
 const PAGE_BYTES: u64 = 1 << 20;

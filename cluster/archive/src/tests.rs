@@ -1,4 +1,4 @@
-//! What is written is found again.
+//! Round-trip tests of the archive formats.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -41,7 +41,7 @@ async fn a_history_comes_in_pages_whatever_the_size_of_its_events() {
     };
     let all: Vec<_> = [1, 1, 1, 500_000, 1, 500_000].into_iter().zip(1..).map(event).collect();
     let (place, run) = (place(), run("w", 1));
-    // The end under version 12 won.
+    // The history with version 12 wins.
     for (version, events, is_new) in [(2, &all[..1], true), (12, &all[..], true), (12, &all[..2], false)] {
         let mut text = Text::default();
         events.iter().for_each(|event| text.add(event).unwrap());
@@ -62,7 +62,7 @@ async fn a_history_comes_in_pages_whatever_the_size_of_its_events() {
 #[tokio::test]
 async fn pages_of_any_size_have_what_the_filter_says_latest_first() {
     let (place, mut all) = (place(), Vec::new());
-    // Many in one minute, and then more minutes and days than one page looks at.
+    // Many runs in one minute, then more minutes and days than one page visits.
     for number in 1..200_i64 {
         let closed = Timestamp(if number < 50 { number } else { number * 1_000_000_000_000 });
         let run = run(&format!("w{}", number % 70), number as u128);

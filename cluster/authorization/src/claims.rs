@@ -2,16 +2,16 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// What a call needs, and what a token gives. More than one role may be given: then they add up.
+/// A role that a call requires or a token grants. Multiple granted roles are combined.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Role(u8);
 
 impl Role {
-    /// Temporal gives this to workers, but it allows nothing by itself: a worker needs [`Self::WRITER`].
+    /// Temporal grants this to workers, but it allows nothing by itself: a worker needs [`Self::WRITER`].
     pub const WORKER: Self = Self(1);
-    /// May look.
+    /// May read.
     pub const READER: Self = Self(2);
-    /// May look and change, and work on tasks.
+    /// May read, write and process tasks.
     pub const WRITER: Self = Self(4);
     /// May do everything.
     pub const ADMIN: Self = Self(8);
@@ -19,7 +19,7 @@ impl Role {
     const NAMES: [(&'static str, Self); 4] =
         [("worker", Self::WORKER), ("read", Self::READER), ("write", Self::WRITER), ("admin", Self::ADMIN)];
 
-    /// The role that a permission names; `None` when there is no such role.
+    /// Parses the role name of a permission. Returns `None` for an unknown role.
     pub(crate) fn named(name: &str) -> Option<Self> {
         Self::NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, role)| role)
     }
@@ -30,48 +30,48 @@ impl Role {
 }
 
 impl fmt::Display for Role {
-    /// As permissions name it; several with a `+`.
+    /// Formats the role as in permissions. Multiple roles are joined with `+`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let has: Vec<_> = Self::NAMES.iter().filter(|(_, role)| self.0 & role.0 != 0).map(|(name, _)| *name).collect();
         f.write_str(&has.join("+"))
     }
 }
 
-/// A caller that showed a token, a certificate, or both. It may do what any of them allows.
+/// A caller that presented a token, a certificate, or both. It may do whatever any of them allows.
 #[derive(Clone, Debug, Default)]
 pub struct Caller(pub(crate) Vec<Arc<Claims>>);
 
 impl Caller {
-    /// What its token calls it, or else its certificate.
+    /// The subject of the caller's token, or else of its certificate.
     #[must_use]
     pub fn subject(&self) -> &str {
         self.0.first().map_or("", |claims| &claims.subject)
     }
 
-    /// Whether it may do what takes this role: in a namespace, or in the whole cluster.
+    /// Whether the caller has the required role, in a namespace or cluster-wide.
     #[must_use]
     pub fn may(&self, needed: Role, namespace: Option<&str>) -> bool {
         self.0.iter().any(|claims| claims.may(needed, namespace))
     }
 }
 
-/// Who a caller is, and its roles.
+/// A caller's identity and roles.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Claims {
-    /// What the token calls its bearer.
+    /// The token's subject.
     pub subject: String,
-    /// In the whole cluster, and so in every namespace.
+    /// The cluster-wide role, which applies in every namespace.
     cluster: Role,
     namespaces: BTreeMap<String, Role>,
 }
 
 impl Claims {
-    /// A caller without any role.
+    /// Creates claims without any role.
     pub(crate) fn of(subject: String) -> Self {
         Self { subject, ..Self::default() }
     }
 
-    /// Give a role in a namespace, or in the whole cluster if that is [`CLUSTER`].
+    /// Grants a role in a namespace, or cluster-wide if the namespace is [`CLUSTER`].
     pub(crate) fn give(&mut self, namespace: &str, role: Role) {
         let has = if namespace == CLUSTER {
             &mut self.cluster
@@ -81,7 +81,7 @@ impl Claims {
         *has = has.and(role);
     }
 
-    /// Whether the caller may do what takes this role: in a namespace, or in the whole cluster.
+    /// Whether the caller has the required role, in a namespace or cluster-wide.
     #[must_use]
     pub fn may(&self, needed: Role, namespace: Option<&str>) -> bool {
         let there = namespace.and_then(|namespace| self.namespaces.get(namespace)).copied().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Secrets that two clusters share. By them a cluster knows another one that calls and shows no certificate.
+//! Secrets shared by two clusters. They authenticate a calling cluster that presents no certificate.
 
 use std::{
     collections::BTreeMap,
@@ -8,22 +8,22 @@ use std::{
 
 use aws_lc_rs::digest::{SHA256, digest};
 
-/// The secrets that a cluster shares with others. Clones share them.
+/// The secrets that this cluster shares with others. Clones share state.
 #[derive(Clone, Default)]
 pub struct ClusterTokens {
-    /// By the name of the other cluster. The first one is shown, and all are accepted.
+    /// Keyed by the other cluster's name. The first secret is sent, and all are accepted.
     secrets: Arc<RwLock<BTreeMap<String, Arc<[String]>>>>,
 }
 
 impl ClusterTokens {
-    /// Header of a call between clusters: the name of the caller, and the secret.
+    /// The header on calls between clusters. Contains the caller's name and the secret.
     pub const HEADER: &'static str = "meridian-cluster-token";
 
-    /// Take over the secrets that are shared with a cluster: one a line.
+    /// Replaces the secrets shared with a cluster. `text` has one secret per line.
     ///
     /// # Errors
     ///
-    /// What is wrong with the text. The secrets before it stay.
+    /// What is wrong with the text. The previous secrets stay in effect.
     pub fn set(&self, cluster: &str, text: &str) -> Result<(), String> {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let secrets: Vec<String> = lines.map(str::to_owned).collect();
@@ -38,23 +38,23 @@ impl ClusterTokens {
         Ok(())
     }
 
-    /// Whether no secret is shared with anybody.
+    /// Whether no secret is shared with any cluster.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.secrets.read().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
-    /// What the cluster `own` shows to another one.
+    /// The header value that the cluster `own` sends to the cluster `to`.
     #[must_use]
     pub fn shown(&self, own: &str, to: &str) -> Option<String> {
         Some(format!("{own} {}", self.of(to)?.first()?))
     }
 
-    /// The cluster that a header is from, if the secret in it counts.
+    /// The cluster that sent a header, if the secret in it is valid.
     #[must_use]
     pub fn caller<'a>(&self, header: &'a str) -> Option<&'a str> {
         let (name, shown) = header.trim().split_once(' ')?;
-        // How long this takes says nothing about the secrets.
+        // Compare hashes, so that timing reveals nothing about the secrets.
         let hash = |secret: &str| digest(&SHA256, secret.as_bytes());
         let shown = hash(shown);
         let secrets = self.of(name)?;
@@ -78,7 +78,7 @@ fn is_secret(text: &str) -> bool {
     SHORTEST <= text.len() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// A secret has at least so many characters.
+/// Minimum length of a secret, in characters.
 const SHORTEST: usize = 16;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a service of the operator's own says about callers: how it is asked, and for how long an answer counts.
+//! Decisions of an operator's external authorizer: the request and response formats, and a cache.
 
 use std::{
     collections::BTreeMap,
@@ -9,40 +9,40 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-/// What the service is asked.
+/// A request to the external authorizer.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Question {
-    /// What the caller's token calls it; empty without a token.
+    /// The subject of the caller's token; empty without a token.
     pub subject: String,
     /// The names in the caller's certificate.
     pub certificate: Vec<String>,
-    /// The address from which it calls, without the port.
+    /// The caller's address, without the port.
     pub address: String,
     /// The method, with its service.
     pub method: String,
-    /// The namespace that the method is about; `None`: the whole cluster.
+    /// The namespace that the call targets, or `None` for the whole cluster.
     pub namespace: Option<String>,
-    /// The role that the method takes.
+    /// The role that the method requires.
     pub role: String,
-    /// Whether the permissions of token and certificate would allow it.
+    /// Whether the permissions of the token and certificate would allow the call.
     pub allowed_by_roles: bool,
 }
 
 impl Question {
-    /// The request that is sent: a JSON object whose `input` is the question.
+    /// The request body: a JSON object with this request as its `input`.
     #[must_use]
     pub fn body(&self) -> Vec<u8> {
         json!({ "input": self }).to_string().into_bytes()
     }
 }
 
-/// What the service answered.
+/// The external authorizer's decision.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Decision {
-    /// The caller may.
+    /// The call is allowed.
     Allowed,
-    /// It may not, because of this.
+    /// The call is denied, for this reason.
     Denied(String),
 }
 
@@ -64,18 +64,18 @@ enum Verdict {
 }
 
 impl Default for Verdict {
-    /// Rules that say nothing allow nothing.
+    /// A missing result denies the call.
     fn default() -> Self {
         Self::Alone(false)
     }
 }
 
 impl Decision {
-    /// Read the body of an answer: `{"result": true}`, or `{"result": {"allow": false, "reason": "..."}}`.
+    /// Parses a response body: `{"result": true}`, or `{"result": {"allow": false, "reason": "..."}}`.
     ///
     /// # Errors
     ///
-    /// What is wrong with it.
+    /// What is wrong with the body.
     pub fn read(body: &[u8]) -> Result<Self, String> {
         let Answer { result } =
             serde_json::from_slice(body).map_err(|error| format!("answers no decision: {error}"))?;
@@ -88,29 +88,29 @@ impl Decision {
     }
 }
 
-/// Answers that still count. Clones share them.
+/// A cache of decisions. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Decisions {
     known: Arc<Mutex<BTreeMap<Question, (Decision, i64)>>>,
-    /// In nanoseconds.
+    /// How long a decision is cached, in nanoseconds.
     remembered: i64,
 }
 
 impl Decisions {
-    /// None yet. Each will count for so long.
+    /// Creates an empty cache in which each decision is valid for the given time.
     #[must_use]
     pub fn new(remembered: Duration) -> Self {
         Self { known: Arc::default(), remembered: i64::try_from(remembered.as_nanos()).unwrap_or(i64::MAX) }
     }
 
-    /// The answer to a question, if it counts at `now`, in nanoseconds since 1970.
+    /// The cached decision for a request, if it is still valid at `now` (nanoseconds since the Unix epoch).
     #[must_use]
     pub fn find(&self, question: &Question, now: i64) -> Option<Decision> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(question).filter(|(_, until)| now < *until).map(|(decision, _)| decision.clone())
     }
 
-    /// A question was answered at `now`.
+    /// Caches a decision received at `now`.
     pub fn remember(&self, question: Question, decision: Decision, now: i64) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if MOST_KNOWN <= known.len() {
@@ -123,7 +123,7 @@ impl Decisions {
     }
 }
 
-/// Answers that are remembered.
+/// Maximum number of cached decisions.
 const MOST_KNOWN: usize = 10_000;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tells callers by their tokens and certificates, and knows which keys count.
+//! Authenticates callers by their tokens and certificates, and tracks the valid signing keys.
 
 use std::{
     collections::BTreeMap,
@@ -16,45 +16,45 @@ use crate::{
     token::{Read, Refusal, Rules},
 };
 
-/// Tells callers by their tokens and certificates. Clones share everything.
+/// Authenticates callers by their tokens and certificates. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Guard {
     rules: Arc<Rules>,
     state: Arc<Mutex<State>>,
     sources: Arc<[String]>,
     refresh: Duration,
-    /// What names in certificates allow.
+    /// The permissions of each certificate name.
     certificates: Arc<BTreeMap<String, Arc<Claims>>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// What each source answered last, and when.
+    /// The keys last fetched from each source, and when.
     answers: Vec<(Keys, i64)>,
     keys: Arc<Keys>,
-    /// Tokens that were read, and until when they count.
+    /// Cache of verified tokens, with their expiry times.
     known: BTreeMap<Box<str>, (Arc<Claims>, i64)>,
-    /// When the sources were asked last.
+    /// When the keys were last requested from the sources.
     asked: i64,
-    /// Whether a token has named a key that is not known.
+    /// Whether a token has named an unknown key.
     wants_keys: bool,
 }
 
-/// A source of keys that is to be asked.
+/// A key source that is due to be fetched.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Wanted {
-    /// Its place among the sources.
+    /// The index of the source.
     pub source: usize,
-    /// Where it is: a path, or a URL that begins with `file://`, `http://` or `https://`.
+    /// A path, or a URL that begins with `file://`, `http://` or `https://`.
     pub address: String,
 }
 
 impl Guard {
-    /// A guard that knows no keys yet.
+    /// Creates a guard that has no keys yet.
     ///
     /// # Errors
     ///
-    /// [`Problem`], if the pattern of permissions or the permission of a certificate cannot be used.
+    /// [`Problem`], if the permissions pattern or a certificate's permission is invalid.
     pub fn new(config: &Authorization) -> Result<Self, Problem> {
         signatures::install();
         let form = Form::new(&config.permissions_pattern);
@@ -84,12 +84,12 @@ impl Guard {
         })
     }
 
-    /// What a caller may do. `header` is that of its call, and `names` are those in its certificate; `now` is in seconds
-    /// since 1970.
+    /// Authenticates a caller. `header` is the call's authorization header, `names` are the names in the caller's
+    /// certificate, and `now` is in seconds since the Unix epoch.
     ///
     /// # Errors
     ///
-    /// Why its token does not count, whatever its certificate allows, or that it showed neither.
+    /// The token is invalid, whatever the certificate allows, or the caller presented neither.
     pub fn caller(&self, header: Option<&str>, names: &[String], now: i64) -> Result<Caller, Refusal> {
         let mut shown: Vec<_> = names.iter().filter_map(|name| self.certificates.get(name)).cloned().collect();
         match self.claims(header, now) {
@@ -100,7 +100,7 @@ impl Guard {
         Ok(Caller(shown))
     }
 
-    /// What the bearer of a token may do.
+    /// Returns the claims of a bearer token.
     fn claims(&self, header: Option<&str>, now: i64) -> Result<Arc<Claims>, Refusal> {
         let token = bearer(header.unwrap_or_default()).ok_or(Refusal::Missing)?;
         let mut state = self.lock();
@@ -111,7 +111,7 @@ impl Guard {
             state.known.remove(token);
         }
         let keys = state.keys.clone();
-        // Others need not wait until the signature is checked.
+        // Release the lock while the signature is verified.
         drop(state);
         match self.rules.read(token, &keys, now) {
             Ok(Read { claims, until }) => {
@@ -124,7 +124,7 @@ impl Guard {
         }
     }
 
-    /// The sources that are to be asked now.
+    /// Returns the key sources to fetch now.
     #[must_use]
     pub fn wanted(&self, now: i64) -> Vec<Wanted> {
         let mut state = self.lock();
@@ -136,16 +136,16 @@ impl Guard {
         self.sources.iter().enumerate().map(wanted).collect()
     }
 
-    /// A source has answered, or could not be asked. Its last good answer counts for [`KEPT`] after that.
+    /// Handles the result of fetching a source. If fetches fail, its last good keys stay valid for [`KEPT`].
     ///
     /// # Errors
     ///
-    /// What is wrong.
+    /// What is wrong with the source or its response.
     pub fn on_answer(&self, source: usize, answer: Result<Vec<u8>, String>, now: i64) -> Result<(), String> {
         let read = answer.and_then(|text| Keys::parse(&text));
         let mut state = self.lock();
         let (result, news) = match read {
-            // Its keys were withdrawn. That counts, and is worth a warning.
+            // The source's keys were withdrawn. That takes effect, and deserves a warning.
             Ok(keys) if keys.is_empty() => (Err(NO_KEYS.to_owned()), Some((keys, now))),
             Ok(keys) => (Ok(()), Some((keys, now))),
             Err(problem) => (Err(problem), None),
@@ -158,7 +158,7 @@ impl Guard {
             }
         }
         state.keys = Arc::new(Keys::joined(state.answers.iter().map(|(keys, _)| keys)));
-        // A token may be signed by a key that does not count any more.
+        // A cached token may be signed by a key that was withdrawn.
         state.known.clear();
         result
     }
@@ -181,8 +181,8 @@ impl State {
         self.known.insert(token.into(), (claims, until));
     }
 
-    /// A token names a key that is not known: perhaps it is new. Whoever makes up ids of keys does not have the sources
-    /// asked all the time.
+    /// Requests a refresh because a token names an unknown key, which may be new. Rate-limited, so that made-up key ids
+    /// cannot cause constant fetching.
     fn want_keys(&mut self, now: i64) -> Refusal {
         if now < self.asked + seconds(PAUSE) {
             return Refusal::UnknownKey;
@@ -192,7 +192,7 @@ impl State {
     }
 }
 
-/// The token in a header `Bearer TOKEN`.
+/// Extracts the token from a `Bearer TOKEN` header.
 fn bearer(header: &str) -> Option<&str> {
     let (scheme, token) = header.trim().split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim_start())
@@ -202,13 +202,13 @@ fn seconds(time: Duration) -> i64 {
     i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// For how long the keys of a source count that does not answer.
+/// How long the keys of an unavailable source stay valid.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
 
-/// The sources are asked at most this often because of keys that are not known.
+/// Minimum interval between fetches caused by unknown keys.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Tokens that are remembered.
+/// Maximum number of cached tokens.
 const MOST_KNOWN: usize = 10_000;
 
 #[cfg(test)]

@@ -226,7 +226,7 @@ fn guard(audience: &str) -> Guard {
     Guard::new(&config).unwrap()
 }
 
-/// The source answers with the keys of these.
+/// Completes a key fetch with the public keys of `signers`.
 fn answer(guard: &Guard, signers: &[&Signer], now: i64) {
     let _ = guard.wanted(now);
     let keys: Vec<_> = signers.iter().map(|signer| signer.public.clone()).collect();
@@ -289,7 +289,7 @@ impl Signer {
 
 const NOW: i64 = 1_800_000_000;
 
-/// Of a key that was made for this test and thrown away.
+/// The modulus of a key that was generated for this test and discarded.
 const RSA_MODULUS: &str = "u37xreVGLYpBLHR2rR6aqIfbshwgo9vSXGX5zelmqyaYly6q00CpFHuVv6QHHkZpLc_w4RDvk5JU7Pn0qXbr7CCslzGHZfgf3qJF\
     jXA7hF1uxS9f9eWWLBtZNHQw0gwV02M-ZQ43s1BMEF-b_BvW04lEQ12gK1meNFXDcO2GEoZrVLpkO_OGZnOiZzYxj35C0leciQGl\
     2mQ2nmE-2L17bg46zVpcqSJ9u_LXD3eH3PK0lX89l11Aua4Euhr8ZnG9QDyqUyKVDXCmEE6JD9geA22E6PugylOw-brEk8XVvlSf\

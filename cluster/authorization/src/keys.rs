@@ -12,22 +12,22 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keys(BTreeMap<String, Key>);
 
-/// One of them.
+/// A verification key.
 #[derive(Clone, Debug)]
 pub(crate) struct Key {
     pub(crate) key: DecodingKey,
-    /// How it may sign.
+    /// The signature algorithms allowed with this key.
     pub(crate) algorithms: Vec<Algorithm>,
 }
 
 impl Keys {
-    /// Read what a source answered. Keys of a kind that is not used here are left out.
+    /// Parses a source's response. Unsupported kinds of keys are skipped.
     ///
     /// # Errors
     ///
-    /// What is wrong with the answer.
+    /// What is wrong with the response.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
-        /// Each key is read by itself: one that is odd does not spoil the others.
+        /// Keys are parsed individually, so that a malformed one does not invalidate the others.
         #[derive(Deserialize)]
         struct Set {
             keys: Vec<serde_json::Value>,
@@ -40,12 +40,12 @@ impl Keys {
         self.0.is_empty()
     }
 
-    /// The key of this id.
+    /// The key with this id.
     pub(crate) fn get(&self, id: &str) -> Option<&Key> {
         self.0.get(id)
     }
 
-    /// The keys of several sources. If two have the same id, the first one counts.
+    /// Merges the keys of several sources. If two have the same id, the first wins.
     pub(crate) fn joined<'a>(sources: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut all = BTreeMap::new();
         for (id, key) in sources.into_iter().flat_map(|keys| &keys.0) {
@@ -55,7 +55,7 @@ impl Keys {
     }
 }
 
-/// A key with its id, unless it is for something else than signatures.
+/// Parses a key and its id. Returns `None` for a key that is not meant for signatures.
 fn signing_key(value: serde_json::Value) -> Option<(String, Key)> {
     let verifies = |operations: &Vec<serde_json::Value>| operations.iter().any(|operation| operation == "verify");
     if value["use"].as_str().is_some_and(|used| used != "sig") || !value["key_ops"].as_array().is_none_or(verifies) {
@@ -69,7 +69,7 @@ fn signing_key(value: serde_json::Value) -> Option<(String, Key)> {
     Some((jwk.common.key_id?, key)).filter(|(_, key)| !key.algorithms.is_empty())
 }
 
-/// How a key of this kind signs. A secret that the signer shares with everybody who checks is no key for tokens.
+/// The algorithms for this kind of key. Symmetric keys, which the signer shares with every verifier, are not accepted.
 fn algorithms(parameters: &AlgorithmParameters) -> Option<&'static [Algorithm]> {
     use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
     match parameters {

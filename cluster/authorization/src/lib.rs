@@ -1,10 +1,10 @@
-//! This crate knows no method and no connection: it reads tokens, and says what their bearers may do.
+//! Verifies tokens and determines what their bearers may do. This crate knows nothing of methods or connections.
 //!
-//! A caller sends a signed token (a JWT). The keys that may sign it come from the sources that the operator names, and are
-//! read again and again. The token lists [`permissions`]: a role in a namespace, or in the whole cluster. Names in
-//! certificates may have permissions, too. A [`Guard`] puts this together. An operator may have a service of its own
-//! decide instead of the roles ([`Decisions`]). Clusters may know each other by secrets ([`ClusterTokens`]). Time comes in as
-//! an argument, and so does what others answer.
+//! A caller sends a signed token (a JWT). The signing keys come from sources that the operator configures, and are
+//! refreshed periodically. The token lists [`permissions`]: a role in a namespace, or cluster-wide. Names in
+//! certificates may have permissions, too. A [`Guard`] combines all of this. An operator may have an external
+//! authorizer decide instead of the roles ([`Decisions`]). Clusters may authenticate each other with shared secrets
+//! ([`ClusterTokens`]). The time and the responses of other services are passed in as arguments.
 //!
 //! The modules are in reading order.
 

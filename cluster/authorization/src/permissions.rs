@@ -4,12 +4,13 @@ use regex::Regex;
 
 use crate::claims::{Claims, Role};
 
-/// How a permission is written.
+/// The format of a permission string.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Form(Option<Regex>);
 
 impl Form {
-    /// As a pattern describes it, with the groups `namespace` and `role`; empty: `namespace:role`.
+    /// Creates a format from a regular expression with the groups `namespace` and `role`. An empty pattern means
+    /// `namespace:role`.
     ///
     /// # Errors
     ///
@@ -26,7 +27,7 @@ impl Form {
         }
     }
 
-    /// Give what a permission says. Answers whether it could be read.
+    /// Adds a permission to `claims`. Returns whether it could be parsed.
     pub(crate) fn grant(&self, permission: &str, claims: &mut Claims) -> bool {
         let parts = match &self.0 {
             Some(pattern) => pattern.captures(permission).and_then(|found| {

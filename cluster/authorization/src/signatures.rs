@@ -1,4 +1,4 @@
-//! Signatures of tokens are checked by `aws-lc-rs`, which the program has for TLS anyway.
+//! Verifies token signatures with `aws-lc-rs`, which the binary already links for TLS.
 
 use aws_lc_rs::signature::{
     self, ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RsaParameters, RsaPublicKeyComponents,
@@ -11,9 +11,9 @@ use jsonwebtoken::{
     signature::{Error, Verifier},
 };
 
-/// Let the library check signatures here. Later calls change nothing.
+/// Installs this module as the JWT library's crypto provider. Later calls have no effect.
 pub(crate) fn install() {
-    // An error says that it was installed before.
+    // An error means that a provider is already installed.
     let _ = PROVIDER.install_default();
 }
 
@@ -28,7 +28,7 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
     Ok(Box::new(Check { algorithm: *algorithm, key: key.clone() }))
 }
 
-/// A key, and how it signs.
+/// A key and its signature algorithm.
 struct Check {
     algorithm: Algorithm,
     key: DecodingKey,
@@ -44,14 +44,14 @@ impl Verifier<Vec<u8>> for Check {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), Error> {
         let checked = match (self.key.kind(), rsa(self.algorithm), curve(self.algorithm)) {
             (DecodingKeyKind::RsaModulusExponent { n, e }, Some(parameters), _) => {
-                // Some providers write a zero byte in front, as for a signed number.
+                // Some providers add a leading zero byte, as for a signed number.
                 let [n, e] = [n, e].map(|number| &number[number.iter().take_while(|byte| **byte == 0).count()..]);
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
             (DecodingKeyKind::SecretOrDer(key), _, Some(curve)) => {
                 UnparsedPublicKey::new(curve, key).verify(message, signature)
             }
-            // A key of another kind, or a secret that both sides would know.
+            // A key of another kind, or a symmetric key.
             _ => return Err(Error::new()),
         };
         checked.map_err(|_| Error::new())

@@ -1,4 +1,4 @@
-//! A token: who signed it, for whom, and when it counts.
+//! Token validation: signature, issuer, audience and validity period.
 
 use jsonwebtoken::{Validation, decode, decode_header};
 use serde::Deserialize;
@@ -6,60 +6,60 @@ use serde_json::{Map, Number, Value};
 
 use crate::{claims::Claims, keys::Keys, permissions::Form};
 
-/// Why a token does not count.
+/// Why a token is rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refusal {
-    /// There is none.
+    /// The call has no token.
     #[error("the call has no token; send one in the header authorization, as \"Bearer TOKEN\"")]
     Missing,
-    /// It is no token, or not signed in a way that is accepted.
+    /// The token is not a JWT, or its signature algorithm is not accepted.
     #[error("the token is not a signed JWT")]
     Malformed,
-    /// It is longer than any useful one.
+    /// The token exceeds the maximum length.
     #[error("the token is too long")]
     TooLong,
-    /// It names no key.
+    /// The token names no key.
     #[error("the token does not name its key (kid)")]
     NoKey,
-    /// Its key is not known.
+    /// The token's key is unknown.
     #[error("the key of the token is not known, or not any more")]
     UnknownKey,
-    /// Its key is not known, and the sources are about to be asked.
+    /// The token's key is unknown, and the key sources are about to be fetched.
     #[error("the key of the token is not known yet; try again")]
     KeyIsAwaited,
-    /// The key did not sign it, or not in this way.
+    /// The token was not signed by the key, or not with an algorithm allowed for it.
     #[error("the signature of the token is wrong")]
     Signature,
-    /// Its time is over.
+    /// The token has expired.
     #[error("the token has expired")]
     Expired,
-    /// Its time has not begun.
+    /// The token is not valid yet.
     #[error("the token does not count yet")]
     Early,
-    /// It is for another service.
+    /// The token is for another service.
     #[error("the token is for another audience")]
     Audience,
-    /// It is from another issuer.
+    /// The token is from another issuer.
     #[error("the token is from another issuer")]
     Issuer,
-    /// It does not say who its bearer is.
+    /// The token has no subject.
     #[error("the token does not say who its bearer is (sub)")]
     NoSubject,
 }
 
-/// What tokens have to be like.
+/// The requirements for a valid token.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
-    /// For whom they are; empty: for anybody.
+    /// The required audience; empty accepts any.
     pub(crate) audience: String,
-    /// From whom they are; empty: from whoever has a key.
+    /// The required issuer; empty accepts any holder of a signing key.
     pub(crate) issuer: String,
     /// The claim with the permissions.
     pub(crate) permissions: String,
     pub(crate) form: Form,
 }
 
-/// What a token says, and until when, in seconds since 1970.
+/// The claims of a verified token, and its expiry in seconds since the Unix epoch.
 pub(crate) struct Read {
     pub(crate) claims: Claims,
     pub(crate) until: i64,
@@ -78,7 +78,7 @@ struct Body {
 }
 
 impl Rules {
-    /// Read a token at a time.
+    /// Verifies a token at the time `now`.
     pub(crate) fn read(&self, token: &str, keys: &Keys, now: i64) -> Result<Read, Refusal> {
         if LONGEST < token.len() {
             return Err(Refusal::TooLong);
@@ -89,7 +89,7 @@ impl Rules {
             return Err(Refusal::Signature);
         }
         let mut signed = Validation::new(header.alg);
-        // The library would ask the system for the time.
+        // The library would read the system clock.
         (signed.validate_exp, signed.validate_nbf, signed.validate_aud) = (false, false, false);
         signed.required_spec_claims.clear();
         let body = decode::<Body>(token, &key.key, &signed).map_err(|_| Refusal::Signature)?.claims;
@@ -98,7 +98,7 @@ impl Rules {
         Ok(Read { claims: self.claims(subject, &body.rest), until })
     }
 
-    /// Whether the token counts now and here. Answers until when.
+    /// Checks the token's validity period, issuer and audience. Returns its expiry.
     fn check(&self, body: &Body, now: i64) -> Result<i64, Refusal> {
         let until = body.exp.as_ref().map_or(Ok(i64::MAX), seconds)?;
         if until.saturating_add(LEEWAY) <= now {
@@ -134,14 +134,14 @@ impl Rules {
     }
 }
 
-/// A time in a token, without fractions of a second.
+/// Converts a token's timestamp to whole seconds.
 fn seconds(time: &Number) -> Result<i64, Refusal> {
     let whole = || time.to_string().split('.').next().and_then(|whole| whole.parse().ok());
     time.as_i64().or_else(whole).ok_or(Refusal::Malformed)
 }
 
-/// Clocks may differ by so many seconds.
+/// Allowed clock skew, in seconds.
 const LEEWAY: i64 = 10;
 
-/// Bytes of the longest token.
+/// Maximum length of a token, in bytes.
 const LONGEST: usize = 32 << 10;

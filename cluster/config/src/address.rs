@@ -1,8 +1,8 @@
-//! Addresses: where this process listens, and where others find it.
+//! Listen addresses and advertised addresses.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// The address to listen on that `text` says: `IP:port`, `localhost:port`, or `:port` for every interface.
+/// Parses a listen address: `IP:port`, `localhost:port`, or `:port` for every interface.
 pub(crate) fn listen(text: &str) -> Option<SocketAddr> {
     let (host, port) = text.rsplit_once(':')?;
     let port = port_number(port)?;

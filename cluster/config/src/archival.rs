@@ -1,41 +1,41 @@
-//! `archival` and `namespaceDefaults.archival`: where closed runs may go.
+//! `archival` and `namespaceDefaults.archival`: where closed runs may be archived.
 
 use crate::{report::Report, section::Section};
 
 /// The two archives of a cluster.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Archival {
-    /// For histories; `None`: it is disabled.
+    /// The history archive; `None` if disabled.
     pub history: Option<Archive>,
-    /// For records of lists.
+    /// The visibility archive; `None` if disabled.
     pub visibility: Option<Archive>,
 }
 
-/// An archive that is enabled. It has at least one provider.
+/// An enabled archive. It has at least one provider.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Archive {
-    /// Whether calls may read from it.
+    /// Whether API calls may read from the archive.
     pub is_readable: bool,
     /// Whether `file://` is allowed.
     pub has_files: bool,
-    /// How `s3://` is reached, if it is allowed.
+    /// The settings for `s3://`, if that scheme is allowed.
     pub s3: Option<S3>,
-    /// The file with the credentials for `gs://`, if that is allowed. Empty: those of the environment.
+    /// The credentials file for `gs://`, if that scheme is allowed. If empty, credentials come from the environment.
     pub gs: Option<String>,
-    /// Whether new namespaces use it unless they say otherwise.
+    /// Whether the archive is enabled by default for new namespaces.
     pub is_default: bool,
-    /// For namespaces that name no URI.
+    /// The URI for namespaces that specify none.
     pub default_uri: String,
 }
 
-/// How S3 is reached. Credentials come from the environment.
+/// S3 connection settings. Credentials come from the environment.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct S3 {
     /// The region.
     pub region: String,
-    /// The URL of the server; empty: that of AWS.
+    /// The URL of the server; empty for AWS.
     pub endpoint: String,
-    /// Whether the bucket is part of the path also at AWS.
+    /// Whether the bucket is addressed in the path (path style), even on AWS.
     pub is_path_style: bool,
 }
 
@@ -54,7 +54,7 @@ impl Archival {
 }
 
 impl Archive {
-    /// How URIs may begin.
+    /// The allowed URI prefixes.
     #[must_use]
     pub fn schemes(&self) -> Vec<String> {
         let all = [("file:///", self.has_files), ("s3://", self.s3.is_some()), ("gs://", self.gs.is_some())];

@@ -1,4 +1,4 @@
-//! `global.audit`: where it is written who did what.
+//! `global.audit`: the audit log's settings.
 
 use std::path::PathBuf;
 
@@ -7,14 +7,14 @@ use crate::{report::Report, section::Section};
 /// The audit log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Audit {
-    /// The file to which it is appended.
+    /// The file to which the log is appended.
     pub file: PathBuf,
-    /// Whether calls are in it that only look, and those of workers on their tasks.
+    /// Whether read-only calls and workers' task calls are logged too.
     pub has_all: bool,
 }
 
 impl Audit {
-    /// `Some(None)`: there is none.
+    /// Returns `Some(None)` if no audit log is configured.
     pub(crate) fn read(mut section: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let is_empty = section.names().next().is_none();
         let file = section.text("file", report);

@@ -1,44 +1,44 @@
-//! `global.authorization`: by whom tokens are signed, and who may do what.
+//! `global.authorization`: token signing keys and permissions.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{report::Report, section::Section};
 
-/// How callers show who they are, and what they may do.
+/// How callers are authenticated and authorized.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Authorization {
-    /// Where the keys are that sign tokens: files, or URLs. Empty only if certificates have permissions.
+    /// Files or URLs with the keys that sign tokens. Empty only if certificates have permissions.
     pub key_sources: Vec<String>,
-    /// How often they are read again.
+    /// How often the key sources are fetched again.
     pub refresh: Duration,
     /// The claim of a token that lists permissions.
     pub permissions_claim: String,
-    /// How a permission is written, as a regular expression; empty: `namespace:role`.
+    /// The format of a permission, as a regular expression; empty means `namespace:role`.
     pub permissions_pattern: String,
-    /// For whom a token has to be; empty: for anybody.
+    /// The required token audience; empty accepts any.
     pub audience: String,
-    /// From whom a token has to be; empty: from whoever has a key.
+    /// The required token issuer; empty accepts any holder of a signing key.
     pub issuer: String,
-    /// The permissions of callers by a name in their certificate.
+    /// The permissions of callers, keyed by a name in their certificate.
     pub certificates: BTreeMap<String, Vec<String>>,
-    /// A service of the operator's own that decides instead of the roles.
+    /// An operator's external service that decides instead of the roles.
     pub decider: Option<Decider>,
 }
 
-/// A service that says who may do what.
+/// An external service that authorizes calls.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Decider {
-    /// Where it is asked.
+    /// The URL to which requests are sent.
     pub url: String,
-    /// How long it may take.
+    /// The timeout of a request.
     pub patience: Duration,
-    /// For how long an answer counts.
+    /// How long a decision is cached.
     pub remembered: Duration,
 }
 
 impl Authorization {
-    /// Without an authorizer and a claim mapper, everybody may do everything. Temporal has them apart, but either alone
-    /// protects nothing there.
+    /// Without an authorizer and a claim mapper, every call is allowed. Temporal configures the two separately, but
+    /// either one alone protects nothing there.
     pub(crate) fn read(mut section: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let parts = ["authorizer", "claimMapper"];
         let choices = [("", Authorizer::Nobody), ("default", Authorizer::Roles), ("external", Authorizer::Decider)];
@@ -118,7 +118,7 @@ impl Authorization {
     }
 }
 
-/// Who decides what a caller may do.
+/// The value of the `authorizer` key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Authorizer {
     Nobody,
@@ -126,7 +126,7 @@ enum Authorizer {
     Decider,
 }
 
-/// Names in certificates, each with its permissions.
+/// Reads the permissions of each certificate name.
 fn read_certificates(mut section: Section<'_>, report: &mut Report) -> Option<BTreeMap<String, Vec<String>>> {
     let (names, mut all) = (section.names().collect::<Vec<_>>(), Some(BTreeMap::new()));
     for name in names {
@@ -163,17 +163,17 @@ const NOBODY_ASKS: &str = "without authorizer and claimMapper every caller is al
 const HALF: &str = "is missing; with only one of authorizer and claimMapper every caller would be allowed everything, so \
                     set both to default, or none";
 
-/// Names of headers that Temporal lets operators change.
+/// Header names that Temporal lets operators change.
 const HEADERS: [(&str, &str); 2] =
     [("authHeaderName", "authorization"), ("authExtraHeaderName", "authorization-extras")];
 
-/// How often keys are read again, if the file does not say.
+/// Default interval between key refreshes.
 const REFRESH: Duration = Duration::from_secs(60);
 
-/// How long a decider may take, if the file does not say.
+/// Default timeout of the external authorizer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// For how long its answers count.
+/// Default time for which the external authorizer's decisions are cached.
 const REMEMBERED: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

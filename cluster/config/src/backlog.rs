@@ -1,11 +1,11 @@
-//! `persistence.replicationBacklog`: how much is kept for a peer that is disconnected.
+//! `persistence.replicationBacklog`: how much is retained for a disconnected peer.
 
 use std::time::Duration;
 
 use crate::{report::Report, section::Section};
 
-/// The most that a shard keeps for a disconnected peer. Beyond that the oldest tasks are deleted, and the peer gets a
-/// full resend when it is back. Where a value is missing, the server's default applies.
+/// Limits on what a shard retains for a disconnected peer. Beyond them the oldest tasks are deleted, and the peer is
+/// resynced when it reconnects. Where a value is missing, the server's default applies.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ReplicationBacklog {
     /// Number of tasks.

@@ -1,4 +1,4 @@
-//! `persistence.datastores.NAME.cassandra`: where a keyspace is.
+//! `persistence.datastores.NAME.cassandra`: connection settings for a keyspace.
 
 use std::{fmt, net::Ipv6Addr, time::Duration};
 
@@ -7,34 +7,34 @@ use crate::{address, report::Report, section::Section, tls::TlsClient};
 /// A keyspace of Cassandra or ScyllaDB.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Keyspace {
-    /// Some of its nodes, as `host:port`.
+    /// The contact points, as `host:port`.
     pub nodes: Vec<String>,
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// The only datacenter that is asked.
+    /// The only datacenter that is queried.
     pub datacenter: Option<String>,
-    /// Who connects.
+    /// The credentials.
     pub login: Option<Login>,
-    /// TLS to the nodes; `None`: there is none.
+    /// TLS to the nodes; `None` if disabled.
     pub tls: Option<TlsClient>,
-    /// Whether reads and writes need a majority of all datacenters together.
+    /// Whether reads and writes need a quorum across all datacenters (`QUORUM` rather than `LOCAL_QUORUM`).
     pub is_quorum_global: bool,
-    /// The same of conditions.
+    /// The same for conditional writes (`SERIAL` rather than `LOCAL_SERIAL`).
     pub is_serial_global: bool,
-    /// Connections to each node; `None`: the default.
+    /// Connections per node; `None` for the default.
     pub connections: Option<usize>,
-    /// How long a connection may take to stand.
+    /// The timeout for establishing a connection.
     pub connect_timeout: Option<Duration>,
-    /// How long an answer may take.
+    /// The timeout of a request.
     pub timeout: Option<Duration>,
 }
 
-/// A user of a server.
+/// Credentials for a server.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Login {
-    /// The name.
+    /// The user name.
     pub user: String,
-    /// Never shown.
+    /// The password. Never printed.
     pub password: String,
 }
 
@@ -45,7 +45,7 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// The user at `key` with the `password` beside it, if there is one.
+    /// Reads the user at `key` and the `password` beside it. Returns `None` if there is no user.
     pub(crate) fn read<'a>(section: &mut Section<'a>, key: &'a str, report: &mut Report) -> Option<Self> {
         let (user, password) = section.text(key, report).zip(section.text("password", report))?;
         (!user.is_empty()).then_some(Self { user, password })
@@ -53,7 +53,7 @@ impl Login {
 }
 
 impl Keyspace {
-    /// Nodes from a list with commas. Those that name no port have this one, or the usual one.
+    /// Parses a comma-separated list of nodes. Nodes without a port get `port`, or else the default port.
     #[must_use]
     pub fn nodes(hosts: &str, port: Option<u16>) -> Option<Vec<String>> {
         let port = port.unwrap_or(9042);
@@ -111,7 +111,7 @@ impl Keyspace {
     }
 }
 
-/// Weaker levels are missing on purpose: a read could miss what was acknowledged.
+/// Weaker levels are omitted on purpose: a read could miss an acknowledged write.
 fn read_consistency(mut levels: Section<'_>, report: &mut Report) -> Option<(bool, bool)> {
     let mut default = levels.section("default", report)?;
     let quorum = default.choice_in_any_case("consistency", &[("local_quorum", false), ("quorum", true)], report);

@@ -1,10 +1,10 @@
-//! `clusterMetadata`: which cluster this is, and how failover versions are shared out.
+//! `clusterMetadata`: this cluster's identity, and how failover versions are allocated.
 
 use std::collections::BTreeMap;
 
 use crate::{address, report::Report, section::Section};
 
-/// What this cluster says about itself. Other clusters are joined at run time and are not in the file.
+/// This cluster's own metadata. Other clusters are joined at run time and are not in the file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Cluster {
     /// The name of this cluster.
@@ -18,12 +18,11 @@ pub struct Cluster {
     pub initial_failover_version: i64,
     /// Whether namespaces may be replicated.
     pub enable_global_namespace: bool,
-    /// The address of this cluster's frontend, as other clusters are told: `host:port`, not resolved.
+    /// The address of this cluster's frontend, as advertised to other clusters: `host:port`, not resolved.
     pub rpc_address: String,
-    /// The address of this cluster's HTTP endpoint, as other clusters are told, if there is one: `host:port`, not
-    /// resolved.
+    /// The address of this cluster's HTTP endpoint, if any, as advertised to other clusters: `host:port`, not resolved.
     pub http_address: Option<String>,
-    /// The other enabled clusters, with their addresses. A cluster that was restored from a backup asks them.
+    /// The other enabled clusters, with their addresses. A cluster that was restored from a backup contacts them.
     pub peers: BTreeMap<String, String>,
 }
 
@@ -72,8 +71,8 @@ impl Cluster {
     }
 }
 
-/// Read every entry, because a file that Temporal refuses must not be accepted here. Returns that of cluster `own`,
-/// and the addresses of the other enabled ones.
+/// Reads every entry, because a file that Temporal refuses must not be accepted here. Returns the entry of cluster
+/// `own`, and the addresses of the other enabled clusters.
 fn read_entries(
     mut entries: Section<'_>,
     own: &str,
@@ -112,8 +111,8 @@ fn read_entry(mut entry: Section<'_>, is_own: bool, increment: Option<i64>, repo
     let enabled = entry.boolean("enabled", report);
     let below = increment.unwrap_or(i64::from(i32::MAX));
     let initial_failover_version = entry.integer("initialFailoverVersion", 1..=below - 1, report);
-    // Others must be told this cluster's address, whether or not it is enabled. The address of another cluster is only
-    // needed to dial it.
+    // This cluster's address is advertised to others, whether or not it is enabled. The address of another cluster is
+    // only needed to dial it.
     let rpc_address = if is_own || enabled == Some(true) {
         let text = entry.required_text("rpcAddress", "the address of the frontend as others reach it", report);
         text.and_then(|text| dialled(&entry, "rpcAddress", text, report))

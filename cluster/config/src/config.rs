@@ -1,4 +1,4 @@
-//! The whole file.
+//! The top level of the configuration file.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
@@ -27,44 +27,44 @@ use crate::{
 /// Everything a cluster needs to know to start. Every value has been checked.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Config {
-    /// How the server logs.
+    /// Logging settings.
     pub log: Log,
-    /// Where this cluster keeps everything.
+    /// The cluster's datastores.
     pub persistence: Persistence,
-    /// Where closed runs may go.
+    /// Where closed runs may be archived.
     pub archival: Archival,
     /// Where the frontend listens, if this process runs one. No two addresses of one file collide.
     pub frontend: Frontend,
-    /// What this process is when it is one of several; `None`: it is the whole cluster.
+    /// This process's settings in a multi-process cluster; `None` if it is the whole cluster.
     pub host: Option<Host>,
     /// Where metrics are served, if anywhere.
     pub metrics: Option<SocketAddr>,
-    /// The file with the keys of gossip: one a line, of which the first is used and all are accepted.
+    /// The file with the gossip keys, one per line. The first is used, and all are accepted.
     pub gossip_keys: Option<PathBuf>,
     /// How connections are encrypted, if they are.
     pub tls: Tls,
-    /// Who may do what; `None`: everybody may do everything.
+    /// Authorization settings; `None` allows every call.
     pub authorization: Option<Authorization>,
-    /// Where it is written who did what, if anywhere.
+    /// The audit log, if there is one.
     pub audit: Option<Audit>,
-    /// Files with the secrets that this cluster shares with others, by their names.
+    /// Files with the secrets shared with other clusters, by cluster name.
     pub cluster_tokens: BTreeMap<String, PathBuf>,
-    /// Who is told when namespaces move.
+    /// The targets that are notified of failovers.
     pub notifications: Vec<Receiver>,
-    /// Which cluster this is.
+    /// This cluster's identity.
     pub cluster: Cluster,
-    /// The file with settings that change while the server runs, if there is one.
+    /// The dynamic configuration file, if there is one.
     pub dynamic: Option<DynamicFile>,
     /// Which calls are forwarded to the cluster where a namespace is active.
     pub redirection: Redirection,
 }
 
-/// Read a configuration from the text of its file. `services` are those of a process that is one of several; `None`:
-/// this process is the whole cluster.
+/// Parses the text of a configuration file. `services` are the services of this process in a multi-process cluster;
+/// `None` means that it is the whole cluster.
 ///
 /// # Errors
 ///
-/// Every problem of the text, in the order in which its parts are read; never none. Nothing was opened or changed.
+/// Every problem in the text, in the order in which its parts are read; never empty. Nothing was opened or changed.
 pub fn parse(text: &str, services: Option<Services>) -> Result<(Config, Vec<Notice>), Vec<Problem>> {
     let mut report = Report::default();
     if template::is_marked(text) {
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
     use crate::report::without_lines;
 
-    /// The least that a file can say.
+    /// The minimal valid file.
     const LEAST: &str = "
 persistence: {numHistoryShards: 1, defaultStore: d, datastores: {d: {sql: {pluginName: sqlite, databaseName: a.db}}}}
 services: {frontend: {rpc: {grpcPort: 7233, bindOnLocalHost: true}}}

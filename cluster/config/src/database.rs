@@ -1,27 +1,28 @@
-//! `persistence.datastores.NAME.sql` with a plugin of a database server: where the database is.
+//! `persistence.datastores.NAME.sql` with a database server's plugin: connection settings.
 
 use std::{fmt, path::PathBuf, time::Duration};
 
 use crate::{address, report::Report, section::Section};
 
-/// A database of a server.
+/// A database on a server.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Database {
-    /// A host name or address, or a socket, which begins with `/`: its folder for PostgreSQL, its file for MariaDB.
+    /// A host name or address, or a Unix socket path, which begins with `/`: the socket's folder for PostgreSQL, its
+    /// file for MariaDB.
     pub host: String,
     /// The server's port.
     pub port: u16,
     /// The database.
     pub database: String,
-    /// Who connects.
+    /// The user name.
     pub user: String,
-    /// Their password; empty: none. Never shown.
+    /// The password; empty if there is none. Never printed.
     pub password: String,
-    /// Connections at most; 2 ≤ it.
+    /// Maximum number of connections; at least 2.
     pub max_connections: u32,
-    /// When a connection is replaced; `None`: never because of its age.
+    /// The age at which a connection is replaced; `None` for no limit.
     pub max_connection_lifetime: Option<Duration>,
-    /// TLS to the server; `None`: there is none.
+    /// TLS to the server; `None` if disabled.
     pub tls: Option<DatabaseTls>,
 }
 
@@ -30,15 +31,15 @@ pub struct Database {
 pub struct DatabaseTls {
     /// Whether the server's certificate must carry the host's name.
     pub verify_host: bool,
-    /// Authorities that are trusted, in PEM. `None`: those of the system if the name is verified, else the certificate
-    /// is not checked.
+    /// Trusted CAs, in PEM. If `None`, the system's CAs are used when the host name is verified; otherwise the
+    /// certificate is not checked.
     pub authorities: Option<PathBuf>,
     /// Our certificate and its key, in PEM.
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
 impl Database {
-    /// Read the section, whose plugin is known.
+    /// Reads the section, after its plugin has been identified.
     pub(crate) fn read(mut sql: Section<'_>, server: Server, report: &mut Report) -> Option<Self> {
         let database = sql.required_text("databaseName", "the name of the database", report);
         let is_socket = sql.choice("connectProtocol", &[("tcp", false), ("unix", true)], report);
@@ -102,7 +103,7 @@ pub(crate) enum Server {
 }
 
 impl Server {
-    /// What connections go through when the server is on this machine.
+    /// Describes the server's Unix socket path, for error messages.
     fn socket(self) -> &'static str {
         match self {
             Self::Postgres => "the folder of a socket",

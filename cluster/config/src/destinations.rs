@@ -1,17 +1,17 @@
-//! Where callbacks and the requests of Nexus operations may go, by the dynamic configuration.
+//! The destinations that the dynamic configuration allows for callbacks and Nexus operation requests.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::{hosts::fits, report::Report, section::Section};
 
-/// What the operator has allowed. By default that is no callback, and no address that is not public.
+/// The destinations that the operator has allowed. By default no callbacks and no non-public addresses are allowed.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Destinations {
-    /// Hosts, with the namespace that the list is for; empty: all.
+    /// Allowed hosts per namespace. An empty namespace stands for all.
     hosts: Vec<(String, Vec<Host>)>,
-    /// Addresses that are not public, each with one port or all.
+    /// Allowed non-public addresses, each with one port or all ports.
     private: Vec<(IpAddr, Option<u16>)>,
-    /// Where handlers outside call back.
+    /// The template of the callback URL for external handlers.
     template: Option<String>,
 }
 
@@ -22,10 +22,10 @@ struct Host {
 }
 
 impl Destinations {
-    /// Its keys.
+    /// The dynamic configuration keys of these settings.
     pub(crate) const KEYS: [&str; 4] = [HOSTS, "component.callbacks.allowedAddresses", PRIVATE, TEMPLATE];
 
-    /// Read an entry under one of its keys.
+    /// Reads an entry under one of the keys.
     pub(crate) fn read(&mut self, key: &str, entry: Section<'_>, report: &mut Report) -> Option<()> {
         let mut entry = entry.in_any_case(report);
         let mut constraints = entry.section("constraints", report)?.in_any_case(report);
@@ -66,17 +66,17 @@ impl Destinations {
         ]
     }
 
-    /// Whether callbacks of a namespace may go to a URL.
+    /// Checks that a namespace's callbacks may be sent to a URL.
     ///
     /// # Errors
     ///
-    /// Why not.
+    /// Why the URL is not allowed.
     pub fn check_url(&self, namespace: &str, url: &str) -> Result<(), String> {
         let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://") else {
             return Err("a URL that begins with http:// or https:// is required".into());
         };
         let host = rest.split(['/', '?', '#']).next().unwrap_or_default().to_ascii_lowercase();
-        // With a user's name in it, a pattern could fit while another host is dialled.
+        // With user info in the URL, a pattern could match while another host is dialled.
         if host.is_empty() || !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte)) {
             return Err(format!("{host:?} is no host"));
         }
@@ -88,11 +88,11 @@ impl Destinations {
         }
     }
 
-    /// Whether an address may be dialled.
+    /// Checks that an address may be dialled.
     ///
     /// # Errors
     ///
-    /// Why not.
+    /// Why the address is not allowed.
     pub fn check_address(&self, address: SocketAddr) -> Result<(), String> {
         let ip = address.ip().to_canonical();
         let is_named =
@@ -103,11 +103,11 @@ impl Destinations {
         Err(format!("{address} is no public address, and is not in {PRIVATE}"))
     }
 
-    /// Where handlers outside call back for a namespace. `own`: the URL of this cluster's HTTP port.
+    /// The callback URL that external handlers get for a namespace. `own` is the URL of this cluster's HTTP port.
     ///
     /// # Errors
     ///
-    /// When neither is known.
+    /// Neither a template nor `own` is available.
     pub fn callback_url(&self, own: Option<&str>, name: &str, id: &str) -> Result<String, String> {
         match (&self.template, own) {
             (Some(template), _) => Ok(template.replace("{{.NamespaceName}}", name).replace("{{.NamespaceID}}", id)),
@@ -126,11 +126,11 @@ impl Host {
     }
 }
 
-/// Whether the whole internet can reach an address.
+/// Whether an address is reachable from the public internet.
 fn is_public(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {
-            // This network, shared by carriers, assigned to protocols, for benchmarks, multicast and reserved.
+            // "This network", carrier-grade NAT, protocol assignments, benchmarking, multicast and reserved ranges.
             let is_special =
                 matches!(ip.octets(), [0 | 224.., ..] | [100, 64..128, ..] | [192, 0, 0, _] | [198, 18 | 19, ..]);
             !(is_special || ip.is_private() || ip.is_loopback() || ip.is_link_local())
@@ -140,7 +140,7 @@ fn is_public(ip: IpAddr) -> bool {
             [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => {
                 is_public(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)).into())
             }
-            // So does Teredo, to a hidden one.
+            // So does Teredo, to an obfuscated one.
             [0x2001, 0, ..] => false,
             [first, ..] => (0x2000..0x4000).contains(&first),
         },

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// The duration in `text`, or `None` when there is none. Negative durations are refused: no key has a use for them.
+/// Parses a duration, or returns `None` if `text` is not one. Negative durations are refused: no key has a use for
+/// them.
 pub(crate) fn parse(text: &str) -> Option<Duration> {
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest == "0" {
@@ -22,7 +23,7 @@ pub(crate) fn parse(text: &str) -> Option<Duration> {
         let (unit, after) =
             UNITS.iter().find_map(|(name, unit)| after.strip_prefix(name).map(|after| (*unit, after)))?;
         total += number(whole)?.checked_mul(unit)?;
-        // Nanoseconds are the finest unit, so digits beyond these never show.
+        // Nanoseconds are the finest unit, so further digits have no effect.
         let fraction = &fraction[..fraction.len().min(MAX_FRACTION_DIGITS)];
         total += number(fraction)? * unit / 10_u128.pow(fraction.len() as u32);
         if MAX_NANOSECONDS < total {
@@ -37,7 +38,7 @@ fn digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-/// The number of `digits`; none is 0, and `None` is one that no duration can have.
+/// Parses `digits`; empty is 0. Returns `None` for a number too large for any duration.
 fn number(digits: &str) -> Option<u128> {
     if digits.is_empty() { Some(0) } else { digits.parse::<u64>().ok().map(u128::from) }
 }
@@ -56,7 +57,7 @@ const UNITS: [(&str, u128); 8] = [
 /// Go counts nanoseconds in 63 bits.
 const MAX_NANOSECONDS: u128 = i64::MAX as u128;
 
-/// As many as a `u64` always holds.
+/// The number of digits that always fit in a `u64`.
 const MAX_FRACTION_DIGITS: usize = 19;
 
 #[cfg(test)]

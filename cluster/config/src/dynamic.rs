@@ -1,5 +1,5 @@
-//! Settings that change while a server runs, in a file of their own. Its layout is that of Temporal's dynamic
-//! configuration: under each key a list of values, each for one namespace or for all.
+//! Dynamic configuration: settings that change while a server runs, in a file of their own. The layout is Temporal's:
+//! each key has a list of values, each for one namespace or for all.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,12 +21,12 @@ use crate::{
     yaml,
 };
 
-/// `dynamicConfigClient`: where the file is.
+/// `dynamicConfigClient`: the location of the dynamic configuration file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DynamicFile {
-    /// Its path.
+    /// The file's path.
     pub path: PathBuf,
-    /// How often it is looked at.
+    /// How often the file is polled.
     pub poll: Duration,
 }
 
@@ -54,107 +54,107 @@ impl DynamicFile {
     }
 }
 
-/// A setting that can change.
+/// A dynamic setting.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Setting {
-    /// Calls a second that a host answers.
+    /// Requests per second that a host serves.
     Rps,
-    /// Calls a second that a host answers for a namespace.
+    /// Requests per second that a host serves for a namespace.
     NamespaceRps,
-    /// Lists and counts a second of a namespace. By default they count as ordinary calls.
+    /// Visibility list and count requests per second of a namespace. By default they count as ordinary requests.
     VisibilityRps,
-    /// Calls of one kind that may wait for a namespace.
+    /// Concurrent long polls per method and namespace.
     NamespaceCount,
-    /// Bytes of ids and names.
+    /// Maximum length of ids and names, in bytes.
     IdLength,
-    /// Bytes of payloads of one call that are refused.
+    /// Payload bytes of one call beyond which it is refused.
     BlobSize,
-    /// Bytes of payloads of one call that are logged.
+    /// Payload bytes of one call beyond which a warning is logged.
     BlobWarning,
-    /// Bytes of a memo that are refused.
+    /// Memo bytes beyond which the memo is refused.
     MemoSize,
-    /// Bytes of a memo that are logged.
+    /// Memo bytes beyond which a warning is logged.
     MemoWarning,
-    /// Bytes of workflows that a host keeps in memory.
+    /// Bytes of workflow state that a host caches in memory.
     HistoryCacheBytes,
     /// Bytes of history beyond which a run is terminated.
     HistorySize,
     /// Bytes of history beyond which operators get a warning.
     HistorySizeWarning,
-    /// Bytes of history from which on workers get the suggestion to continue as new.
+    /// Bytes of history at which continue-as-new is suggested to workers.
     HistorySizeSuggestion,
-    /// Events of history beyond which a run is terminated.
+    /// Number of history events beyond which a run is terminated.
     HistoryCount,
-    /// Events of history beyond which operators get a warning.
+    /// Number of history events beyond which operators get a warning.
     HistoryCountWarning,
-    /// Events of history from which on workers get the suggestion to continue as new.
+    /// Number of history events at which continue-as-new is suggested to workers.
     HistoryCountSuggestion,
-    /// Activities that a run may have pending; 0: any number.
+    /// Maximum pending activities of a run; 0 is unlimited.
     PendingActivities,
-    /// Children that a run may have pending; 0: any number.
+    /// Maximum pending child workflows of a run; 0 is unlimited.
     PendingChildren,
-    /// Signals to other workflows that a run may have pending; 0: any number.
+    /// Maximum pending signals from a run to other workflows; 0 is unlimited.
     PendingSignals,
-    /// Cancel requests to other workflows that a run may have pending; 0: any number.
+    /// Maximum pending cancel requests from a run to other workflows; 0 is unlimited.
     PendingCancels,
-    /// Nexus operations that a run may have pending.
+    /// Maximum pending Nexus operations of a run.
     PendingOperations,
-    /// Callbacks that a run may have.
+    /// Maximum callbacks of a run.
     Callbacks,
-    /// Whether workflows may call those of other namespaces.
+    /// Whether workflows may target workflows in other namespaces.
     OtherNamespaces,
-    /// Calls a second that the task queues of a host answer.
+    /// Requests per second that the task queues of a host serve.
     MatchingRps,
-    /// Partitions of a task queue at which pollers wait.
+    /// Number of task queue partitions at which pollers wait.
     ReadPartitions,
-    /// Partitions of a task queue to which tasks are offered.
+    /// Number of task queue partitions to which tasks are offered.
     WritePartitions,
-    /// Milliseconds for which a version of workers drains at least.
+    /// Minimum time for which a worker version drains, in milliseconds.
     DrainageGrace,
-    /// Whether the polls of a worker end when it says that it shuts down.
+    /// Whether a worker's polls are canceled when it announces its shutdown.
     EndPolls,
-    /// Whether a worker may take activities with the completion that schedules them.
+    /// Whether a worker may receive activities eagerly, in the response to the completion that schedules them.
     EagerActivities,
-    /// Whether callers may see and change workflow rules.
+    /// Whether the workflow rule APIs are enabled.
     WorkflowRules,
-    /// The same for build-id rules.
+    /// Whether the build-id rule APIs are enabled.
     BuildIdRules,
-    /// The same for sets of build ids.
+    /// Whether the build-id set APIs are enabled.
     BuildIdSets,
-    /// Milliseconds for which a build counts as reachable after it got its last new run.
+    /// Milliseconds for which a build counts as reachable after its last new run.
     ReachabilityGrace,
-    /// Milliseconds that a workflow task may take if the start does not say.
+    /// Workflow task timeout if the start request sets none, in milliseconds.
     TaskTimeout,
-    /// Signals that a run may receive; 0: any number.
+    /// Maximum signals that a run may receive; 0 is unlimited.
     Signals,
-    /// Updates of a run that may be without an outcome; 0: any number.
+    /// Maximum in-flight updates of a run; 0 is unlimited.
     OpenUpdates,
-    /// Updates that a run may have; 0: any number.
+    /// Maximum total updates of a run; 0 is unlimited.
     Updates,
-    /// Calls a second that all frontends answer together; 0: each has its own limit.
+    /// Requests per second that all frontends serve together; with 0, each has its own limit.
     GlobalRps,
-    /// The same for a namespace.
+    /// The same, per namespace.
     GlobalNamespaceRps,
-    /// Calls a second that the shards of a host answer.
+    /// Requests per second that the shards of a host serve.
     HistoryRps,
-    /// Reads and writes a second of the shards of a host; 0: any number.
+    /// Store reads and writes per second by the shards of a host; 0 is unlimited.
     HistoryQps,
-    /// Lists and counts a second that a host asks of its store; 0: any number.
+    /// Visibility list and count queries per second from a host to its store; 0 is unlimited.
     FrontendQps,
-    /// The same for task queues. They store nothing, so every limit holds.
+    /// The same for task queues. They store nothing, so any limit is met.
     MatchingQps,
-    /// Whether calls on a namespace are forwarded as `dcRedirectionPolicy` says.
+    /// Whether a namespace's calls are forwarded according to `dcRedirectionPolicy`.
     Forwarding,
-    /// Milliseconds after which a poll ends without a task.
+    /// Milliseconds after which a long poll returns without a task.
     PollTime,
-    /// Milliseconds after which a caller is asked to connect again; 0: never.
+    /// Connection age at which a client is asked to reconnect, in milliseconds; 0 means never.
     ConnectionAge,
-    /// Milliseconds for which a frontend that stops fails its health checks and still answers.
+    /// Milliseconds for which a stopping frontend fails its health checks but still serves requests.
     DrainTime,
 }
 
 impl Setting {
-    /// Whether it can be set for single namespaces.
+    /// Whether the setting can be set per namespace.
     fn is_by_namespace(self) -> bool {
         match self {
             Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::OtherNamespaces => false,
@@ -189,7 +189,7 @@ impl Setting {
         }
     }
 
-    /// The most that a value counts; a greater one counts as this.
+    /// The cap of the setting, if any. Greater values are clamped to it.
     fn most(self) -> Option<i64> {
         (self == Self::IdLength).then_some(LONGEST_ID)
     }
@@ -202,20 +202,20 @@ impl Setting {
 /// The settings in the file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Dynamic {
-    /// By setting, and by namespace if the value is not meant for all.
+    /// Keyed by setting, and by namespace unless the value applies to all.
     values: BTreeMap<(Setting, Option<String>), u64>,
     retries: BTreeMap<(Retried, Option<String>), RetryDefaults>,
-    /// The `Host` headers with which the API is answered over HTTP; `None`: any.
+    /// The `Host` headers that the HTTP API accepts; `None` accepts any.
     hosts: Option<Hosts>,
     destinations: Arc<Destinations>,
 }
 
 impl Dynamic {
-    /// Read a file.
+    /// Reads a dynamic configuration file.
     ///
     /// # Errors
     ///
-    /// Everything that is wrong with it.
+    /// Every problem in the file.
     pub fn load(path: &Path) -> Result<(Self, Vec<Notice>), Vec<Problem>> {
         let whole = |text: String| vec![Problem::new("", text)];
         let bytes = file::read(path).map_err(|error| whole(format!("cannot be read: {error}")))?;
@@ -225,11 +225,11 @@ impl Dynamic {
         Self::parse(&text(bytes).map_err(whole)?)
     }
 
-    /// Read the text of a file.
+    /// Parses the text of a dynamic configuration file.
     ///
     /// # Errors
     ///
-    /// Everything that is wrong with it.
+    /// Every problem in the text.
     pub fn parse(text: &str) -> Result<(Self, Vec<Notice>), Vec<Problem>> {
         let mut report = Report::default();
         let root = yaml::parse(text, &mut report);
@@ -280,7 +280,7 @@ impl Dynamic {
             };
             for entry in entries? {
                 if let Some((namespace, value)) = read_value(entry, *setting, report)? {
-                    // If several values are for the same namespace, the first one counts.
+                    // If several values are for the same namespace, the first one wins.
                     values.entry((*setting, namespace)).or_insert(value);
                 }
             }
@@ -296,7 +296,7 @@ impl Dynamic {
         self.values.keys().filter_map(|(_, namespace)| namespace.as_deref()).chain(of_retries).collect()
     }
 
-    /// The settings that are different in another file.
+    /// The settings that differ in `next`.
     #[must_use]
     pub fn changes(&self, next: &Self) -> Vec<Change> {
         let all: BTreeSet<_> = self.values.keys().chain(next.values.keys()).collect();
@@ -316,13 +316,13 @@ impl Dynamic {
         change.chain(retries).chain([of_hosts]).chain(outward).filter(|change| change.before != change.after).collect()
     }
 
-    /// Whether the API is answered over HTTP with this `Host` header.
+    /// Whether the HTTP API accepts this `Host` header.
     #[must_use]
     pub fn allows_host(&self, host: &str) -> bool {
         self.hosts.as_ref().is_none_or(|hosts| hosts.allow(host))
     }
 
-    /// Where callbacks and the requests of Nexus operations may go.
+    /// The allowed destinations of callbacks and Nexus operation requests.
     #[must_use]
     pub fn destinations(&self) -> Arc<Destinations> {
         self.destinations.clone()
@@ -348,15 +348,15 @@ impl Dynamic {
 pub struct Change {
     /// The key of the setting.
     pub key: &'static str,
-    /// The namespace for which it is; `None`: for all.
+    /// The namespace that the value applies to; `None` for all.
     pub namespace: Option<String>,
-    /// The value before, if there was one.
+    /// The old value, if there was one.
     pub before: Option<String>,
-    /// The value now, if there is one.
+    /// The new value, if there is one.
     pub after: Option<String>,
 }
 
-/// A value, and the namespace for which it is; `None` when its constraints never apply here.
+/// Reads a value and its namespace. The inner `None` means that its constraints never apply here.
 fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Option<Option<(Option<String>, u64)>> {
     let mut entry = entry.in_any_case(report);
     let mut value = match setting {
@@ -385,7 +385,8 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
     Some(constraints?.map(|namespace| (namespace, value)))
 }
 
-/// The namespace for which a value is, if it is for one; the inner `None` when its constraints never apply here.
+/// Reads the namespace that a value is constrained to, if any. The inner `None` means that its constraints never apply
+/// here.
 fn read_constraints(
     entry: &mut Section<'_>,
     is_by_namespace: bool,
@@ -399,7 +400,7 @@ fn read_constraints(
             is_foreign |= constraints.is_set(key);
         }
         let path = constraints.path("");
-        // If a constraint were ignored, the value would be for all.
+        // If a constraint were ignored, the value would apply to all namespaces.
         constraints.finish_strictly(report);
         let namespace = namespace.map(|name| Some(name).filter(|name| !name.is_empty()))?;
         if is_foreign || namespace.is_some() && !is_by_namespace {
@@ -412,7 +413,7 @@ fn read_constraints(
     })
 }
 
-/// Keys, in any case of letters.
+/// The keys of the settings. They are case-insensitive.
 const SETTINGS: [(&str, Setting); 47] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
@@ -463,8 +464,8 @@ const SETTINGS: [(&str, Setting); 47] = [
     ("frontend.shutdownDrainDuration", Setting::DrainTime),
 ];
 
-/// Bytes of an id that every database can store. It is the same for all, because namespaces are replicated to clusters
-/// with other databases.
+/// The longest id that every database can store, in bytes. The limit is the same for all, because namespaces are
+/// replicated to clusters with other databases.
 const LONGEST_ID: i64 = 1000;
 
 /// Temporal's other constraints.
@@ -474,7 +475,7 @@ const CONSTRAINTS: [&str; 7] =
 /// Default of `pollInterval`.
 const USUAL: Duration = Duration::from_secs(10);
 
-/// The file is not looked at more often.
+/// Minimum of `pollInterval`.
 const SOONEST: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -1,20 +1,20 @@
-//! Text of files that people save with whatever editor they have.
+//! Decodes text files, whichever editor saved them.
 
-/// The text in `bytes`, without the mark with which some editors begin a file.
+/// Decodes `bytes` as UTF-8, without the byte order mark (BOM) that some editors write.
 ///
 /// # Errors
 ///
-/// What is wrong with it, and what to do.
+/// What is wrong with the encoding, and how to fix it.
 pub fn text(bytes: Vec<u8>) -> Result<String, String> {
     String::from_utf8(unmarked(bytes)?)
         .map_err(|error| format!("is not UTF-8 text: byte {} is wrong", error.utf8_error().valid_up_to() + 1))
 }
 
-/// `bytes` without that mark, for text of which only a part is read.
+/// Removes the BOM from `bytes`, for text of which only a part is parsed.
 ///
 /// # Errors
 ///
-/// When it is UTF-16, in which nothing would be found.
+/// The text is UTF-16, in which a parser would find nothing.
 pub fn unmarked(mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     if is_utf16(&bytes) {
         return Err("is UTF-16 text; save it as UTF-8".to_owned());
@@ -25,12 +25,12 @@ pub fn unmarked(mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// By its mark, or by the empty half of its first letter.
+/// Detects UTF-16 by its BOM, or by the zero byte in its first character.
 fn is_utf16(bytes: &[u8]) -> bool {
     bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.iter().take(2).any(|byte| *byte == 0)
 }
 
-/// The mark of UTF-8.
+/// The UTF-8 BOM.
 const UTF_8: &[u8] = "\u{feff}".as_bytes();
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The file that holds a configuration.
+//! Loads configuration files.
 
 use std::{
     fmt,
@@ -12,8 +12,8 @@ use crate::{
     yaml,
 };
 
-/// Read and check the configuration in the file at `path`. `services` are those of a process that is one of several;
-/// `None`: this process is the whole cluster.
+/// Reads and validates the configuration file at `path`. `services` are the services of this process in a multi-process
+/// cluster; `None` means that it is the whole cluster.
 ///
 /// # Errors
 ///
@@ -22,7 +22,7 @@ pub fn load(path: &Path, services: Option<Services>) -> Result<(Config, Vec<Noti
     load_as(path, |text| parse(text, services))
 }
 
-/// The same for the file of a witness.
+/// Reads and validates the configuration file of a witness.
 ///
 /// # Errors
 ///
@@ -31,7 +31,7 @@ pub fn load_witness(path: &Path) -> Result<(Witness, Vec<Notice>), LoadError> {
     load_as(path, parse_witness)
 }
 
-/// Whether the file at `path` is that of a witness, right or not.
+/// Whether the file at `path` is a witness's configuration, valid or not.
 #[must_use]
 pub fn is_of_witness(path: &Path) -> bool {
     let mut report = Report::default();
@@ -53,15 +53,15 @@ fn load_as<T>(
     parsed.map_err(|problems| LoadError::Refused { path: path.to_owned(), problems })
 }
 
-/// Why a file gave no configuration, by what the operator has to do.
+/// Why a file could not be loaded, classified by what the operator has to do.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// Check the path, and who may read it.
+    /// Check the path and the file's permissions.
     #[error("{}: {error}", path.display())]
     Unreadable {
         /// The file that was to be read.
         path: PathBuf,
-        /// What the system said. Part of the message, and so not a source of its own.
+        /// The I/O error. It is part of the message, and so not an error source.
         error: io::Error,
     },
     /// Edit the file.
@@ -69,12 +69,12 @@ pub enum LoadError {
     Refused {
         /// The file that was read.
         path: PathBuf,
-        /// All that must be changed; never none.
+        /// Everything that must be changed; never empty.
         problems: Vec<Problem>,
     },
 }
 
-/// A refusal as people read it: one line for each problem.
+/// Formats a refused file for people: one line per problem.
 struct Refusal<'a> {
     path: &'a Path,
     problems: &'a [Problem],
@@ -87,7 +87,7 @@ impl fmt::Display for Refusal<'_> {
     }
 }
 
-/// The whole file, or one byte more than is allowed.
+/// Reads the whole file, or at most one byte more than is allowed.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
@@ -98,7 +98,7 @@ fn whole_file(text: String) -> Problem {
     Problem::new("", text)
 }
 
-/// The most that is read. A complete configuration needs far less.
+/// Maximum size of a file. A complete configuration needs far less.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
@@ -124,7 +124,7 @@ mod tests {
         check(b"\xff\xfel\0o\0g\0", "is UTF-16 text; save it as UTF-8");
         check(b"\xef\xbb\xbflog: 1", "line 1: log: is a whole number; a section of keys is required");
         check(&[b'#'; MAX_FILE_BYTES + 1], "is longer than 1048576 bytes, the most that a configuration may be");
-        // Long, but not too long: refused for what is not in it.
+        // At the size limit: refused only for its missing keys.
         check(&[b'#'; MAX_FILE_BYTES], "persistence.numHistoryShards: is missing");
     }
 

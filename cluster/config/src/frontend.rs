@@ -1,5 +1,5 @@
-//! `services`: where a process listens. A process that is the whole cluster listens only with its frontend; one of
-//! several also listens for the other processes.
+//! `services`: where a process listens. A process that is the whole cluster listens only with its frontend. In a
+//! multi-process cluster it also listens for the other processes.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -15,15 +15,16 @@ use crate::{
 pub struct Frontend {
     /// For gRPC: workers, clients, operators and the other clusters.
     pub grpc: SocketAddr,
-    /// For HTTP, if anywhere.
+    /// For HTTP, if enabled.
     pub http: Option<SocketAddr>,
-    /// Further headers of an HTTP request that a method gets. One that ends with `*` means all that begin so.
+    /// Additional HTTP request headers that are forwarded to the method. A trailing `*` matches by prefix.
     pub http_headers: Vec<String>,
     /// Origins whose pages may use the HTTP API.
     pub http_origins: Vec<String>,
 }
 
-/// What `services` says: where the frontend listens, and where a process that is one of several does.
+/// The result of reading `services`: where the frontend listens, and the internal ports of a process in a multi-process
+/// cluster.
 pub(crate) type Listening = (Frontend, Option<Ports>);
 
 /// Read `services`.
@@ -54,7 +55,7 @@ pub(crate) fn read(mut sections: Section<'_>, services: Option<Services>, report
     }
 }
 
-/// Why the ports of a service have no effect; `None`: they are those of another process.
+/// Why the ports of a service have no effect; `None` if they belong to another process.
 fn why_inert(name: &str, services: Option<Services>) -> Option<&'static str> {
     match services {
         None => Some(ONE_PROCESS),
@@ -62,7 +63,7 @@ fn why_inert(name: &str, services: Option<Services>) -> Option<&'static str> {
     }
 }
 
-/// The frontend, and its port for gossip if this process uses that one.
+/// Reads the frontend's settings, and its gossip port in case this process uses it.
 fn read_frontend_rpc(mut rpc: Section<'_>, own: Option<&str>, report: &mut Report) -> Option<(Frontend, Option<u16>)> {
     let ip = read_ip(&mut rpc, report);
     let grpc = rpc.required_port("grpcPort", report);
@@ -133,7 +134,8 @@ pub(crate) fn read_ip(rpc: &mut Section<'_>, report: &mut Report) -> Option<IpAd
     None
 }
 
-/// Check the ports of a service at which this process does not listen. Say so if somebody might expect that it does.
+/// Validates the ports of a service on which this process does not listen. Adds a notice if an operator might expect it
+/// to.
 fn read_inert_rpc(mut rpc: Section<'_>, why: Option<&str>, report: &mut Report) {
     const PORTS: [&str; 3] = ["grpcPort", "membershipPort", "httpPort"];
     const IPS: [&str; 2] = ["bindOnLocalHost", "bindOnIP"];
@@ -163,7 +165,7 @@ const ONE_PROCESS: &str = "all services share one process, and only the frontend
 
 const ONE_PORT: &str = "a process listens for its peers at the ports of the first of its services";
 
-/// The service at which a frontend listens for its peers.
+/// The service whose port a frontend uses to listen for its peers.
 pub(crate) const INTERNAL_FRONTEND: &str = "internal-frontend";
 
 #[cfg(test)]
@@ -241,7 +243,7 @@ mod tests {
         check("matching: {rpc: 1}", "! services.matching.rpc: is a whole number; a section of keys is required");
     }
 
-    /// As a process that is the whole cluster reads it.
+    /// Reads the section as a single-process cluster does.
     fn alone(section: Section<'_>, report: &mut Report) -> Option<Listening> {
         super::read(section, None, report)
     }

@@ -7,20 +7,20 @@ use crate::{
     section::Section, service::Services, tls::Tls,
 };
 
-/// What the section says.
+/// The contents of the section.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Global {
     /// Where metrics are served, if anywhere.
     pub(crate) metrics: Option<SocketAddr>,
     pub(crate) membership: Membership,
     pub(crate) tls: Tls,
-    /// Who may do what; `None`: everybody may do everything.
+    /// Authorization settings; `None` allows every call.
     pub(crate) authorization: Option<Authorization>,
-    /// Where it is written who did what, if anywhere.
+    /// The audit log, if there is one.
     pub(crate) audit: Option<Audit>,
-    /// Files with the secrets that are shared with other clusters, by their names.
+    /// Files with the secrets shared with other clusters, by cluster name.
     pub(crate) cluster_tokens: BTreeMap<String, PathBuf>,
-    /// Who is told when namespaces move.
+    /// The targets that are notified of failovers.
     pub(crate) notifications: Vec<Receiver>,
 }
 
@@ -50,7 +50,7 @@ impl Global {
     }
 }
 
-/// The names of other clusters, each with the file of the secrets that they share with this one.
+/// Reads the names of other clusters, each with the file of the secrets that it shares with this one.
 fn read_cluster_tokens(mut section: Section<'_>, report: &mut Report) -> Option<BTreeMap<String, PathBuf>> {
     let (names, mut all) = (section.names().collect::<Vec<_>>(), Some(BTreeMap::new()));
     for name in names {
@@ -171,7 +171,7 @@ mod tests {
         }
     }
 
-    /// As a process that is the whole cluster reads it.
+    /// Reads the section as a single-process cluster does.
     fn alone(section: Section<'_>, report: &mut Report) -> Option<Global> {
         Global::read(section, None, report)
     }

@@ -1,7 +1,7 @@
-//! A process that is one of several: which services it runs, where it is found, and how it finds the others.
+//! A process of a multi-process cluster: its services, its addresses, and how it finds the other processes.
 //!
-//! A process listens for the others at one port, whatever services it runs: that of its first service that has one. The
-//! public port of a frontend does not count. So a process with nothing but a frontend has `internal-frontend` for it.
+//! A process listens for the others on one port, whatever services it runs: the port of its first service that has one.
+//! A frontend's public port does not count, so a frontend-only process uses `internal-frontend` for this.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -16,22 +16,22 @@ use crate::{
     service::{Service, Services},
 };
 
-/// A process that is one of several.
+/// A process of a multi-process cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Host {
-    /// What it runs; never nothing.
+    /// The services that the process runs; never empty.
     pub services: Services,
-    /// Where it listens for the other processes of its cluster.
+    /// The listen address for the other processes of the cluster.
     pub internal: SocketAddr,
-    /// Where it listens for gossip.
+    /// The listen address for gossip.
     pub gossip: SocketAddr,
-    /// Where it answers health checks when it runs no frontend, if anywhere.
+    /// The listen address for health checks if the process runs no frontend, if any.
     pub http: Option<SocketAddr>,
-    /// At which IP address the others reach it.
+    /// The IP address advertised to the other processes.
     pub broadcast: IpAddr,
-    /// How long it waits at its start for other processes that seem to run; `None`: the default.
+    /// How long the process waits at startup for other processes that appear to be running; `None` for the default.
     pub max_join: Option<Duration>,
-    /// After about how long a process that died is noticed; `None`: the default.
+    /// The approximate time until a dead process is detected; `None` for the default.
     pub failure_detection: Option<Duration>,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Membership {
     broadcast: Option<IpAddr>,
     max_join: Option<Duration>,
     failure_detection: Option<Duration>,
-    /// The file with the keys of gossip.
+    /// The file with the gossip keys.
     pub(crate) gossip_keys: Option<PathBuf>,
 }
 
@@ -99,14 +99,14 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// The service at whose ports a process with `services` listens for its peers.
+    /// The service on whose ports a process with `services` listens for its peers.
     pub(crate) fn service_of(services: Services) -> &'static str {
         let own = [Service::History, Service::Matching, Service::Worker];
         own.into_iter().find(|service| services.contains(*service)).map_or(INTERNAL_FRONTEND, Service::as_str)
     }
 
-    /// Read the `rpc` of that service. `frontend_gossip` is the frontend's port for gossip, which is used when the
-    /// process runs nothing but a frontend.
+    /// Reads the `rpc` section of that service. `frontend_gossip` is the frontend's gossip port, which a frontend-only
+    /// process uses.
     pub(crate) fn read(
         mut rpc: Section<'_>,
         services: Services,
@@ -143,7 +143,7 @@ impl Ports {
 }
 
 impl Host {
-    /// Combine where a process listens and how it finds the others.
+    /// Combines a process's listen addresses and its membership settings.
     pub(crate) fn new(services: Services, ports: Ports, membership: Membership, report: &mut Report) -> Option<Self> {
         let Ports { service, internal, gossip, http } = ports;
         let Some(broadcast) = membership.broadcast.or(Some(internal.ip()).filter(|ip| !ip.is_unspecified())) else {
@@ -158,20 +158,20 @@ impl Host {
         Some(Self { services, internal, gossip, http, broadcast, max_join, failure_detection })
     }
 
-    /// Where the others call it: `host:port`.
+    /// The advertised RPC address: `host:port`.
     #[must_use]
     pub fn address(&self) -> String {
         SocketAddr::new(self.broadcast, self.internal.port()).to_string()
     }
 
-    /// Where the others send gossip.
+    /// The advertised gossip address.
     #[must_use]
     pub fn gossip_address(&self) -> SocketAddr {
         SocketAddr::new(self.broadcast, self.gossip.port())
     }
 }
 
-/// What may be chosen.
+/// The allowed range of `failureDetection`.
 const DETECTIONS: std::ops::RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(60);
 
 #[cfg(test)]
@@ -180,7 +180,7 @@ mod tests {
     use crate::parse;
     use crate::report::without_lines;
 
-    /// A file for several processes, without what follows `services`.
+    /// A file for a multi-process cluster, without the sections that follow `services`.
     const FILE: &str = "
 persistence: {numHistoryShards: 1, defaultStore: d, datastores: {d: {sql: {pluginName: postgres12, databaseName: m, \
         connectAddr: 'db:5432', user: m}}}}
@@ -200,7 +200,7 @@ services:
         names.split(',').map(|name| Service::from_name(name).expect("a service")).collect()
     }
 
-    /// Where a process with these services is, and what it is told.
+    /// Checks the addresses of a process with these services, and the problems and notices reported.
     #[track_caller]
     fn check(names: &str, more: &str, expected: &str) {
         let read = parse(&format!("{FILE}{more}"), Some(services(names)));

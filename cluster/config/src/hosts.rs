@@ -1,18 +1,18 @@
-//! `frontend.httpAllowedHosts` of the dynamic configuration: the names by which the API may be called over HTTP.
+//! `frontend.httpAllowedHosts` of the dynamic configuration: the host names under which the HTTP API may be called.
 
 use std::fmt;
 
 use crate::{report::Report, section::Section};
 
-/// Names of hosts, in which `*` stands for anything.
+/// Host name patterns, in which `*` matches anything.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Hosts(Vec<String>);
 
 impl Hosts {
-    /// Read one entry; `None` in it when its constraints never apply here.
+    /// Reads one entry. The inner `None` means that its constraints never apply here.
     pub(crate) fn read(entry: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let mut entry = entry.in_any_case(report);
-        // An empty list is one as well: nobody is answered.
+        // An empty list is a valid value: it rejects every request.
         let has_value = entry.names().any(|name| name.eq_ignore_ascii_case("value"));
         if !has_value {
             report.problem(entry.path("value"), "is missing; a list of texts is required");
@@ -29,7 +29,7 @@ impl Hosts {
         Some(Some(Self(texts.into_iter().map(|(_, text)| text).collect())))
     }
 
-    /// Whether a `Host` header is one of them, with its port or without.
+    /// Whether a `Host` header matches one of the patterns, with or without its port.
     pub(crate) fn allow(&self, host: &str) -> bool {
         let name = host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
         let name = name.map_or(host, |(name, _)| name);
@@ -43,21 +43,21 @@ impl fmt::Display for Hosts {
     }
 }
 
-/// Whether a text is a pattern with something in place of each `*`.
+/// Whether `text` matches `pattern`, in which each `*` matches any substring.
 pub(crate) fn fits(pattern: &str, text: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut text) = text.strip_prefix(start) else { return false };
     let mut parts: Vec<&str> = rest.split('*').collect();
     let end = parts.pop().unwrap_or_default();
     for part in parts {
-        // The first place leaves the most for what follows.
+        // The earliest match leaves the most text for the rest of the pattern.
         let Some((_, after)) = text.split_once(part) else { return false };
         text = after;
     }
     text.ends_with(end)
 }
 
-/// The key.
+/// The dynamic configuration key.
 pub(crate) const HOSTS: &str = "frontend.httpAllowedHosts";
 
 #[cfg(test)]

@@ -1,16 +1,16 @@
 //! Static configuration of one cluster.
 //!
 //! This crate opens no socket and no database, resolves no name, renders no template, reads no environment variable and
-//! changes no running server. It turns the text of one file into a [`Config`] whose every value has been checked, or
-//! into all [`Problem`]s of the file at once. It never guesses. If a key asks for something that does not exist here
-//! (another store), the file is refused. If a key has no effect, a [`Notice`] names it.
+//! changes no running server. It turns the text of one file into a fully validated [`Config`], or into all of the
+//! file's [`Problem`]s. It never guesses. If a key asks for something that does not exist here (another store), the
+//! file is refused. If a key has no effect, a [`Notice`] names it.
 //!
-//! Layout and names of keys are those of Temporal's static configuration, so that operators find everything where they
-//! know it. As there, a key without a value (`certFile:`) is the same as no key, and keys are case-sensitive.
+//! The layout and key names are those of Temporal's static configuration, so that operators find everything where they
+//! expect it. As in Temporal, a key without a value (`certFile:`) is the same as no key, and keys are case-sensitive.
 //!
-//! Reading has two phases. `yaml` turns the text into a tree, without any meaning. Then one module for each part of the
-//! file takes typed values out of the tree. It uses a `section::Section`, which knows the path of every key, and which
-//! keys were not asked for. So every wrong value is reported, while a deserializer would stop at the first one.
+//! Reading has two phases. `yaml` parses the text into an untyped tree. Then one module for each part of the file takes
+//! typed values out of the tree. It uses a `section::Section`, which tracks the path of every key and which keys were
+//! not read. So every wrong value is reported, whereas a deserializer would stop at the first one.
 
 mod address;
 mod duration;

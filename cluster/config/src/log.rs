@@ -1,37 +1,37 @@
-//! `log`: where the log goes, and how much of it.
+//! `log`: the log's destination, level and format.
 
 use crate::{report::Report, section::Section};
 
-/// How the server logs.
+/// Logging settings.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Log {
     /// The least severe level that is written.
     pub level: Level,
-    /// How one entry is written.
+    /// The format of an entry.
     pub format: Format,
-    /// To standard output; otherwise to standard error.
+    /// Whether to log to standard output instead of standard error.
     pub stdout: bool,
 }
 
-/// How severe an entry is, the most severe first.
+/// The severity of an entry, most severe first.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Level {
     /// `error`
     Error,
     /// `warn`
     Warn,
-    /// `info`, when the file says nothing.
+    /// `info`, the default.
     Info,
     /// `debug`
     Debug,
 }
 
-/// How an entry of the log is written.
+/// The format of a log entry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Format {
-    /// One JSON object for each line: `json`, when the file says nothing.
+    /// One JSON object per line: `json`, the default.
     Json,
-    /// For people: `text`, which Temporal calls `console`.
+    /// Human-readable: `text`, which Temporal calls `console`.
     Text,
 }
 

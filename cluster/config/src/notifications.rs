@@ -1,20 +1,20 @@
-//! `global.notifications`: who is told when namespaces move.
+//! `global.notifications`: the targets that are notified of failovers.
 
 use std::path::PathBuf;
 
 use crate::{report::Report, section::Section};
 
-/// Who is told.
+/// A target of notifications.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Receiver {
-    /// A web server to which messages are posted.
+    /// A webhook to which messages are posted.
     Url {
-        /// Where it is.
+        /// The webhook's URL.
         url: String,
-        /// The file with the secret by which messages are signed, if they are.
+        /// The file with the secret that signs messages, if they are signed.
         secret: Option<PathBuf>,
     },
-    /// A program that is started for each message, with its arguments.
+    /// A command that is run for each message, with its arguments.
     Command(Vec<String>),
 }
 

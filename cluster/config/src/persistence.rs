@@ -1,4 +1,4 @@
-//! `persistence`: where this cluster keeps everything, and in how many shards.
+//! `persistence`: the cluster's datastores and its number of shards.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -11,25 +11,27 @@ use crate::{
     section::Section,
 };
 
-/// Where this cluster keeps everything.
+/// The cluster's datastores.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Persistence {
     /// The database with runs and namespaces.
     pub location: Location,
-    /// Where lists are kept. All are written, and the first is read. None: in that database alone.
+    /// The visibility stores. All are written, and the first is read. If empty, visibility records are kept only in the
+    /// default store.
     pub lists: Vec<Lists>,
-    /// Number of history shards; 1 ≤ it ≤ [`MAX_HISTORY_SHARDS`]. Never changes in the life of a database.
+    /// Number of history shards, from 1 to [`MAX_HISTORY_SHARDS`]. Never changes for a given database.
     pub num_history_shards: u32,
-    /// What each of them keeps for peers that are away.
+    /// What each shard retains for disconnected peers.
     pub backlog: ReplicationBacklog,
 }
 
 /// Where a database is.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Location {
-    /// In the memory of SQLite: gone when the process ends.
+    /// An in-memory SQLite database, which is lost when the process ends.
     Memory,
-    /// In this file of SQLite, which is created if it does not exist. A relative path starts where the process was started.
+    /// An SQLite file, which is created if it does not exist. A relative path is resolved against the working
+    /// directory.
     File(PathBuf),
     /// In PostgreSQL, prepared by `meridian schema setup`.
     Postgres(Database),
@@ -42,31 +44,31 @@ pub enum Location {
 /// A visibility store.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Lists {
-    /// The name of its datastore.
+    /// The name of the datastore.
     pub name: String,
-    /// Where it is.
+    /// Where the records are kept.
     pub place: ListsIn,
 }
 
-/// Where lists are.
+/// Where visibility records are kept.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ListsIn {
-    /// Beside the runs.
+    /// In the default store, with the runs.
     Store,
-    /// In an SQL database of their own.
+    /// In a separate SQL database.
     Sql(Location),
     /// In a search engine.
     Search(SearchIndex),
 }
 
-/// What a datastore is.
+/// The kind of a datastore.
 enum Datastore {
     Database(Location),
     Search(SearchIndex),
 }
 
 impl Location {
-    /// Whether several processes may share it.
+    /// Whether several processes may share the database.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         match self {
@@ -140,7 +142,7 @@ fn lists(
     Some(if matches!(all[..], [Lists { place: ListsIn::Store, .. }]) { Vec::new() } else { all })
 }
 
-/// The datastores that these keys name, as far as they can be read.
+/// Reads the datastores that these keys name, leaving out invalid ones.
 fn read_datastores<'a>(
     mut datastores: Section<'a>,
     named: &[(&str, String)],
@@ -195,7 +197,7 @@ fn read_sql(mut sql: Section<'_>, report: &mut Report) -> Option<Location> {
             let problem =
                 format!("{plugin:?} does not exist yet; there are sqlite, postgres12, postgres12_pgx and mysql8");
             report.problem(sql.path("pluginName"), problem);
-            // The other keys are those of another database.
+            // The other keys belong to an unknown database, so they are not checked.
             None
         }
     }
@@ -236,7 +238,7 @@ fn read_mode(mut attributes: Section<'_>, report: &mut Report) -> Option<bool> {
     in_memory
 }
 
-/// `ro` and `rw` are missing on purpose: a server that may not write or create its database cannot start.
+/// `ro` and `rw` are omitted on purpose: a server that may not write or create its database cannot start.
 const MODES: [(&str, bool); 2] = [("rwc", false), ("memory", true)];
 
 /// Each shard costs a row, queues and memory for as long as the database lives. A higher number is surely a mistake.

@@ -1,4 +1,4 @@
-//! A file that says when namespaces move by themselves.
+//! The file of failover policies, which control automatic failover of namespaces.
 
 use std::time::Duration;
 
@@ -8,52 +8,52 @@ use crate::{
     yaml,
 };
 
-/// When a namespace moves by itself.
+/// The failover policy of a namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Policy {
     /// The namespace.
     pub namespace: String,
-    /// Who moves it.
+    /// Who initiates failovers.
     pub mode: Mode,
-    /// Clusters that may have it, the most wanted first; empty: the active one, then the others.
+    /// Clusters that may be active, most preferred first. If empty: the active cluster, then the others.
     pub order: Vec<String>,
-    /// Whether trouble counts within two seconds.
+    /// Whether faults are detected within two seconds.
     pub is_fast: bool,
-    /// How long it stays in a cluster that answers.
+    /// Minimum time before the namespace leaves a cluster that still responds.
     pub minimum_stay: Duration,
-    /// Whether it goes back to the first cluster when that is well again.
+    /// Whether the namespace fails back to the first cluster once that is healthy again.
     pub returns: bool,
-    /// Who has a write when its caller is told of it.
+    /// Which clusters have a write when it is acknowledged to the caller.
     pub durability: Durability,
 }
 
-/// Who moves a namespace.
+/// Who initiates the failovers of a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Mode {
     /// Operators.
     Manual,
-    /// Operators, who are told when they should.
+    /// Operators, who are notified when a failover is recommended.
     Recommend,
     /// The quorum.
     Automatic,
 }
 
-/// Who has a write when its caller is told of it.
+/// Which clusters have a write when it is acknowledged to the caller.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Durability {
-    /// The cluster that took it.
+    /// The cluster that accepted the write.
     Local,
-    /// Another one, too, as long as one confirms it.
+    /// Also a second cluster, as long as one confirms writes.
     Remote,
-    /// Another one, too.
+    /// Always also a second cluster.
     RemoteOrWait,
 }
 
-/// Read the text of a file of policies.
+/// Parses the text of a policy file.
 ///
 /// # Errors
 ///
-/// Every problem of the text; never none.
+/// Every problem in the text; never empty.
 pub fn parse_policies(text: &str) -> Result<(Vec<Policy>, Vec<Notice>), Vec<Problem>> {
     let mut report = Report::default();
     let root = yaml::parse(text, &mut report);
@@ -80,12 +80,12 @@ fn read_all(mut section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>
 }
 
 impl Policy {
-    /// How long a namespace stays if nobody says it.
+    /// The default of `minimumStay`.
     pub const MINIMUM_STAY: Duration = Duration::from_secs(300);
 
     fn read(namespace: &str, mut section: Section<'_>, report: &mut Report) -> Option<Self> {
         let modes = [("manual", Mode::Manual), ("recommend", Mode::Recommend), ("automatic", Mode::Automatic)];
-        // An empty one must not turn automatic failover off.
+        // An empty mode must not turn automatic failover off.
         let mode = section.required_text("mode", "manual, recommend or automatic", report);
         let mode = mode.and_then(|_| section.choice("mode", &modes, report));
         let order = section.texts("order", report);

@@ -1,20 +1,20 @@
-//! Keys that protect a server. An unknown key that is close to one of them stops the start.
+//! Security-relevant keys. An unknown key that resembles one of them prevents startup.
 
 use crate::spelling::nearest;
 
-/// Whether a server may be open, or send secrets in the clear, if this known key is missing.
+/// Whether a server may be left unprotected, or send secrets in the clear, if this known key is missing.
 pub(crate) fn depends_on(known: &str) -> bool {
     const OTHERS: [&str; 5] = ["global", "membership", "bindOnLocalHost", "bindOnIP", "scheme"];
     OTHERS.contains(&known) || SECTIONS.iter().any(|(name, _)| *name == known)
 }
 
-/// The setting that an unknown key seems to mean, wherever that key stands.
+/// The setting that an unknown key seems to mean, wherever in the file that key is.
 pub(crate) fn meant_by(name: &str) -> Option<&'static str> {
     let near = nearest(name, SECTIONS.map(|(name, _)| name))?;
     SECTIONS.into_iter().find(|(name, _)| *name == near).map(|(_, place)| place)
 }
 
-/// What people write, and where it belongs.
+/// Names that people write, and the setting that each one means.
 const SECTIONS: [(&str, &str); 10] = [
     ("tls", TLS),
     ("ssl", TLS),

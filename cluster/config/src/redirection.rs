@@ -1,15 +1,15 @@
-//! `dcRedirectionPolicy`: which calls a cluster forwards to the one where the namespace is active.
+//! `dcRedirectionPolicy`: which calls a cluster forwards to the namespace's active cluster.
 
 use crate::{report::Report, section::Section};
 
-/// Which calls on a namespace that is active elsewhere are forwarded to the cluster where it is active.
+/// Which calls are forwarded to the active cluster when a namespace is active elsewhere.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Redirection {
     /// None: `noop`, the default.
     Noop,
-    /// Those that start, signal, query and end executions: `selected-apis-forwarding`.
+    /// Calls that start, signal, query and end executions: `selected-apis-forwarding`.
     SelectedApis,
-    /// Those, and also polls, completions and reads: `all-apis-forwarding`.
+    /// Those calls, and also polls, completions and reads: `all-apis-forwarding`.
     AllApis,
 }
 

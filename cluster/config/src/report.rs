@@ -9,7 +9,7 @@ pub struct Problem {
     pub path: String,
     /// What is wrong and what is allowed.
     pub text: String,
-    /// The line of the key, if it is known; for a missing key, that of its section.
+    /// The key's line, if known; for a missing key, the line of its section.
     pub line: Option<u32>,
 }
 
@@ -20,7 +20,7 @@ pub struct Notice {
     pub path: String,
     /// Why the key has no effect.
     pub text: String,
-    /// Where the key stands in its file, if that is known.
+    /// The key's line, if known.
     pub line: Option<u32>,
 }
 
@@ -29,12 +29,12 @@ pub struct Notice {
 pub(crate) struct Report {
     problems: Vec<Problem>,
     notices: Vec<Notice>,
-    /// By the path of a key.
+    /// Line numbers, by key path.
     lines: BTreeMap<String, u32>,
 }
 
 impl Problem {
-    /// A problem of a key that was read before, or with the file as a whole.
+    /// Creates a problem for a key that was read earlier, or for the file as a whole.
     #[must_use]
     pub fn new(path: impl Into<String>, text: impl Into<String>) -> Self {
         Self { path: path.into(), text: text.into(), line: None }
@@ -50,7 +50,7 @@ impl Report {
         self.notices.push(Notice { path, text: text.into(), line: None });
     }
 
-    /// Note the line of the key at `path`.
+    /// Records the line of the key at `path`.
     pub(crate) fn stands(&mut self, path: String, line: u32) {
         self.lines.entry(path).or_insert(line);
     }
@@ -65,8 +65,8 @@ impl Report {
         }
     }
 
-    /// `value`, unless a problem was reported. A reader that has no value reports why. So a missing value without a
-    /// problem is a bug here, not a bad file.
+    /// Returns `value`, unless a problem was reported. A reader that returns no value reports why, so a missing value
+    /// without a problem is a bug here, not a bad file.
     pub(crate) fn into_result<T>(mut self, value: Option<T>) -> Result<(T, Vec<Notice>), Vec<Problem>> {
         let (mut problems, mut notices) = (mem::take(&mut self.problems), mem::take(&mut self.notices));
         problems.iter_mut().for_each(|problem| problem.line = self.line(&problem.path));
@@ -87,7 +87,7 @@ impl Report {
     }
 }
 
-/// What came of a whole file, as [`Report::lines`] writes it, but without the numbers of lines.
+/// Formats the result of reading a whole file as [`Report::lines`] does, but without line numbers.
 #[cfg(test)]
 pub(crate) fn without_lines<T>(read: Result<(T, Vec<Notice>), Vec<Problem>>) -> String {
     let report = match read {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::{report::Report, section::Section};
 
-/// What is retried.
+/// What a retry policy applies to.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Retried {
     /// Activities.
@@ -24,21 +24,21 @@ impl Retried {
     }
 }
 
-/// What a retry policy gets where it says nothing.
+/// Defaults for the fields that a retry policy leaves unset.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RetryDefaults {
     /// Seconds before the first retry.
     pub initial: f64,
-    /// The longest interval, as a multiple of the first.
+    /// The maximum interval, as a multiple of the initial one.
     pub maximum_factor: f64,
-    /// By how much each interval is longer than the one before.
+    /// The backoff coefficient.
     pub coefficient: f64,
-    /// Attempts; 0: any number.
+    /// Maximum attempts; 0 is unlimited.
     pub attempts: i32,
 }
 
 impl RetryDefaults {
-    /// Read a value. What it leaves out is as in Temporal.
+    /// Reads a value. Omitted fields get Temporal's defaults.
     pub(crate) fn read(value: Section<'_>, report: &mut Report) -> Option<Self> {
         let mut value = value.in_any_case(report);
         let mut number = |key, least, default| match value.is_set(key) {

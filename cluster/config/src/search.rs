@@ -5,18 +5,18 @@ use crate::{cassandra::Login, report::Report, section::Section, tls::TlsClient};
 /// An index of a search engine.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SearchIndex {
-    /// The server, as `https://host:port`.
+    /// The server's origin, as `https://host:port`.
     pub origin: String,
-    /// The index.
+    /// The index name.
     pub name: String,
-    /// Who connects.
+    /// The credentials.
     pub login: Option<Login>,
-    /// For `https`.
+    /// The TLS settings for `https`.
     pub tls: TlsClient,
 }
 
 impl SearchIndex {
-    /// Whether a text names one index, and needs no escape in a URL.
+    /// Whether `name` names a single index, and needs no escaping in a URL.
     #[must_use]
     pub fn is_name(name: &str) -> bool {
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();

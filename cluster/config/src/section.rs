@@ -1,4 +1,4 @@
-//! One section of the file while it is being read: typed values out, problems by path, unknown keys by path.
+//! Reads one section of the file: returns typed values, and reports problems and unknown keys by path.
 //!
 //! Every `Option` that a reader returns is `None` only after a problem was reported. So values may be combined with `?`
 //! once all of a section has been read. A key without a value counts as a missing key.
@@ -12,12 +12,12 @@ use crate::{
     yaml::{Key, Node, join},
 };
 
-/// Keys and values below one path, and which of the keys somebody asked for.
+/// The keys and values below one path, and which of the keys have been read.
 pub(crate) struct Section<'a> {
     path: String,
     entries: &'a [(Key, Node)],
     known: BTreeSet<&'a str>,
-    /// Whether a key of the file is the one that is asked for.
+    /// Compares a key of the file with the requested key.
     same: fn(&str, &str) -> bool,
 }
 
@@ -39,7 +39,7 @@ impl<'a> Section<'a> {
         Some(Self { path, entries, known: BTreeSet::new(), same: str::eq })
     }
 
-    /// The same section, whose keys may be written in any case of letters.
+    /// Makes the section's keys case-insensitive.
     pub(crate) fn in_any_case(mut self, report: &mut Report) -> Self {
         self.same = str::eq_ignore_ascii_case;
         let names: Vec<_> = self.names().collect();
@@ -51,7 +51,7 @@ impl<'a> Section<'a> {
         self
     }
 
-    /// The path of `key` in this section, as the file writes it.
+    /// The path of `key` in this section, as spelled in the file.
     pub(crate) fn path(&self, key: &str) -> String {
         join(&self.path, self.written(key).map_or(key, |(name, _)| &name.name))
     }
@@ -110,7 +110,7 @@ impl<'a> Section<'a> {
         None
     }
 
-    /// The number at `key`, with or without a fraction. It is required.
+    /// The number at `key`, which is required and may have a fraction.
     pub(crate) fn number(&mut self, key: &'a str, allowed: RangeInclusive<f64>, report: &mut Report) -> Option<f64> {
         let value = match self.get(key) {
             Some(Node::Integer(value)) => Some(*value as f64),
@@ -139,7 +139,7 @@ impl<'a> Section<'a> {
         match self.get(key) {
             None => Some(String::new()),
             Some(Node::Text(text)) => Some(text.clone()),
-            // Names of digits are often written without quotes. Without leading zeros, they can be written in only one
+            // Numeric names are often written without quotes. Without leading zeros, they can be written in only one
             // way.
             Some(Node::Integer(value)) => Some(value.to_string()),
             Some(Node::Boolean(value)) => Some(value.to_string()),
@@ -169,7 +169,7 @@ impl<'a> Section<'a> {
         all.collect()
     }
 
-    /// The texts in the list at `key`, with their places in it, without empty ones; the default is none.
+    /// The non-empty texts in the list at `key`, with their indexes; the default is none.
     pub(crate) fn texts(&mut self, key: &'a str, report: &mut Report) -> Option<Vec<(usize, String)>> {
         let items = match self.get(key) {
             None => return Some(Vec::new()),
@@ -195,7 +195,7 @@ impl<'a> Section<'a> {
         texts
     }
 
-    /// The text at `key`, which is required and says `what`.
+    /// The text at `key`, which is required. `what` describes it in the error message.
     pub(crate) fn required_text(&mut self, key: &'a str, what: &str, report: &mut Report) -> Option<String> {
         let text = self.text(key, report)?;
         if text.is_empty() {
@@ -210,7 +210,7 @@ impl<'a> Section<'a> {
         self.chosen(key, choices, str::eq, report)
     }
 
-    /// As [`Self::choice`], in capitals too.
+    /// Like [`Self::choice`], but case-insensitive.
     pub(crate) fn choice_in_any_case<T: Copy>(
         &mut self,
         key: &'a str,
@@ -258,15 +258,15 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// `key` asks for something that is not built. If it were ignored, that would do harm, so any value is a problem.
+    /// `key` asks for something that is not implemented. Ignoring it would do harm, so any value is a problem.
     pub(crate) fn refused(&mut self, key: &'a str, why: &str, report: &mut Report) {
         if self.is_set(key) {
             report.problem(self.path(key), why);
         }
     }
 
-    /// All known keys were asked for: give notice of the others. One that may be meant to protect is a problem, because
-    /// the server would be open without it.
+    /// Reports a notice for each key that was not read. A key that resembles a security-relevant one is a problem,
+    /// because the server would be unprotected without it.
     pub(crate) fn finish(self, report: &mut Report) {
         for name in self.unknown() {
             let path = join(&self.path, name);
@@ -297,7 +297,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Keys that were not asked for.
+    /// The keys that were not read.
     fn unknown(&self) -> impl Iterator<Item = &'a str> {
         self.names().filter(|name| !self.known.iter().any(|known| (self.same)(name, known)))
     }
@@ -307,7 +307,7 @@ impl<'a> Section<'a> {
         self.written(key).map(|(_, node)| node).filter(|node| **node != Node::Null)
     }
 
-    /// `key` as the file has it.
+    /// The file's entry for `key`.
     fn written(&self, key: &str) -> Option<&'a (Key, Node)> {
         self.entries.iter().find(|(name, _)| (self.same)(&name.name, key))
     }

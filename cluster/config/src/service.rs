@@ -1,12 +1,12 @@
-//! What a process may run.
+//! The services that a process may run.
 
 use std::fmt;
 
-/// A service, by the names of Temporal.
+/// A service, named as in Temporal.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub enum Service {
-    /// Answers clients.
+    /// Serves clients.
     Frontend = 0,
     /// Owns shards.
     History = 1,
@@ -17,10 +17,10 @@ pub enum Service {
 }
 
 impl Service {
-    /// All of them.
+    /// All services.
     pub const ALL: [Self; 4] = [Self::Frontend, Self::History, Self::Matching, Self::Worker];
 
-    /// Its name, as operators write it.
+    /// The service's name, as operators write it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -31,7 +31,7 @@ impl Service {
         }
     }
 
-    /// The service of a name.
+    /// The service with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|service| service.as_str() == name)
@@ -47,21 +47,21 @@ impl fmt::Display for Service {
 /// A set of services.
 #[derive(Clone, Copy, Default, Eq, PartialEq)]
 pub struct Services(
-    /// A bit for each.
+    /// One bit per service.
     u8,
 );
 
 impl Services {
-    /// Every service there is.
+    /// All services.
     pub const ALL: Self = Self(0b1111);
 
-    /// Whether a service is among them.
+    /// Whether the set contains a service.
     #[must_use]
     pub const fn contains(self, service: Service) -> bool {
         self.0 & 1 << service as u8 != 0
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0

@@ -1,6 +1,6 @@
 //! Suggestions for misspelled keys.
 
-/// The one of `known` that differs from `name` only by a slip: a letter or two, or upper and lower case.
+/// The entry of `known` that differs from `name` only by a typo: a letter or two, or case.
 pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let slips = (name.len() / 4).clamp(1, 2);
     let name = name.to_ascii_lowercase();
@@ -9,9 +9,9 @@ pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) 
     near.filter(|(distance, _)| *distance <= slips).min().map(|(_, known)| known)
 }
 
-/// How many bytes must be added, left out, replaced, or swapped with the next one to make `b` of `a`.
+/// The edit distance from `a` to `b`: insertions, deletions, substitutions and adjacent transpositions of bytes.
 fn distance(a: &[u8], b: &[u8]) -> usize {
-    // Distances of the beginnings of `b` to one beginning of `a`, and to the two before that.
+    // Each row has the distances from one prefix of `a` to all prefixes of `b`. The two previous rows are kept.
     let mut before = Vec::new();
     let mut last: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {

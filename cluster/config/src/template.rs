@@ -1,4 +1,4 @@
-//! Go templates, from which Temporal's configuration is often made. They are recognised, and never rendered.
+//! Go templates, from which Temporal's configuration is often generated. They are recognised, but never rendered.
 
 /// Whether Temporal would run `text` through its template engine before reading it: a comment near the top asks for it.
 pub(crate) fn is_marked(text: &str) -> bool {
@@ -19,7 +19,7 @@ pub(crate) fn has_action(text: &str) -> bool {
     text.split_once("{{").is_some_and(|(_, rest)| rest.contains("}}"))
 }
 
-/// What is wrong with a file that is no YAML because of this line.
+/// The problem text for a file that is not valid YAML because of a template action on this line.
 pub(crate) fn unrendered(line: usize) -> String {
     format!(
         "is a template: line {line} has {{{{ ... }}}}, and templates are not rendered; render it first, for example with \
@@ -27,12 +27,12 @@ pub(crate) fn unrendered(line: usize) -> String {
     )
 }
 
-/// What is wrong with a file whose comment asks for rendering.
+/// The problem text for a file whose comment asks for rendering.
 pub(crate) const MARKED: &str = "this is a template (a comment near its top says enable-template), and templates are not \
                                  rendered; \
                                  render it first, and remove that comment from the result";
 
-/// Temporal searches only so many bytes.
+/// Temporal searches only this many bytes for the comment.
 const SEARCH_BYTES: usize = 1024;
 
 #[cfg(test)]

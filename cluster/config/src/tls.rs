@@ -1,6 +1,6 @@
-//! `global.tls`: the certificates that this process shows, and those that it accepts.
+//! `global.tls`: the certificates that this process presents, and those that it accepts.
 //!
-//! No file that is named here is opened. Whoever uses its text finds out whether it is a certificate.
+//! The files named here are not opened. Their contents are validated by the code that uses them.
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
@@ -8,91 +8,91 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 use crate::{address, report::Report, section::Section, service::Services};
 
-/// How connections are encrypted. Without any of it they are not.
+/// TLS settings. Connections for which nothing is set are not encrypted.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Tls {
-    /// Callers of the frontend reach it by TLS.
+    /// TLS for callers of the frontend.
     pub frontend: Option<TlsServer>,
-    /// Processes of the cluster reach each other by TLS.
+    /// TLS between the processes of the cluster.
     pub internode: Option<Internode>,
-    /// Other clusters that are reached by TLS: by `host:port`, by `host`, or by `*.domain`.
+    /// TLS to other clusters, keyed by `host:port`, `host` or `*.domain`.
     pub remote_clusters: BTreeMap<String, TlsClient>,
-    /// How often files are looked at, and when certificates count as ending.
+    /// How often files are checked, and when certificates count as expiring.
     pub checks: TlsChecks,
 }
 
 /// Both ends of a connection between processes of a cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Internode {
-    /// The side that is called.
+    /// The server side.
     pub server: TlsServer,
-    /// The side that calls.
+    /// The client side.
     pub client: TlsClient,
 }
 
-/// The side that is called.
+/// The server side of a connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TlsServer {
-    /// The certificate that it shows.
+    /// The server's certificate.
     pub identity: TlsIdentity,
-    /// Authorities that are trusted for callers' certificates.
+    /// The CAs trusted for client certificates.
     pub client_authorities: Vec<Pem>,
-    /// Callers without a certificate are refused.
+    /// Whether clients without a certificate are refused.
     pub require_client: bool,
-    /// Other certificates, for callers that ask for these names.
+    /// Other certificates, by the server name that the client requests (SNI).
     pub host_overrides: BTreeMap<String, TlsServer>,
 }
 
-/// The side that calls.
+/// The client side of a connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TlsClient {
-    /// The section of the configuration.
+    /// The path of the configuration section.
     pub path: String,
-    /// The certificate that it shows when it is asked for one.
+    /// The certificate that the client presents on request.
     pub identity: Option<TlsIdentity>,
-    /// Authorities that are trusted for the other side's certificate. If there are none, those of this machine.
+    /// The CAs trusted for the server's certificate. If empty, the system's CAs.
     pub authorities: Vec<Pem>,
-    /// The name in the other side's certificate, if it is not the one that is dialled.
+    /// The name expected in the server's certificate, if it is not the dialled one.
     pub server_name: Option<String>,
-    /// Whether the other side's name is compared.
+    /// Whether the server's name is verified.
     pub verify_host: bool,
 }
 
 /// A certificate and its key.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TlsIdentity {
-    /// The certificate, followed by those up to its authority.
+    /// The certificate, followed by its chain up to the CA.
     pub certificate: Pem,
-    /// Its key.
+    /// The private key.
     pub key: Pem,
 }
 
-/// Text in PEM, and the configuration key that names it.
+/// PEM text, and the configuration key that names it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Pem {
-    /// The key.
+    /// The path of the configuration key.
     pub path: String,
-    /// The text.
+    /// The source of the text.
     pub source: PemSource,
 }
 
-/// Where the text is.
+/// The source of PEM text.
 #[derive(Clone, Eq, PartialEq)]
 pub enum PemSource {
     /// In a file, which may change.
     File(PathBuf),
-    /// In the configuration itself. It may be a secret.
+    /// Inline in the configuration. May be a secret.
     Text(Vec<u8>),
 }
 
-/// How often files are looked at, and when certificates count as ending.
+/// How often files are checked, and when certificates count as expiring.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TlsChecks {
-    /// How often the files are looked at.
+    /// How often the files are checked for changes.
     pub refresh: Duration,
-    /// Warn of a certificate that ends within this time.
+    /// Warn about a certificate that expires within this time.
     pub warning_window: Duration,
-    /// Count a certificate that ends within this time as ended.
+    /// Treat a certificate that expires within this time as expired.
     pub error_window: Duration,
     /// How often a warning is repeated.
     pub interval: Duration,
@@ -253,8 +253,7 @@ fn read_server(mut section: Section<'_>, report: &mut Report) -> Option<Option<T
     Some(identity.map(made))
 }
 
-/// `identity` is the certificate that is shown. Without one, and without any other key that asks for TLS, there is no
-/// TLS.
+/// `identity` is the client's certificate. Without one, and without any other key that asks for TLS, there is no TLS.
 fn read_client(
     mut section: Section<'_>,
     identity: Option<TlsIdentity>,
@@ -279,13 +278,13 @@ fn read_client(
 }
 
 impl TlsClient {
-    /// Shows no certificate, and trusts whom this machine trusts.
+    /// A client that presents no certificate and trusts the system's CAs.
     #[must_use]
     pub fn usual(path: &str) -> Self {
         Self { path: path.to_owned(), identity: None, authorities: Vec::new(), server_name: None, verify_host: true }
     }
 
-    /// The section `tls` of a datastore; `None` within: it is not enabled.
+    /// Reads the `tls` section of a datastore. The inner `None` means that TLS is not enabled.
     pub(crate) fn of_datastore(store: &mut Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let mut tls = store.section("tls", report)?;
         let (is_enabled, verify_host) = (tls.boolean("enabled", report), tls.boolean("enableHostVerification", report));
@@ -382,7 +381,7 @@ fn read_checks(tls: &mut Section<'_>, report: &mut Report) -> Option<TlsChecks> 
     })
 }
 
-/// A text may be a secret.
+/// Hides inline text, which may be a secret.
 impl fmt::Debug for PemSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -392,7 +391,7 @@ impl fmt::Debug for PemSource {
     }
 }
 
-/// Files are not looked at more often.
+/// Minimum of `refreshInterval`.
 const SOONEST: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The file of a witness: a member of a quorum that has no cluster.
+//! The configuration of a witness: a quorum member that has no cluster.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
@@ -17,27 +17,27 @@ use crate::{
 /// Everything a witness needs to know to start. Every value has been checked.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Witness {
-    /// How it logs.
+    /// Logging settings.
     pub log: Log,
-    /// What it is called.
+    /// The witness's name.
     pub name: String,
-    /// Where it listens.
+    /// The listen address.
     pub grpc: SocketAddr,
-    /// Where clusters reach it: `host:port`.
+    /// The address at which clusters reach the witness: `host:port`.
     pub rpc_address: String,
-    /// What it keeps.
+    /// The file that holds the witness's state.
     pub file: PathBuf,
     /// How connections are encrypted, if they are.
     pub tls: Tls,
-    /// Files with the secrets that it shares with clusters, by their names.
+    /// Files with the secrets shared with clusters, by cluster name.
     pub cluster_tokens: BTreeMap<String, PathBuf>,
 }
 
-/// Read the configuration of a witness from the text of its file.
+/// Parses the text of a witness's configuration file.
 ///
 /// # Errors
 ///
-/// Every problem of the text; never none.
+/// Every problem in the text; never empty.
 pub fn parse_witness(text: &str) -> Result<(Witness, Vec<Notice>), Vec<Problem>> {
     let mut report = Report::default();
     if template::is_marked(text) {

@@ -1,8 +1,8 @@
-//! YAML text as a tree, without any meaning.
+//! Parses YAML text into an untyped tree.
 //!
-//! This is the only module that knows the YAML library. Some text is read differently by different implementations of
-//! YAML (`off`, `0755`, `1_000`). It stays text here, and whoever takes a value out of the tree knows which type it
-//! should have.
+//! This is the only module that knows the YAML library. YAML implementations disagree about some scalars (`off`,
+//! `0755`, `1_000`). Those stay text here, since the code that takes a value out of the tree knows which type it should
+//! have.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -27,14 +27,14 @@ pub(crate) enum Node {
     Map(Vec<(Key, Node)>),
 }
 
-/// A key, and where it stands.
+/// A key and its line.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Key {
     pub(crate) name: String,
     line: u32,
 }
 
-/// The tree of the one document in `text`, or `None` and a problem when there is none.
+/// Parses the single document in `text`. On failure, reports a problem and returns `None`.
 pub(crate) fn parse(text: &str, report: &mut Report) -> Option<Node> {
     match serde_saphyr::from_str_with_options::<Node>(text, options()) {
         Ok(root) => {
@@ -56,7 +56,7 @@ pub(crate) fn parse(text: &str, report: &mut Report) -> Option<Node> {
 }
 
 impl Node {
-    /// Whether the value is the same as none: what Go calls a zero value, including everything in it.
+    /// Whether the value is equivalent to a missing one: a zero value in Go's sense, including everything in it.
     pub(crate) fn is_zero(&self) -> bool {
         match self {
             Self::Null => true,
@@ -69,7 +69,7 @@ impl Node {
         }
     }
 
-    /// What kind of value this is, in a sentence. Does not repeat the value: it might be a secret.
+    /// Describes the kind of value, for use in a sentence. Does not repeat the value: it might be a secret.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Null => "nothing",
@@ -98,7 +98,7 @@ fn options() -> Options {
         alias_limits: serde_saphyr::alias_limits! {
             max_total_replayed_events: MAX_NODES,
         },
-        // So that `look_at_keys` can report every one of them by its path.
+        // Pass duplicates through, so that `look_at_keys` can report each by its path.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
@@ -110,7 +110,7 @@ fn options() -> Options {
     }
 }
 
-/// Note the line of every key. Report keys that occur twice in their section, and values that are templates.
+/// Records the line of every key. Reports keys that occur twice in their section, and values that are templates.
 fn look_at_keys(node: &Node, path: &str, report: &mut Report) {
     match node {
         Node::Map(entries) => {
@@ -150,7 +150,7 @@ pub(crate) fn join(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
-/// As it is written.
+/// Prints only the name.
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.name.fmt(f)
@@ -224,7 +224,7 @@ const MAX_DEPTH: usize = 32;
 /// A complete configuration has a few hundred values, aliases expanded.
 const MAX_NODES: usize = 10_000;
 
-/// More than anyone writes by hand, and few enough that they cannot blow up a file.
+/// More than anyone writes by hand, and few enough that expanding them cannot blow up a file.
 const MAX_ALIASES: usize = 100;
 
 const TOO_MUCH: &str = "it has more values, more aliases or deeper sections than any configuration needs";

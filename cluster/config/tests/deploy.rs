@@ -1,4 +1,4 @@
-//! The configurations that come with the server: accepted, and with these notices.
+//! The configurations shipped with the server are accepted, with the expected notices.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The configurations that the documentation shows: a server accepts them as they stand.
+//! The configurations in the documentation are accepted unchanged.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ fn examples_are_accepted() {
             assert!(notices.is_empty(), "{notices:?} in\n{example}");
             continue;
         }
-        // A file for one of several processes is one for each of them.
+        // A file for a multi-process cluster must be valid for each process.
         let is_for_several = own.contains_key("services");
         whole += usize::from(is_for_several);
         let processes: Vec<Option<Services>> = match is_for_several {
@@ -51,7 +51,7 @@ fn dynamic_keys_are_known() {
     let keys: Vec<&str> = keys.filter(|key| key.contains('.')).collect();
     assert!(keys.len() >= 20, "{keys:?}");
     for key in keys {
-        // Most are numbers, the others switches, durations, lists of texts and retry policies.
+        // Most values are numbers; the others are booleans, durations, string lists and retry policies.
         let read = |value: &str| Dynamic::parse(&format!("{key}: [{{value: {value}}}]"));
         let values = ["1", "true", "1s", "['a']", "{MaximumAttempts: 1}"];
         let (_, notices) = values.into_iter().find_map(|value| read(value).ok()).expect(key);
@@ -65,7 +65,7 @@ fn examples(page: &str) -> Vec<String> {
     blocks.filter_map(|block| block.strip_prefix("yaml\n")).map(str::to_owned).collect()
 }
 
-/// The lines of a file by the key at the beginning under which they stand.
+/// The lines of a file, grouped by top-level key.
 fn sections(file: &str) -> BTreeMap<String, String> {
     let mut sections = BTreeMap::new();
     let mut key = String::new();

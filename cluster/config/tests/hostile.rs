@@ -1,4 +1,4 @@
-//! Whatever the file is, reading it ends in a configuration or in problems, and never in a panic.
+//! Reading any file results in a configuration or in problems, never in a panic.
 
 use config::{MAX_HISTORY_SHARDS, parse};
 use proptest::{collection::vec, prelude::*};

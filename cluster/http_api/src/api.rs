@@ -1,4 +1,4 @@
-//! An HTTP request as a call of the gRPC services.
+//! Translates an HTTP request into a call of the gRPC services.
 
 use std::{collections::BTreeMap, convert::Infallible, error::Error, sync::Arc};
 
@@ -26,25 +26,25 @@ use crate::{
     writing::write,
 };
 
-/// What an HTTP request is answered.
+/// The response to an HTTP request.
 pub type Answer = Response<Full<Bytes>>;
 
-/// Answers the methods of the public API over HTTP. Clones share everything.
+/// Serves the methods of the public API over HTTP. Clones share state.
 #[derive(Clone)]
 pub struct HttpApi<S> {
     services: S,
     policy: Arc<Policy>,
 }
 
-/// What an operator may decide.
+/// The operator's settings for the HTTP API.
 pub struct Policy {
-    /// The version of the API, which callers that name none have.
+    /// The client version for callers that send none.
     pub version: &'static str,
-    /// Further headers that go on to the methods. One that ends with `*` means all that begin so.
+    /// Additional headers that are forwarded to the methods. A trailing `*` matches by prefix.
     pub headers: Vec<String>,
-    /// Origins whose pages may read answers and change things, as browsers name them: `https://ui.example`.
+    /// Origins whose pages may read responses and make changes, as browsers write them: `https://ui.example`.
     pub origins: Vec<String>,
-    /// Whether a request with this `Host` header is answered.
+    /// Whether a request with this `Host` header is accepted.
     pub allows_host: Box<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
@@ -52,12 +52,12 @@ impl<S> HttpApi<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone,
 {
-    /// The methods of these gRPC services.
+    /// Creates an HTTP API for these gRPC services.
     pub fn new(services: S, policy: Policy) -> Self {
         Self { services, policy: Arc::new(policy) }
     }
 
-    /// Answer a request.
+    /// Handles a request.
     pub async fn answer<B>(&self, request: Request<B>) -> Answer
     where
         B: http_body_util::BodyExt<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
@@ -108,7 +108,8 @@ where
         write(&response, format.has_shorthand).map_err(unreadable)
     }
 
-    /// Refuse what comes from where no answers are expected. `is_known`: it comes from a page of an allowed origin.
+    /// Rejects requests for a host that is not allowed, and cross-origin changes. `is_known` means that the request
+    /// comes from a page of an allowed origin.
     ///
     /// # Errors
     ///
@@ -119,7 +120,8 @@ where
         if !(self.policy.allows_host)(host.unwrap_or_default()) {
             return Err(Status::permission_denied("Host not allowed"));
         }
-        // Browsers say so themselves. Without this, every page that a person opens could start workflows here.
+        // Browsers set this header themselves. Without this check, any page that a person opens could start workflows
+        // here.
         let is_foreign = header("sec-fetch-site").is_some_and(|site| !["none", "same-origin"].contains(&site));
         if is_foreign && !is_known && head.method != Method::GET {
             return Err(Status::permission_denied("a page of another origin may not change anything"));
@@ -127,14 +129,14 @@ where
         Ok(())
     }
 
-    /// Call a method. The answer is its encoded response.
+    /// Calls a gRPC method and returns its encoded response.
     async fn call(&self, route: &Route, head: Parts, request: Bytes) -> Result<Bytes, Status> {
         let mut call = Request::new(Body::new(Full::new(request)));
         *call.method_mut() = Method::POST;
         *call.version_mut() = Version::HTTP_2;
         *call.uri_mut() = Uri::from(route.rpc.clone());
         *call.headers_mut() = headers::of_call(&head.headers, &self.policy.headers, self.policy.version);
-        // They say which connection and which certificate the caller has.
+        // The extensions identify the caller's connection and certificate.
         *call.extensions_mut() = head.extensions;
         let Ok(response) = self.services.clone().oneshot(call).await;
         let (head, body) = response.into_parts();
@@ -155,7 +157,7 @@ where
     }
 }
 
-/// The body of a request, if it is not too large.
+/// Reads the body of a request, unless it is too large.
 async fn whole<B>(body: B) -> Result<Bytes, Status>
 where
     B: http_body_util::BodyExt<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
@@ -167,7 +169,7 @@ where
     }
 }
 
-/// A message as gRPC sends it.
+/// Encodes a message as a gRPC frame.
 fn framed(message: &DynamicMessage) -> Result<Bytes, Status> {
     let length = message.encoded_len();
     let mut frame = BytesMut::with_capacity(FRAME + length);
@@ -177,7 +179,7 @@ fn framed(message: &DynamicMessage) -> Result<Bytes, Status> {
     Ok(frame.freeze())
 }
 
-/// The message that a request means.
+/// Builds the request message from the body, path and query.
 fn message(
     route: &Route,
     body: &[u8],
@@ -215,8 +217,8 @@ fn unreadable(error: impl std::fmt::Display) -> Status {
     Status::internal(format!("an answer cannot be written as JSON: {error}"))
 }
 
-/// Bytes before a message: whether it is packed, and its length.
+/// Bytes before a gRPC message: the compression flag and the length.
 const FRAME: usize = 5;
 
-/// Largest body, which is that of a gRPC request.
+/// Maximum body size, the same as for a gRPC request.
 const MAX_BODY: usize = 4 << 20;

@@ -1,18 +1,18 @@
-//! How a caller writes JSON, and how it wants to read it.
+//! The JSON format that a caller sends, and the one that it accepts.
 
 use http::{HeaderMap, HeaderValue, header::HeaderName};
 
-/// A form of JSON.
+/// A JSON format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Format {
-    /// In lines, with indentation.
+    /// Whether the JSON is pretty-printed.
     pub(crate) is_pretty: bool,
-    /// A payload is the value in it, wherever nothing is lost by that.
+    /// Whether a payload is written as the value in it, where that is lossless.
     pub(crate) has_shorthand: bool,
 }
 
 impl Format {
-    /// The form that a header names, by the media types that Temporal has for that.
+    /// The format that a header selects, using Temporal's media types.
     pub(crate) fn named(headers: &HeaderMap, header: HeaderName) -> Self {
         let text = headers.get(header).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let options = text.split([';', ',']).next().unwrap_or_default().trim();
@@ -20,7 +20,7 @@ impl Format {
         Self { is_pretty: has("pretty"), has_shorthand: !has("no-payload-shorthand") }
     }
 
-    /// The same with what the query of a request asks for.
+    /// Applies the format options in a request's query.
     pub(crate) fn and_asked(self, query: &[(String, String)]) -> Self {
         let asks = |name: &str| query.iter().any(|(asked, _)| asked == name);
         Self {
@@ -30,7 +30,7 @@ impl Format {
     }
 }
 
-/// The media type of every answer.
+/// The media type of every response.
 pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Which headers of an HTTP request its gRPC call has.
+//! Selects the HTTP request headers that are forwarded to the gRPC call.
 
 use http::{HeaderMap, HeaderName, HeaderValue, header::CONTENT_TYPE};
 
-/// The headers of the call. `more` are names that the configuration adds; one that ends with `*` means all that begin so.
-/// `version` is that of this server, which is the client of a caller that names none.
+/// Builds the headers of the gRPC call. `more` are additional names from the configuration; a trailing `*` matches by
+/// prefix. `version` is this server's version, used as the client version of a caller that sends none.
 pub(crate) fn of_call(given: &HeaderMap, more: &[String], version: &'static str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in given {
@@ -31,21 +31,21 @@ fn goes_on(name: &str, more: &[String]) -> bool {
     ALWAYS.contains(&name) || !is_of_transport(name) && more.iter().any(is_meant)
 }
 
-/// Whether a header says how a message is sent. That is not the caller's affair: the call has a form of its own.
+/// Whether a header belongs to the transport. The caller may not set those: the gRPC call has its own.
 fn is_of_transport(name: &str) -> bool {
     name.starts_with("grpc-") || ["connection", "content-length", "content-type", "host", "te"].contains(&name)
 }
 
-/// Headers that begin so are meant for the call, without this beginning.
+/// Headers with this prefix are forwarded without it.
 const METADATA: &str = "grpc-metadata-";
 
-/// Headers that always go on.
+/// Headers that are always forwarded.
 const ALWAYS: [&str; 9] = [
     "authorization",
     "authorization-extras",
     "client-name",
     "client-version",
-    // How long the caller waits.
+    // The caller's timeout.
     "grpc-timeout",
     "traceparent",
     "tracestate",
@@ -57,7 +57,7 @@ const ALWAYS: [&str; 9] = [
 mod tests {
     use super::*;
 
-    /// The headers of the call but for those that every call has.
+    /// Checks the headers of the call, except for those that every call has.
     fn check(given: &[(&str, &str)], more: &[&str], expected: &[(&str, &str)]) {
         let headers = |all: &[(&str, &str)]| {
             let all = all.iter().map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap()));

@@ -1,9 +1,9 @@
 //! The public API as JSON over HTTP.
 //!
-//! This crate has no list of methods, and no method of its own. The descriptors of the messages say which method has
-//! which path (`google.api.http`). Each request becomes one call of the gRPC services that it is given, with the
-//! headers that a gRPC client would have sent. So permissions, limits, metrics and redirection are those of gRPC. It
-//! opens no socket.
+//! This crate has no list of methods, and no method of its own. The protobuf descriptors map methods to paths
+//! (`google.api.http`). Each request becomes one call of the given gRPC services, with the headers that a gRPC client
+//! would have sent. So permissions, limits, metrics and redirection are the same as for gRPC. The crate opens no
+//! socket.
 //!
 //! The modules are in reading order: each depends on those above it.
 

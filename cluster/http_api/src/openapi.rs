@@ -1,6 +1,6 @@
-//! What the API offers, for programs that make clients of it: OpenAPI 3, and Swagger 2 for older ones.
+//! The API's specification for client generators: OpenAPI 3, and Swagger 2 for older ones.
 //!
-//! Both follow from the descriptors. JSON is YAML, too, so both are written as JSON.
+//! Both are derived from the descriptors. JSON is valid YAML, so both are written as JSON.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -13,7 +13,7 @@ use crate::{
     routes::{Route, described},
 };
 
-/// The text at a path, if there is one.
+/// The specification served at a path, if there is one.
 pub(crate) fn at(path: &str) -> Option<&'static Bytes> {
     static TEXTS: [LazyLock<Bytes>; 2] =
         [LazyLock::new(|| Form::OpenApi.text()), LazyLock::new(|| Form::Swagger.text())];
@@ -21,7 +21,7 @@ pub(crate) fn at(path: &str) -> Option<&'static Bytes> {
     Some(&TEXTS[index])
 }
 
-/// In which form.
+/// The format of the specification.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Form {
     OpenApi,
@@ -55,7 +55,7 @@ impl Form {
     }
 }
 
-/// The messages that were met.
+/// The schemas of the messages encountered so far.
 struct Schemas {
     form: Form,
     known: BTreeMap<String, Value>,
@@ -126,7 +126,7 @@ impl Schemas {
         self.said("A refusal", &schema)
     }
 
-    /// Fields that a query can say: single values, and lists of them, also in messages.
+    /// The fields that can be query parameters: scalars and lists of scalars, including those in nested messages.
     fn query(&mut self, message: &MessageDescriptor, before: &str, depth: usize) -> Vec<(String, Value)> {
         let mut all = Vec::new();
         for field in message.fields().filter(|field| !field.is_map()) {
@@ -170,7 +170,7 @@ impl Schemas {
         }
     }
 
-    /// A reference to the schema of a message, which is there from now on.
+    /// Returns a reference to the schema of a message, adding the schema if it is new.
     fn message(&mut self, message: &MessageDescriptor) -> Value {
         match message.full_name() {
             "google.protobuf.Timestamp" => return json!({"type": "string", "format": "date-time"}),
@@ -184,7 +184,7 @@ impl Schemas {
         }
         let name = message.full_name();
         if !self.known.contains_key(name) {
-            // A message may have itself in it.
+            // Insert a placeholder first: a message may be recursive.
             self.known.insert(name.to_owned(), Value::Null);
             let fields = message.fields().map(|field| (field.json_name().to_owned(), self.field(&field)));
             let fields: Map<_, _> = fields.collect();
@@ -195,7 +195,7 @@ impl Schemas {
     }
 }
 
-/// How deep messages are that a query can fill.
+/// Maximum nesting depth of messages in query parameters.
 const DEEPEST: usize = 2;
 
 #[cfg(test)]
@@ -206,7 +206,7 @@ mod tests {
         serde_json::from_slice(at(path).unwrap()).unwrap()
     }
 
-    /// Every reference in a tree leads somewhere.
+    /// Checks that every reference in a tree resolves.
     fn check_references(whole: &Value, tree: &Value) {
         match tree {
             Value::Object(fields) => {

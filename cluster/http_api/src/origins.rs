@@ -1,4 +1,4 @@
-//! Pages of other origins in browsers (CORS): those that the operator allows may read answers and change things.
+//! CORS: browser pages of the origins that the operator allows may read responses and make changes.
 
 use bytes::Bytes;
 use http::{
@@ -11,13 +11,13 @@ use http::{
 };
 use http_body_util::Full;
 
-/// The page that a request comes from.
+/// The CORS state of a request.
 pub(crate) struct Origins {
-    /// Its origin, if that is allowed.
+    /// The request's origin, if it is allowed.
     allowed: Option<HeaderValue>,
-    /// Whether any is: then answers depend on the origin.
+    /// Whether any origin is allowed. If so, responses vary by origin.
     has_any: bool,
-    /// The headers that it wants to send, if it asks first.
+    /// For a preflight request, the headers that the page wants to send.
     asks: Option<Option<HeaderValue>>,
 }
 
@@ -37,7 +37,7 @@ impl Origins {
         self.allowed.is_some()
     }
 
-    /// The answer to a browser that asks whether the page may send something.
+    /// The response to a preflight request from an allowed origin.
     pub(crate) fn leave(&self) -> Option<Response<Full<Bytes>>> {
         let (headers, _) = (self.asks.as_ref()?, self.allowed.as_ref()?);
         let mut answer = Response::new(Full::default());
@@ -51,7 +51,7 @@ impl Origins {
         Some(self.mark(answer))
     }
 
-    /// Tell the browser whether the page may read an answer.
+    /// Adds the headers that tell the browser whether the page may read a response.
     pub(crate) fn mark(&self, mut answer: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
         let headers: &mut HeaderMap = answer.headers_mut();
         if self.has_any {

@@ -1,7 +1,7 @@
-//! Temporal's shorthand: a payload that holds JSON is written as that JSON.
+//! Temporal's payload shorthand: a payload that holds JSON is written as that JSON.
 //!
-//! A payload is `{"metadata": {"encoding": ...}, "data": ...}` with all bytes in base64, which no person wants to write.
-//! What both forms have in common is that either may be sent: a value that is written out as a payload is one.
+//! The full form is `{"metadata": {"encoding": ...}, "data": ...}` with all bytes in base64, which is tedious to write
+//! by hand. Either form may be sent: a value that has the shape of the full form is taken as a payload.
 
 use base64::{
     Engine, alphabet,
@@ -10,7 +10,7 @@ use base64::{
 };
 use serde_json::{Map, Value, json};
 
-/// The payload that a value stands for, written out.
+/// Expands a shorthand value to a payload in full form.
 pub(crate) fn write_out(value: Value) -> Result<Value, String> {
     if is_written_out(&value) {
         return Ok(value);
@@ -30,8 +30,8 @@ pub(crate) fn write_out(value: Value) -> Result<Value, String> {
     Ok(json!({"metadata": metadata, "data": BASE64_STANDARD.encode(value.to_string())}))
 }
 
-/// The value for which a payload stands, if nothing is lost by writing only that. Nothing at all stays written out, as
-/// the real server has it: so it is not taken for JSON's null.
+/// Returns the shorthand of a payload, if it is lossless. A `binary/null` payload stays in full form, as in Temporal's
+/// server, so that it is not mistaken for JSON's null.
 pub(crate) fn shorten(payload: &Value) -> Option<Value> {
     let fields = payload.as_object()?;
     let metadata = fields.get("metadata")?.as_object()?;
@@ -52,7 +52,7 @@ pub(crate) fn shorten(payload: &Value) -> Option<Value> {
     }
 }
 
-/// Whether a value has all that makes a payload, and nothing else.
+/// Whether a value has all the fields of a payload in full form, and no others.
 fn is_written_out(value: &Value) -> bool {
     let Some(fields) = value.as_object() else { return false };
     let Some(metadata) = fields.get("metadata").and_then(Value::as_object) else { return false };
@@ -66,7 +66,7 @@ fn is_written_out(value: &Value) -> bool {
         && fields.keys().all(|name| ["metadata", "data", "externalPayloads"].contains(&name.as_str()))
 }
 
-/// The bytes that a text in base64 stands for, in either alphabet.
+/// Decodes a base64 string, in either alphabet.
 fn bytes(value: &Value) -> Option<Vec<u8>> {
     let text = value.as_str()?;
     let alphabet = if text.contains(['-', '_']) { alphabet::URL_SAFE } else { alphabet::STANDARD };
@@ -74,12 +74,12 @@ fn bytes(value: &Value) -> Option<Vec<u8>> {
     GeneralPurpose::new(&alphabet, config).decode(text).ok()
 }
 
-/// Encodings of payloads.
+/// Payload encodings.
 const PLAIN: &[u8] = b"json/plain";
 const PROTO: &[u8] = b"json/protobuf";
 const NULL: &[u8] = b"binary/null";
 
-/// Names the message of a payload that is one.
+/// The field that names the message type of a protobuf payload.
 const KIND: &str = "_protoMessageType";
 
 #[cfg(test)]

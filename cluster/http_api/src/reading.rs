@@ -1,4 +1,4 @@
-//! From JSON to a message.
+//! Converts JSON to a protobuf message.
 
 use std::{cell::Cell, fmt};
 
@@ -7,10 +7,10 @@ use serde_json::{Map, Value};
 
 use crate::payloads;
 
-/// What is wrong with a request, and with which field of it.
+/// An error in a request, with the path of its field.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Mistake {
-    /// From the inside out.
+    /// Innermost field first.
     path: Vec<String>,
     text: String,
 }
@@ -20,7 +20,7 @@ impl Mistake {
         Self { path: Vec::new(), text: text.into() }
     }
 
-    /// The same, seen from outside the field.
+    /// Prepends an enclosing field to the path.
     pub(crate) fn of(mut self, field: impl Into<String>) -> Self {
         self.path.push(field.into());
         self
@@ -42,19 +42,19 @@ pub(crate) fn read(kind: &MessageDescriptor, tree: Value, has_shorthand: bool) -
     Reader { has_shorthand, left: Cell::new(MOST_MESSAGES) }.message(kind, tree)
 }
 
-/// The field of a message with this name, in either spelling.
+/// The field of a message with this JSON name or protobuf name.
 pub(crate) fn field(kind: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
     kind.get_field_by_json_name(name).or_else(|| kind.get_field_by_name(name))
 }
 
-/// Whether JSON has a form of its own for a message: a time is a text.
+/// Whether a message is a well-known type with its own JSON form: a timestamp is a string, for example.
 pub(crate) fn has_own_form(kind: &MessageDescriptor) -> bool {
     kind.package_name() == "google.protobuf"
 }
 
 struct Reader {
     has_shorthand: bool,
-    /// How many more messages may come. In memory each takes a hundred times the room that it has in a body.
+    /// How many more messages are allowed. Each takes a hundred times as much space in memory as in a body.
     left: Cell<usize>,
 }
 
@@ -110,7 +110,7 @@ impl Reader {
         Ok(message)
     }
 
-    /// The value of a field; `None`: the one that it has anyway.
+    /// Reads the value of a field; `None` leaves its default.
     fn field(&self, field: &FieldDescriptor, value: Value) -> Result<Option<Field>, Mistake> {
         let kind = field.kind();
         let Some(message) = kind.as_message() else { return single(field, value) };
@@ -144,7 +144,7 @@ impl Reader {
     }
 }
 
-/// The value of a field that has no messages of ours below it.
+/// Reads the value of a field that contains none of our messages.
 fn single(field: &FieldDescriptor, mut value: Value) -> Result<Option<Field>, Mistake> {
     if let Kind::Enum(names) = field.kind() {
         match &mut value {
@@ -156,16 +156,16 @@ fn single(field: &FieldDescriptor, mut value: Value) -> Result<Option<Field>, Mi
     parsed(field.parent_message(), alone.into()).map(|mut message| message.take_field(field))
 }
 
-/// Read what has a form that everybody's JSON of messages has.
+/// Parses a value by the canonical protobuf JSON mapping.
 fn parsed(kind: &MessageDescriptor, tree: Value) -> Result<DynamicMessage, Mistake> {
     DynamicMessage::deserialize(kind.clone(), tree).map_err(|error| Mistake::new(error.to_string()))
 }
 
-/// `Completed` is short for `WORKFLOW_EXECUTION_STATUS_COMPLETED`.
+/// Expands short enum names: `Completed` is short for `WORKFLOW_EXECUTION_STATUS_COMPLETED`.
 fn complete(names: &EnumDescriptor, value: &mut Value) {
     let Some(said) = value.as_str().filter(|said| names.get_value_by_name(said).is_none()) else { return };
     let said = plain(said);
-    // The names of an enumeration begin with its own.
+    // The value names of an enum begin with the enum's name.
     let own = plain(names.name());
     let meant = names.values().find(|known| plain(known.name()).strip_prefix(&own) == Some(&said));
     if let Some(meant) = meant {
@@ -173,17 +173,17 @@ fn complete(names: &EnumDescriptor, value: &mut Value) {
     }
 }
 
-/// A name without its spelling.
+/// Normalizes a name: lowercase, without separators.
 fn plain(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
 }
 
-/// Whether null is a value like others there.
+/// Whether the field is a `google.protobuf.Value`, for which null is an ordinary value.
 fn is_any_value(field: &FieldDescriptor) -> bool {
     field.kind().as_message().is_some_and(|message| message.full_name() == "google.protobuf.Value")
 }
 
-/// Something is there in place of an object.
+/// The error for a value that should be an object.
 pub(crate) fn no_object(value: &Value) -> Mistake {
     Mistake::new(format!("is {}, and an object is required", said(value)))
 }
@@ -199,7 +199,7 @@ fn said(value: &Value) -> &'static str {
     }
 }
 
-/// The most messages in a request, within each other or side by side. What a payload holds does not count.
+/// Maximum number of messages in a request, nested or not. The contents of payloads do not count.
 const MOST_MESSAGES: usize = 10_000;
 
 /// The messages that have a shorthand.

@@ -1,4 +1,4 @@
-//! Errors, as HTTP says them.
+//! Errors as HTTP responses.
 
 use bytes::Bytes;
 use http::{
@@ -18,13 +18,13 @@ use crate::{
     writing::write,
 };
 
-/// A refusal that comes from no method.
+/// An error response that does not come from a method.
 #[must_use]
 pub fn refusal(code: Code, text: &str) -> Response<Full<Bytes>> {
     refused(&Status::new(code, text), Format { is_pretty: false, has_shorthand: true })
 }
 
-/// A status as the answer of a method.
+/// Converts a method's gRPC status to a response.
 pub(crate) fn refused(status: &Status, format: Format) -> Response<Full<Bytes>> {
     let mut response = answer(http_status(status.code()), &body(status, format), format);
     if status.code() == Code::Unauthenticated
@@ -35,7 +35,7 @@ pub(crate) fn refused(status: &Status, format: Format) -> Response<Full<Bytes>> 
     response
 }
 
-/// JSON as an answer.
+/// Builds a JSON response.
 pub(crate) fn answer(status: StatusCode, tree: &Value, format: Format) -> Response<Full<Bytes>> {
     let text = if format.is_pretty { format!("{tree:#}") } else { tree.to_string() };
     let mut response = Response::new(Full::from(text));
@@ -62,7 +62,7 @@ fn body(status: &Status, format: Format) -> Value {
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
-        // Nobody waits for the answer any more. It has no name in the standard.
+        // The client closed the request. This status has no name in the standard.
         Code::Cancelled => StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST),
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,

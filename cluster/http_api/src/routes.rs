@@ -1,4 +1,4 @@
-//! Which method a path means, as the descriptors say it.
+//! Maps paths to methods, as the descriptors define.
 
 use std::{cmp::Reverse, sync::LazyLock};
 
@@ -9,17 +9,17 @@ use serde_json::{Map, Value};
 
 use crate::reading::{Mistake, field, has_own_form, no_object};
 
-/// Everything that is known of the messages. It takes milliseconds and megabytes, so it is read when it is first used.
+/// The descriptors of all messages. Decoding takes milliseconds and megabytes, so it happens on first use.
 pub(crate) static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(proto::FILE_DESCRIPTOR_SET).expect("our own descriptors"));
 
-/// Every path of the public API. Of two that fit, the first is meant.
+/// Every route of the public API. If two match, the first wins.
 static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let services = SERVICES.iter().filter_map(|name| POOL.get_service_by_name(name));
     let mut routes: Vec<Route> = services
         .flat_map(|service| service.methods().flat_map(|method| of_method(&method)).collect::<Vec<_>>())
         .collect();
-    // A name in the path is meant before a field that could have this value.
+    // A literal segment takes precedence over a field that could have the same value.
     routes.sort_by_key(|route| route.path.iter().map(|part| Reverse(part.is_name())).collect::<Vec<_>>());
     routes
 });
@@ -32,7 +32,7 @@ const SERVICES: [&str; 2] =
 pub(crate) struct Route {
     verb: Method,
     path: Vec<Part>,
-    /// The field that the body is; `*`: the whole request.
+    /// The field that the body maps to; `*` for the whole request.
     body: String,
     /// The path of the gRPC method.
     pub(crate) rpc: PathAndQuery,
@@ -43,20 +43,20 @@ pub(crate) struct Route {
 #[derive(Debug)]
 enum Part {
     Name(String),
-    /// The names of the fields from the request to this one.
+    /// The dotted path of a field in the request.
     Field(String),
 }
 
-/// What is at a path.
+/// The result of a route lookup.
 pub(crate) enum Found {
-    /// A method, and the fields that the path gives it.
+    /// A method, and the field values taken from the path.
     Method(&'static Route, Vec<(&'static str, String)>),
-    /// Methods for other verbs.
+    /// The path exists, but only for other verbs.
     OtherVerb,
     Nothing,
 }
 
-/// Look for the method at a path.
+/// Finds the method at a path.
 pub(crate) fn find(verb: &Method, path: &str) -> Found {
     let parts: Vec<&str> = path.strip_prefix('/').unwrap_or(path).split('/').collect();
     let mut is_known = false;
@@ -70,7 +70,7 @@ pub(crate) fn find(verb: &Method, path: &str) -> Found {
     if is_known { Found::OtherVerb } else { Found::Nothing }
 }
 
-/// The routes below `/api/v1`. The others are the same methods again.
+/// The routes below `/api/v1`. The other routes are aliases of the same methods.
 pub(crate) fn described() -> impl Iterator<Item = &'static Route> {
     ROUTES.iter().filter(|route| matches!(route.path.first(), Some(Part::Name(name)) if name == "api"))
 }
@@ -82,7 +82,7 @@ impl Part {
 }
 
 impl Route {
-    /// The fields in a path; `None`: it is the path of another method.
+    /// Extracts the field values from a path, or returns `None` if the path does not match.
     fn fields(&'static self, parts: &[&str]) -> Option<Vec<(&'static str, String)>> {
         if parts.len() != self.path.len() {
             return None;
@@ -92,7 +92,7 @@ impl Route {
             match part {
                 Part::Name(name) if name == said => {}
                 Part::Name(_) => return None,
-                // Each part by itself: a workflow id may have a slash, which is `%2F`.
+                // Decode each segment separately: a workflow id may contain a slash, written `%2F`.
                 Part::Field(field) => {
                     fields.push((field.as_str(), percent_decode_str(said).decode_utf8().ok()?.into_owned()))
                 }
@@ -106,7 +106,7 @@ impl Route {
         &self.verb
     }
 
-    /// The path, with the names of its fields as JSON has them: `/namespaces/{namespace}`.
+    /// The path template, with the JSON names of its fields: `/namespaces/{namespace}`.
     pub(crate) fn pattern(&self) -> String {
         let parts = self.path.iter().map(|part| match part {
             Part::Name(name) => format!("/{name}"),
@@ -115,7 +115,7 @@ impl Route {
         parts.collect()
     }
 
-    /// The names of these fields.
+    /// The JSON names of the fields in the path.
     pub(crate) fn fields_of_path(&self) -> Vec<String> {
         let fields = self.path.iter().filter_map(|part| match part {
             Part::Name(_) => None,
@@ -124,7 +124,7 @@ impl Route {
         fields.collect()
     }
 
-    /// The names from the request to a field, as JSON has them.
+    /// Converts a dotted field path to JSON names.
     fn json_name(&self, path: &str) -> String {
         let (mut kind, mut names) = (Some(self.request.clone()), Vec::new());
         for name in path.split('.') {
@@ -140,23 +140,23 @@ impl Route {
         self.rpc.path().rsplit('/').next().unwrap_or_default()
     }
 
-    /// The name of its service, without its package.
+    /// The name of the method's service, without its package.
     pub(crate) fn service(&self) -> &str {
         let service = self.rpc.path().split('/').nth(1).unwrap_or_default();
         service.rsplit('.').next().unwrap_or_default()
     }
 
-    /// Whether the body says everything that the path does not. Then the query says nothing.
+    /// Whether the body holds every field that is not in the path. If so, the query sets no fields.
     pub(crate) fn has_all_in_its_body(&self) -> bool {
         self.body == "*"
     }
 
-    /// Whether a body is looked at.
+    /// Whether the body is read.
     pub(crate) fn has_body(&self) -> bool {
         !self.body.is_empty()
     }
 
-    /// The request that a body is, or is a part of.
+    /// Builds the request from a body, which is the whole request or one field of it.
     pub(crate) fn with_body(&self, body: Value) -> Value {
         match self.body.as_str() {
             "*" => body,
@@ -164,7 +164,7 @@ impl Route {
         }
     }
 
-    /// Add what the path or the query says to a request. A field that does not exist is left out.
+    /// Sets a field of the request from the path or the query. Unknown fields are ignored.
     pub(crate) fn add(&self, request: &mut Value, path: &str, texts: Vec<String>) -> Result<(), Mistake> {
         let (mut at, mut kind) = (request, self.request.clone());
         let mut names = path.split('.').peekable();
@@ -187,7 +187,7 @@ impl Route {
     }
 }
 
-/// The paths of a method. A streaming method has none.
+/// The routes of a method. A streaming method has none.
 fn of_method(method: &MethodDescriptor) -> Vec<Route> {
     let options = method.options();
     let Some(http) = method.parent_pool().get_extension_by_name("google.api.http") else { return Vec::new() };
@@ -235,7 +235,7 @@ fn value_of(field: &FieldDescriptor, mut texts: Vec<String>) -> Result<Value, Mi
     }
 }
 
-/// Numbers, times and bytes may be texts anyway.
+/// Converts one text value. Numbers, times and bytes are accepted as strings anyway.
 fn one_value(kind: &Kind, text: String) -> Result<Value, Mistake> {
     let is_boolean = match kind {
         Kind::Bool => true,
@@ -257,7 +257,7 @@ mod tests {
 
     use super::*;
 
-    /// The shape of a path: where it has fields.
+    /// The shape of a path: its literal segments and the positions of its fields.
     fn shape(route: &Route) -> String {
         let part = |part: &Part| match part {
             Part::Name(name) => format!("/{name}"),
@@ -289,7 +289,7 @@ mod tests {
         assert_eq!(shapes.len(), ROUTES.len());
     }
 
-    /// Otherwise the path or the query would say something that nobody reads.
+    /// Otherwise a value in the path or the query would be silently ignored.
     #[test]
     fn every_path_names_fields_that_exist() {
         for route in ROUTES.iter() {

@@ -1,4 +1,4 @@
-//! Requests and answers of HTTP, with a stand-in for the gRPC services.
+//! HTTP requests and responses, with a stub for the gRPC services.
 
 use std::{convert::Infallible, sync::Mutex};
 
@@ -21,7 +21,7 @@ use crate::{Answer, HttpApi, Policy};
 
 type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
-/// What the services were called.
+/// A call that the services received.
 #[derive(Debug, Default)]
 struct Call {
     path: String,
@@ -29,7 +29,7 @@ struct Call {
     request: Bytes,
 }
 
-/// Answers HTTP with services that answer every call so. What they are called is noted.
+/// An HTTP API whose services return a fixed response and record the last call.
 struct Stand {
     api: HttpApi<Services>,
     call: std::sync::Arc<Mutex<Call>>,
@@ -76,7 +76,7 @@ impl Stand {
         json_of(self.api.answer(Request::post(path).body(Full::new(body.into())).unwrap()).await).await
     }
 
-    /// The request that the services got, and its method.
+    /// The method and the request that the services received.
     fn called<M: Message + Default>(&self) -> (String, M) {
         let call = self.call.lock().unwrap();
         (call.path.rsplit('/').next().unwrap().to_owned(), M::decode(call.request.clone()).expect("a request"))

@@ -1,12 +1,11 @@
-//! Text of JSON as a tree, or what is wrong with it. A name that an object has twice is a mistake: one of the two values
-//! would be lost.
+//! Parses JSON text into a tree. A duplicate key in an object is an error: one of the two values would be lost.
 
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-/// Read a whole text. The parser refuses what is nested more than 128 deep.
+/// Parses a complete JSON text. Nesting deeper than 128 levels is refused.
 pub(crate) fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {
     let mut parser = serde_json::Deserializer::from_slice(text);
     let tree = Tree.deserialize(&mut parser)?;
@@ -14,7 +13,7 @@ pub(crate) fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {
     Ok(tree)
 }
 
-/// Any value of JSON.
+/// Deserializes any JSON value.
 struct Tree;
 
 impl<'de> DeserializeSeed<'de> for Tree {

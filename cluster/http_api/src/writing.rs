@@ -1,4 +1,4 @@
-//! From a message to JSON.
+//! Converts a protobuf message to JSON.
 
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _};
 use serde_json::{Map, Value};
@@ -17,7 +17,7 @@ pub(crate) fn write(message: &DynamicMessage, has_shorthand: bool) -> Result<Val
     Ok(tree)
 }
 
-/// Write the payloads in a message shorter.
+/// Replaces the payloads in a message with their shorthand.
 fn shorten(tree: &mut Value, kind: &MessageDescriptor) {
     match kind.full_name() {
         PAYLOAD => {
@@ -27,7 +27,7 @@ fn shorten(tree: &mut Value, kind: &MessageDescriptor) {
         }
         PAYLOADS => {
             let all = tree.get("payloads").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-            // In a list of both forms, nobody could tell which is which.
+            // All or none: a list that mixed both forms would be ambiguous.
             if let Some(short) = all.iter().map(payloads::shorten).collect::<Option<Vec<Value>>>() {
                 *tree = short.into();
             }

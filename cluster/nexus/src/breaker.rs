@@ -1,5 +1,5 @@
-//! A circuit breaker for each destination. After several failures in a row nothing is sent there for a while. Then one
-//! request tries whether it is back.
+//! A circuit breaker per destination. After several consecutive failures it opens, and nothing is sent for a while.
+//! Then a single request probes whether the destination has recovered.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,24 +12,24 @@ pub type Destination = (NamespaceId, String);
 #[derive(Debug, Default)]
 pub struct Breakers {
     failing: BTreeMap<Destination, Failing>,
-    /// When those were last forgotten to which nothing is sent any more.
+    /// When idle destinations were last removed.
     swept: Timestamp,
 }
 
 #[derive(Debug)]
 struct Failing {
     failures: u32,
-    /// Nothing is sent before, if they are too many.
+    /// While the breaker is open, nothing is sent before this time.
     until: Timestamp,
     rest: Duration,
 }
 
 impl Breakers {
-    /// A request is about to be sent.
+    /// Checks whether a request may be sent now.
     ///
     /// # Errors
     ///
-    /// For how long none may be.
+    /// How long the breaker stays open.
     pub fn admit(&mut self, now: Timestamp, to: &Destination) -> Result<(), Duration> {
         let Some(open) = self.failing.get_mut(to).filter(|failing| TOO_MANY <= failing.failures) else { return Ok(()) };
         if now < open.until {
@@ -40,7 +40,7 @@ impl Breakers {
         Ok(())
     }
 
-    /// The destination has answered a request, or has failed to.
+    /// Records the outcome of a request.
     pub fn note(&mut self, now: Timestamp, to: Destination, has_failed: bool) {
         if FORGOTTEN < now.since(self.swept) {
             self.failing.retain(|_, failing| now.since(failing.until) < FORGOTTEN);
@@ -57,14 +57,14 @@ impl Breakers {
     }
 }
 
-/// Failures in a row.
+/// Consecutive failures that open the breaker.
 const TOO_MANY: u32 = 6;
 
-/// The first rest, which doubles up to the longest.
+/// The initial backoff, which doubles up to the maximum.
 const FIRST: Duration = Duration::from_secs(5);
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// Failures count for so long.
+/// How long failures are remembered.
 const FORGOTTEN: Duration = Duration::from_secs(600);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Requests to handlers and to the receivers of callbacks over HTTP, and what their responses mean.
+//! Outbound HTTP requests to handlers and callback receivers, and the interpretation of their responses.
 
 use std::{
     collections::BTreeMap,
@@ -25,16 +25,16 @@ use crate::{
     tasks::{failed, state},
 };
 
-/// A request for the handler at a URL, which has so long to answer.
+/// Builds a request to the handler at `url`, which must respond within `timeout`.
 ///
 /// # Errors
 ///
-/// Why HTTP cannot carry it.
+/// Why the request cannot be encoded as HTTP.
 pub fn request(url: &str, request: &api::Request, timeout: Duration) -> Result<Request<Bytes>, String> {
     let path =
         |service: &str, operation: &str| match [service, operation].iter().any(|name| matches!(*name, "" | "." | ".."))
         {
-            // These would lead to other paths of that server.
+            // These names would resolve to other paths on that server.
             true => Err(format!("{service:?} and {operation:?} are no names of a service and an operation")),
             false => Ok(format!("{}/{}/{}", url.trim_end_matches('/'), escaped(service), escaped(operation))),
         };
@@ -59,11 +59,11 @@ pub fn request(url: &str, request: &api::Request, timeout: Duration) -> Result<R
     }
 }
 
-/// The request that delivers a callback.
+/// Builds the request that delivers a callback.
 ///
 /// # Errors
 ///
-/// Why HTTP cannot carry it.
+/// Why the request cannot be encoded as HTTP.
 pub fn callback(to: &callback::Nexus, completion: &Completion) -> Result<Request<Bytes>, String> {
     let mut head = post(&to.header).uri(&to.url);
     if let Some(seconds) = completion.start_time.and_then(|time| u32::try_from(time.seconds).ok()) {
@@ -96,7 +96,7 @@ fn finish(head: Builder, links: &[api::Link], (kind, body): (String, Bytes)) -> 
     head.body(body).map_err(|error| error.to_string())
 }
 
-/// What a response means. `is_start`: the request was to start an operation.
+/// Interprets a response. `is_start` means that the request was to start an operation.
 #[must_use]
 pub fn delivery(response: &Response<Bytes>, is_start: bool) -> Delivery {
     let (head, body) = (response.headers(), response.body());
@@ -127,7 +127,7 @@ pub fn delivery(response: &Response<Bytes>, is_start: bool) -> Delivery {
     }
 }
 
-/// The handler error that a response is.
+/// Converts a response to a handler error.
 fn error(response: &Response<Bytes>) -> Failure {
     let status = response.status();
     let mut error = match failures::parse(response.body()) {

@@ -1,4 +1,4 @@
-//! Failures as Temporal has them, and as the JSON of Nexus.
+//! Converts between Temporal failures and Nexus JSON failures.
 
 use std::sync::LazyLock;
 
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{headers::JSON, payloads};
 
-/// The types of handler errors, each with its HTTP status, and whether a request is repeated after it.
+/// The handler error types, each with its HTTP status and whether it is retryable.
 const TYPES: [(&str, u16, bool); 11] = [
     ("BAD_REQUEST", 400, false),
     ("UNAUTHENTICATED", 401, false),
@@ -29,7 +29,7 @@ const TYPES: [(&str, u16, bool); 11] = [
     ("UPSTREAM_TIMEOUT", 520, true),
 ];
 
-/// The handler error that has this HTTP status. Other statuses count as that of their class.
+/// The handler error for an HTTP status. Unlisted statuses map to the general type of their class.
 pub fn handler_error(status: u16, message: impl Into<String>) -> Failure {
     let of_class = if (400..500).contains(&status) { "BAD_REQUEST" } else { "INTERNAL" };
     let kind = TYPES.iter().find(|(_, known, _)| *known == status).map_or(of_class, |(kind, ..)| kind);
@@ -56,7 +56,7 @@ pub(crate) fn handler_info(failure: &Failure) -> Option<&NexusHandlerFailureInfo
     }
 }
 
-/// What a handler has said itself about repeating the request.
+/// The retry behavior that a handler has set explicitly, if any.
 pub(crate) fn retry_override(failure: &Failure) -> Option<bool> {
     let said = handler_info(failure)?.retry_behavior();
     (said != Retry::Unspecified).then_some(said == Retry::Retryable)
@@ -72,12 +72,12 @@ pub(crate) fn status(failure: &Failure) -> u16 {
     row(failure).map_or(500, |(_, status, _)| *status)
 }
 
-/// Whether a request is repeated after a handler error.
+/// Whether a request is retried after a handler error.
 pub(crate) fn is_retryable(failure: &Failure) -> bool {
     retry_override(failure).unwrap_or_else(|| row(failure).is_none_or(|(.., is_retryable)| *is_retryable))
 }
 
-/// A handler error of an older worker.
+/// Converts a handler error from an older worker.
 pub(crate) fn of_old_error(error: &api::HandlerError) -> Failure {
     let info = NexusHandlerFailureInfo { r#type: error.error_type.clone(), retry_behavior: error.retry_behavior };
     Failure {
@@ -87,7 +87,7 @@ pub(crate) fn of_old_error(error: &api::HandlerError) -> Failure {
     }
 }
 
-/// A failure of an older worker, as JSON.
+/// Converts a failure from an older worker to JSON.
 pub(crate) fn write_old(failure: &api::Failure) -> Value {
     let details = serde_json::from_slice(&failure.details).unwrap_or_default();
     object(
@@ -99,12 +99,12 @@ pub(crate) fn write_old(failure: &api::Failure) -> Value {
     )
 }
 
-/// A failure as JSON.
+/// Converts a failure to JSON.
 pub(crate) fn write(failure: &Failure) -> Value {
     write_part(failure, true)
 }
 
-/// Older callers find causes in the details. Only the first failure that has such details has them there.
+/// Older callers read causes from the details. Only the first failure with such details includes them.
 fn write_part(failure: &Failure, with_causes: bool) -> Value {
     let (kind, details) = match handler_info(failure) {
         Some(info) => {
@@ -126,7 +126,7 @@ fn write_part(failure: &Failure, with_causes: bool) -> Value {
     object(&failure.message, &failure.stack_trace, json!({"type": kind}), details, cause)
 }
 
-/// That an operation has failed or was canceled, for callers that understand causes.
+/// The error for a failed or canceled operation, for callers that understand causes.
 pub(crate) fn operation_error(state: &str, cause: Value) -> Value {
     object(
         "operation error",
@@ -143,7 +143,7 @@ fn object(message: &str, stack_trace: &str, metadata: Value, details: Value, cau
     filled(object)
 }
 
-/// An object without its empty fields.
+/// Removes the empty fields of an object.
 fn filled(mut object: Value) -> Value {
     if let Some(fields) = object.as_object_mut() {
         fields.retain(|_, value| !value.is_null() && *value != "" && *value != json!({}));
@@ -151,19 +151,19 @@ fn filled(mut object: Value) -> Value {
     object
 }
 
-/// The failure in a body.
+/// Parses the failure in a body.
 pub(crate) fn parse(body: &[u8]) -> Option<Failure> {
     serde_json::from_slice(body).ok().filter(Value::is_object).as_ref().map(read)
 }
 
-/// The failure that JSON means. What is not understood stays in the details.
+/// Converts JSON to a failure. Anything unrecognized is kept in the details.
 pub(crate) fn read(json: &Value) -> Failure {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (metadata, details) = (&json["metadata"], &json["details"]);
     let cause = json["cause"].is_object().then(|| read(&json["cause"]));
     let with = |info| Failure { failure_info: Some(info), ..Failure::default() };
     let foreign = || {
-        // In the order of Temporal's server.
+        // Same field order as Temporal's server.
         let rest = filled(json!({"metadata": metadata, "details": details}));
         let fields = ["metadata", "details"].map(|name| Some(format!("\"{name}\":{}", rest.get(name)?)));
         let rest = format!("{{{}}}", Vec::from_iter(fields.into_iter().flatten()).join(","));

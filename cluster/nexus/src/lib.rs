@@ -1,8 +1,8 @@
-//! This crate opens no socket and reads no clock. It only translates.
+//! Translates Nexus messages. This crate opens no socket and reads no clock.
 //!
-//! [`tasks`] makes what a run wants a request for a handler, and tells what the handler's answer means to the run.
-//! [`calling`] writes such a request as HTTP and reads the response; [`serving`] does the reverse. [`breaker`] says which
-//! destinations have failed too often to be tried.
+//! [`tasks`] turns a run's operations into handler requests, and interprets the handler's response for the run.
+//! [`calling`] writes such a request as HTTP and reads the response; [`serving`] does the reverse. [`breaker`] tracks
+//! which destinations have failed too often to be tried.
 //!
 //! The modules are in reading order.
 

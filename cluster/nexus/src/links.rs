@@ -1,4 +1,4 @@
-//! Links between callers and handlers: messages in histories, URLs between them.
+//! Links between callers and handlers: protobuf messages in histories, URLs on the wire.
 
 use http::HeaderMap;
 use proto::temporal::api::{
@@ -15,7 +15,7 @@ use proto::temporal::api::{
 
 use crate::headers::{LINK, escaped, parameter, parts};
 
-/// A link as a URL, if there is one for its kind.
+/// Converts a link to a URL, if its kind has one.
 pub(crate) fn write(link: &Link) -> Option<api::Link> {
     let (kind, [namespace, list, id, run], end) = match link.variant.as_ref()? {
         Variant::WorkflowEvent(to) => (
@@ -48,7 +48,7 @@ fn query(reference: &Reference) -> String {
     }
 }
 
-/// The links that an event can hold. Others are left out.
+/// Parses the links that an event can hold, and drops the others.
 pub(crate) fn read_all(links: &[api::Link]) -> Vec<Link> {
     links.iter().filter(|link| link.url.len() <= LONGEST).filter_map(read).take(MOST).collect()
 }
@@ -101,7 +101,7 @@ pub(crate) fn header(link: &api::Link) -> String {
     format!("<{}>; type=\"{}\"", link.url, link.r#type)
 }
 
-/// The links in headers.
+/// Parses the links in headers.
 pub(crate) fn of_headers(headers: &HeaderMap) -> Vec<api::Link> {
     let one = |text: &str| {
         let (url, rest) = text.split_once('>')?;
@@ -114,6 +114,6 @@ pub(crate) fn of_headers(headers: &HeaderMap) -> Vec<api::Link> {
 
 const SCHEME: &str = "temporal://";
 
-/// Links of one event, and bytes of each.
+/// Maximum number of links per event, and maximum bytes per link.
 const MOST: usize = 10;
 const LONGEST: usize = 4000;

@@ -6,7 +6,7 @@ use proto::temporal::api::common::v1::Payload;
 
 use crate::headers::JSON;
 
-/// The content type, which may be empty, and the body.
+/// Converts a payload to a content type, which may be empty, and a body.
 pub(crate) fn write(payload: Option<&Payload>) -> (String, Bytes) {
     let Some(payload) = payload else { return Default::default() };
     let entry = |name: &str| {
@@ -26,7 +26,7 @@ pub(crate) fn write(payload: Option<&Payload>) -> (String, Bytes) {
     (kind, payload.data.clone())
 }
 
-/// The payload that a body is.
+/// Converts a body to a payload.
 pub(crate) fn read(content_type: &str, data: Bytes) -> Result<Payload, &'static str> {
     let mut parts = content_type.split(';').map(str::trim);
     let kind = parts.next().unwrap_or_default().to_ascii_lowercase();
@@ -47,7 +47,7 @@ pub(crate) fn read(content_type: &str, data: Bytes) -> Result<Payload, &'static 
 
 const BYTES: &str = "application/octet-stream";
 const PROTOBUF: &str = "application/x-protobuf";
-/// The body is the whole message, with its metadata.
+/// The content type of a body that is a whole payload message, with its metadata.
 const WHOLE: &str = "application/x-temporal-payload";
-/// The encoding of a body whose content type has none.
+/// The encoding for a content type that maps to no other encoding.
 const UNKNOWN: &str = "unknown/nexus-content";

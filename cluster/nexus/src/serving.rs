@@ -1,4 +1,4 @@
-//! Requests of callers and handlers that come over HTTP, and the responses to them.
+//! Inbound HTTP requests from callers and handlers, and the responses to them.
 
 #![allow(deprecated, reason = "older workers use `operation_error`")]
 
@@ -24,12 +24,12 @@ use crate::{
     links, payloads, tasks,
 };
 
-/// What a path leads to.
+/// The target of a path.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Route {
-    /// A handler. The rest of the path says what it is to do.
+    /// A handler. The rest of the path selects the operation and the action.
     Handler(Handler, Vec<String>),
-    /// The run that waits for an operation. The token names its namespace, whatever the path says.
+    /// The run that waits for an operation. The token determines its namespace, regardless of the path.
     Callback,
 }
 
@@ -38,12 +38,12 @@ pub enum Route {
 pub enum Handler {
     /// By the id of an endpoint.
     Endpoint(String),
-    /// By where its workers poll.
+    /// By the namespace and task queue that its workers poll.
     Queue(api::endpoint_target::Worker),
 }
 
 impl Route {
-    /// `None`: the path is none of Nexus.
+    /// Returns `None` if the path is not a Nexus path.
     #[must_use]
     pub fn of(path: &str) -> Option<Self> {
         let parts = path.contains("/nexus").then(|| headers::parts(path))?;
@@ -61,7 +61,7 @@ impl Route {
     }
 }
 
-/// What a caller wants of a handler.
+/// Parses a caller's request to a handler.
 ///
 /// # Errors
 ///
@@ -103,7 +103,7 @@ pub fn request(path: &[String], head: &Parts, body: Bytes) -> Result<api::Reques
     Ok(api::Request { header, capabilities: Some(capabilities), variant: Some(variant), ..api::Request::default() })
 }
 
-/// What a handler says of the end of an operation.
+/// Parses a handler's completion callback for an operation.
 ///
 /// # Errors
 ///
@@ -145,7 +145,8 @@ fn bad(why: impl Into<String>) -> Box<Failure> {
     handler_error(400, why).into()
 }
 
-/// A worker's answer, for its caller. `knows_causes`: the caller has said that it understands failures with causes.
+/// Converts a worker's response to an HTTP response for the caller. `knows_causes` means that the caller has declared
+/// that it understands failures with causes.
 #[must_use]
 pub fn response(answer: Answer, knows_causes: bool) -> Response<Bytes> {
     let unsuccessful = |state: &str, cause: Value| {
@@ -211,10 +212,10 @@ fn plain(status: u16, (kind, body): (String, Bytes)) -> Response<Bytes> {
     with(response, headers::CONTENT_TYPE, &kind)
 }
 
-/// Add a header, unless it is empty, or a worker gave a value that no header can have.
+/// Adds a header, unless the value is empty or a worker supplied an invalid one.
 fn with(mut response: Response<Bytes>, name: &'static str, value: &str) -> Response<Bytes> {
     if let Some(value) = HeaderValue::from_str(value).ok().filter(|value| !value.is_empty()) {
-        // There is room for thousands.
+        // The map has capacity for thousands of headers.
         let _ = response.headers_mut().try_append(name, value);
     }
     response

@@ -1,4 +1,4 @@
-//! What a run wants as a request for a handler, and what the handler's answer means to the run.
+//! Builds handler requests for a run's operations, and interprets the handler's response for the run.
 
 #![allow(deprecated, reason = "older workers use `operation_id` and `operation_error`")]
 
@@ -26,7 +26,7 @@ use crate::{
     links,
 };
 
-/// The request to start an operation. `callback`: the URL at which its end is to be told.
+/// The request to start an operation. `callback` is the URL to which its completion is to be reported.
 #[must_use]
 pub fn start(
     operation: &Scheduled,
@@ -76,11 +76,11 @@ fn request(operation: &Scheduled, variant: request::Variant) -> Request {
     }
 }
 
-/// The operation that the headers of a callback name.
+/// The operation that the headers of a callback refer to.
 ///
 /// # Errors
 ///
-/// A handler error, if they name none.
+/// A handler error, if they refer to none.
 pub fn reference(header: &BTreeMap<String, String>) -> Result<Reference, Box<Failure>> {
     let bytes = header.get(CALLBACK_TOKEN).and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
     let named = bytes.and_then(|bytes| Reference::decode(bytes.as_slice()).ok());
@@ -89,13 +89,13 @@ pub fn reference(header: &BTreeMap<String, String>) -> Result<Reference, Box<Fai
         .ok_or_else(|| handler_error(400, "invalid callback token").into())
 }
 
-/// What a handler error means.
+/// Classifies a handler error as retryable or not.
 #[must_use]
 pub fn failed(error: Failure) -> Delivery {
     if failures::is_retryable(&error) { Delivery::Failed(error) } else { Delivery::Refused(error) }
 }
 
-/// What a handler's answer means. `is_start`: it was asked to start an operation, and not to cancel one.
+/// Interprets a handler's response. `is_start` means that the request was to start an operation, not to cancel one.
 #[must_use]
 pub fn delivery(answer: Answer, is_start: bool) -> Delivery {
     let started = match answer {
@@ -134,7 +134,7 @@ pub(crate) fn is_cancellation(failure: &Failure) -> bool {
     matches!(failure.failure_info, Some(FailureInfo::CanceledFailureInfo(_)))
 }
 
-/// How the protocol calls the end of an operation that has no result.
+/// The protocol's name for the state of an operation that ended without a result.
 pub(crate) fn state(is_canceled: bool) -> &'static str {
     if is_canceled { "canceled" } else { "failed" }
 }

@@ -1,4 +1,4 @@
-//! What one side writes, the other one reads.
+//! Round-trip tests: what one side writes, the other side reads.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Outgoing gRPC connections, with TLS or without.
+//! Outgoing gRPC connections, with or without TLS.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use tonic::transport::{Channel, Endpoint, Error, Uri};
 use tower::{Service, service_fn};
 use tracing::warn;
 
-/// Opens a channel to `host:port`. It connects when it is used, and again when it must.
+/// Opens a channel to `host:port`. The channel connects on first use, and reconnects when needed.
 pub type Connector = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 
 /// Dials with TLS wherever `caller` returns a client.
@@ -21,23 +21,23 @@ pub fn secured(caller: impl Fn(&str) -> Option<Client> + Send + Sync + 'static) 
             let way = Way { client, address: address.to_owned(), quiet: Some(quiet.clone()) };
             way.origin(endpoint).connect_with_connector_lazy(way.dial())
         }
-        // Addresses are checked earlier. If one is wrong anyway, it leads to a host that does not exist.
+        // Addresses are validated earlier. An invalid one gets a channel to a host that does not exist.
         (Err(_), _) => Endpoint::from_static("http://invalid.invalid:1").connect_lazy(),
     })
 }
 
-/// A way by TLS.
+/// Dials an address with TLS.
 #[derive(Clone)]
 struct Way {
     client: Client,
     /// The address that is dialled.
     address: String,
-    /// Logs failures; `None`: the caller learns of them anyway.
+    /// Rate-limits the logging of failures; `None` if the caller sees them anyway.
     quiet: Option<Arc<Quiet>>,
 }
 
 impl Way {
-    /// Let calls name `https` as their scheme.
+    /// Makes calls use `https` as their scheme.
     fn origin(&self, endpoint: Endpoint) -> Endpoint {
         match format!("https://{}", self.address).parse() {
             Ok(origin) => endpoint.origin(origin),
@@ -52,8 +52,8 @@ impl Way {
         let way = self.clone();
         service_fn(move |uri: Uri| {
             let way = way.clone();
-            // A channel polls this only while a call waits. Without a task of its own, a handshake would stand still when
-            // that call is cancelled, and the next call would get a connection that the server has given up.
+            // A channel polls this only while a call waits. Without a task of its own, a handshake would stall when
+            // that call is cancelled, and the next call would get a connection that the server has abandoned.
             let connected = tokio::spawn(async move { timeout(CONNECT_TIMEOUT, way.connect(&uri)).await });
             async move { connected.await??.map(TokioIo::new) }
         })
@@ -73,11 +73,11 @@ impl Way {
     }
 }
 
-/// How `host:port` is dialled.
+/// The endpoint settings for dialling `host:port`.
 ///
 /// # Errors
 ///
-/// When it is no address.
+/// The address is invalid.
 pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
     let parts = Uri::builder().scheme("http").authority(address).path_and_query("/").build();
     // An invalid port would be ignored, and port 80 dialled instead.
@@ -92,11 +92,11 @@ pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
         .keep_alive_timeout(KEEP_ALIVE))
 }
 
-/// Connect at once, for callers that need to know whether the server answers.
+/// Connects immediately, for callers that need to know whether the server is reachable.
 ///
 /// # Errors
 ///
-/// When it does not.
+/// The connection fails.
 pub async fn connect_now(endpoint: Endpoint, address: &str, by: Option<Client>) -> Result<Channel, Error> {
     match by {
         None => endpoint.connect().await,
@@ -107,11 +107,11 @@ pub async fn connect_now(endpoint: Endpoint, address: &str, by: Option<Client>) 
     }
 }
 
-/// Bytes of the headers of one call or answer, as HTTP/2 counts them. Credentials and traces can be long; a message may be four
-/// times as large, so headers are not what fills a host's memory.
+/// Maximum header bytes of one request or response, as HTTP/2 counts them. Credentials and traces can be long. A
+/// message may be four times as large, so headers are not what fills a host's memory.
 pub const LARGEST_HEADERS: u32 = 1 << 20;
 
-/// A peer that does not answer within this is down for now.
+/// A peer that does not respond within this time is considered down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// If a peer disappears, that is noticed after twice this time. Temporal's frontends refuse pings that come more often

@@ -1,8 +1,8 @@
-//! The failure of a command of the program.
+//! The error of a command of the binary.
 
 use std::fmt;
 
-/// Why something was not done: one line that a person can act on.
+/// Why a command failed: one line that a person can act on.
 #[derive(Debug, Eq, PartialEq)]
 pub struct Failed(pub String);
 

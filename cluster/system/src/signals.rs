@@ -5,22 +5,22 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
-/// Signals that come from now on. Before that, they end the process.
+/// Catches stop signals from its creation on. Before that, they end the process.
 pub struct Signals(Option<[Signal; 2]>);
 
 impl Signals {
-    /// Listen.
+    /// Installs the signal handlers.
     #[must_use]
     pub fn listen() -> Self {
         let both = [signal(SignalKind::terminate()), signal(SignalKind::interrupt())];
         match both {
             [Ok(terminate), Ok(interrupt)] => Self(Some([terminate, interrupt])),
-            // Without handlers the system's own apply.
+            // Without handlers, the default actions apply.
             _ => Self(None),
         }
     }
 
-    /// Wait for a request to stop, which may have come already: SIGTERM, or SIGINT from a keyboard.
+    /// Waits for a request to stop, which may have arrived already: SIGTERM, or SIGINT from a keyboard.
     pub async fn stop_requested(&mut self) {
         match &mut self.0 {
             Some([terminate, interrupt]) => select! {

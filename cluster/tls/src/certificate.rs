@@ -1,4 +1,4 @@
-//! The names in a certificate, and when it ends.
+//! The names and the expiry time of a certificate.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 pub struct Names(Arc<[String]>);
 
 impl Names {
-    /// Those of a certificate; none of one that cannot be read.
+    /// Extracts the names of a certificate; empty if it cannot be parsed.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
         let Ok((_, certificate)) = parse_x509_certificate(certificate) else { return Self::default() };
@@ -27,13 +27,14 @@ impl Names {
         Self(names.into())
     }
 
-    /// Names that were read elsewhere.
+    /// Wraps names that were extracted elsewhere.
     #[must_use]
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         Self(names.into_iter().collect())
     }
 
-    /// Whether the certificate is a cluster's: one of its names is the cluster's, or begins with it and a dot.
+    /// Whether the certificate belongs to a cluster: one of its names is the cluster's name, or begins with it and a
+    /// dot.
     #[must_use]
     pub fn is_of_cluster(&self, cluster: &str) -> bool {
         self.0.iter().any(|name| match name.strip_prefix(cluster) {
@@ -42,20 +43,20 @@ impl Names {
         })
     }
 
-    /// All of them.
+    /// All names.
     #[must_use]
     pub fn all(&self) -> &Arc<[String]> {
         &self.0
     }
 
-    /// All of them, for people.
+    /// All names, formatted for display.
     #[must_use]
     pub fn list(&self) -> String {
         if self.0.is_empty() { "no name".to_owned() } else { self.0.join(", ") }
     }
 }
 
-/// When a certificate ends, in seconds since 1970; `None` when it cannot be read.
+/// When a certificate expires, in seconds since the Unix epoch; `None` if it cannot be parsed.
 pub(crate) fn not_after(certificate: &CertificateDer<'_>) -> Option<i64> {
     parse_x509_certificate(certificate).ok().map(|(_, certificate)| certificate.validity().not_after.timestamp())
 }

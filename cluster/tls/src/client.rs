@@ -1,4 +1,4 @@
-//! The side that calls: the certificate that it shows, and those that it trusts.
+//! The TLS client: the certificate that it presents, and those that it trusts.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -22,14 +22,14 @@ use crate::{
     material::{Texts, provider},
 };
 
-/// The side that calls. Clones share everything.
+/// A TLS client. Clones share state.
 #[derive(Clone)]
 pub struct Client(Arc<Current<Caller>>);
 
-/// What clients are made of.
+/// The settings from which a client is built.
 struct Caller {
     config: TlsClient,
-    /// What is spoken after the handshake.
+    /// The ALPN protocol.
     protocol: &'static str,
 }
 
@@ -39,29 +39,30 @@ struct Made {
 }
 
 impl Client {
-    /// Read the certificates.
+    /// Loads the certificates.
     ///
     /// # Errors
     ///
-    /// Every mistake, by its configuration key.
+    /// Every problem, with its configuration key.
     pub fn load(config: &TlsClient) -> Result<Self, Vec<Problem>> {
         Self::speaking("h2", config)
     }
 
-    /// The same, for a web server that need not know HTTP/2.
+    /// Loads the certificates, for a web server that may not support HTTP/2.
     ///
     /// # Errors
     ///
-    /// Every mistake, by its configuration key.
+    /// Every problem, with its configuration key.
     pub fn for_web(config: &TlsClient) -> Result<Self, Vec<Problem>> {
         Self::speaking("http/1.1", config)
     }
 
-    /// The settings for a library that makes its own connections. They name no protocol, and are not read again.
+    /// The rustls configuration for a library that makes its own connections. It has no ALPN protocol, and is never
+    /// reloaded.
     ///
     /// # Errors
     ///
-    /// The first mistake, by its configuration key.
+    /// The first problem, with its configuration key.
     pub fn settings(config: &TlsClient) -> Result<ClientConfig, String> {
         let client = Self::for_web(config).map_err(|problems| problems[0].to_string())?;
         let mut settings = ClientConfig::clone(&client.0.get().config);
@@ -104,11 +105,11 @@ impl Live for Client {
 pub struct Clients(Arc<BTreeMap<String, Client>>);
 
 impl Clients {
-    /// Read the certificates.
+    /// Loads the certificates.
     ///
     /// # Errors
     ///
-    /// Every mistake, by its configuration key.
+    /// Every problem, with its configuration key.
     pub fn load(all: &BTreeMap<String, TlsClient>) -> Result<Self, Vec<Problem>> {
         let (mut clients, mut problems) = (BTreeMap::new(), Vec::new());
         for (name, config) in all {
@@ -120,7 +121,7 @@ impl Clients {
         if problems.is_empty() { Ok(Self(Arc::new(clients))) } else { Err(problems) }
     }
 
-    /// The client for `host:port`; `None`: call it without TLS. The most specific entry counts.
+    /// The client for `host:port`, or `None` to connect without TLS. The most specific entry wins.
     #[must_use]
     pub fn to(&self, address: &str) -> Option<&Client> {
         let address = address.to_ascii_lowercase();
@@ -130,7 +131,7 @@ impl Clients {
         exact.or_else(|| domains.into_iter().find_map(|pattern| self.0.get(&pattern)))
     }
 
-    /// All of them.
+    /// All clients.
     pub fn all(&self) -> impl Iterator<Item = &Client> {
         self.0.values()
     }
@@ -191,7 +192,7 @@ impl Caller {
     }
 }
 
-/// The authorities that this machine trusts.
+/// The system's trusted CAs.
 fn trusted_here() -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -205,12 +206,12 @@ fn name_of(host: &str) -> Result<ServerName<'static>, String> {
     ServerName::try_from(bare(host).to_owned()).map_err(|_| format!("{host:?} is no name that a certificate can have"))
 }
 
-/// An IPv6 address without its brackets.
+/// Removes the brackets of an IPv6 address.
 fn bare(host: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// Does not compare names. The authority still counts, if one is configured.
+/// Skips host name verification. The CA is still verified, if one is configured.
 #[derive(Debug)]
 struct AnyName {
     inner: Option<Arc<WebPkiServerVerifier>>,

@@ -1,4 +1,4 @@
-//! Incoming connections. Many handshakes run at once, so a slow caller does not hold up the others.
+//! Incoming connections. Handshakes run concurrently, so a slow caller does not block the others.
 
 use std::{
     collections::VecDeque,
@@ -25,12 +25,12 @@ use tonic::transport::server::Connected;
 
 use crate::{Names, Reason, Server, reason};
 
-/// The side that calls.
+/// The client of a connection.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// Its address.
+    /// The client's address.
     pub address: SocketAddr,
-    /// The names in its certificate, which is trusted; `None` when it showed none.
+    /// The names in the client's verified certificate; `None` if it presented none.
     pub names: Option<Names>,
 }
 
@@ -41,7 +41,7 @@ pub struct Secured {
     pub caller: Caller,
 }
 
-/// Connections after their handshakes, one after the other.
+/// A stream of connections that have completed their handshakes.
 pub struct Handshakes(mpsc::Receiver<Secured>);
 
 /// Background work.
@@ -50,7 +50,7 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// Runs background work.
 pub type Spawner = Arc<dyn Fn(Task) + Send + Sync>;
 
-/// Is told of refused callers.
+/// A callback for refused callers.
 pub type Refused = Arc<dyn Fn(SocketAddr, Reason) + Send + Sync>;
 
 impl Handshakes {
@@ -82,7 +82,7 @@ struct Accepting {
 
 impl Accepting {
     async fn run(self) {
-        // Handshakes under way, oldest first. They end when their sender is dropped.
+        // Handshakes in progress, oldest first. Dropping a sender aborts its handshake.
         let mut under_way = VecDeque::<oneshot::Sender<()>>::new();
         loop {
             let accepted = select! {
@@ -91,8 +91,7 @@ impl Accepting {
                 accepted = self.listener.accept() => accepted,
             };
             let Ok((stream, address)) = accepted else {
-                // The caller is gone already, or there are too many connections. In neither case does this stop
-                // listening.
+                // The caller is gone already, or there are too many connections. Keep listening in both cases.
                 sleep(PAUSE).await;
                 continue;
             };
@@ -100,7 +99,7 @@ impl Accepting {
                 under_way.retain(|handshake| !handshake.is_closed());
             }
             if under_way.len() == MOST {
-                // An honest caller needs milliseconds, so the oldest one is least likely to be honest.
+                // A legitimate caller needs milliseconds, so the oldest handshake is the least likely to be legitimate.
                 under_way.pop_front();
             }
             let (sender, given_up) = oneshot::channel();
@@ -114,7 +113,7 @@ impl Accepting {
                 };
                 match shaken {
                     Ok(stream) => {
-                        // Nobody takes connections any more.
+                        // An error means that the receiver of connections is gone.
                         let _ = done.send(Secured::new(stream, address)).await;
                     }
                     Err(reason) => refused(address, reason),
@@ -125,7 +124,7 @@ impl Accepting {
 }
 
 impl Secured {
-    /// The handshake of one connection over which HTTP/1.1 will be spoken.
+    /// Performs the handshake of one HTTP/1.1 connection.
     ///
     /// # Errors
     ///
@@ -142,7 +141,7 @@ impl Secured {
 }
 
 async fn shake(stream: TcpStream, server: &Server, protocol: &[u8]) -> Result<TlsStream<TcpStream>, Reason> {
-    // Without it, answers are delayed. If the caller is gone, it fails, and so does the handshake.
+    // Without `TCP_NODELAY`, responses are delayed. This fails if the caller is gone, and then so does the handshake.
     let _ = stream.set_nodelay(true);
     let shaken = async {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
@@ -196,18 +195,18 @@ impl AsyncWrite for Secured {
     }
 }
 
-/// What is spoken over connections, as TLS names it.
+/// ALPN protocol names.
 const H2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
-/// The most handshakes under way.
+/// Maximum number of handshakes in progress.
 const MOST: usize = 512;
 
-/// The most connections that wait to be taken.
+/// Maximum number of connections waiting to be consumed.
 const READY: usize = 64;
 
-/// How long a handshake may take.
+/// The timeout of a handshake.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long to wait after an accept that failed.
+/// The delay after a failed accept.
 const PAUSE: Duration = Duration::from_millis(50);

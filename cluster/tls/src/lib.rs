@@ -1,11 +1,11 @@
-//! Certificates of a cluster: read, used, and read again while connections live on.
+//! A cluster's certificates: loaded, used, and reloaded without closing connections.
 //!
-//! The files that a configuration names are read at the start, and every mistake is reported by its key. Later they are
-//! checked regularly. New certificates are used for new connections. If they cannot be used, nothing changes. A
+//! The files that a configuration names are read at startup, and every problem is reported with its key. Later they are
+//! checked periodically. New certificates are used for new connections. If they are unusable, nothing changes. A
 //! connection keeps the certificate with which it began.
 //!
-//! This crate opens no listener, dials nobody and spawns nothing by itself. The only clock that it reads is the one by
-//! which certificates are valid. It does not know what is sent over its connections.
+//! This crate opens no listener, dials nothing and spawns nothing by itself. It reads the clock only to check the
+//! validity of certificates. It does not know what is sent over its connections.
 
 mod certificate;
 mod client;

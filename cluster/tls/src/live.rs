@@ -1,4 +1,4 @@
-//! Things that are made from files which may change. They are made again after a change, and kept when that fails.
+//! Values built from files that may change. A value is rebuilt after a change, and the old one is kept if that fails.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -6,22 +6,22 @@ use config::{Pem, Problem};
 
 use crate::material::Texts;
 
-/// Something that is made of text in PEM.
+/// Settings from which a value is built, using PEM texts.
 pub(crate) trait Source {
-    /// What is made.
+    /// The value that is built.
     type Made;
 
-    /// All of the text.
+    /// All PEM inputs.
     fn pems(&self) -> Vec<&Pem>;
 
-    /// The certificates that are shown to others. Operators are warned before these end.
+    /// The certificates that are presented to others. Operators are warned before these expire.
     fn shown(&self) -> Vec<&Pem>;
 
-    /// Make it.
+    /// Builds the value.
     fn make(&self, texts: &Texts) -> Result<Self::Made, Vec<Problem>>;
 }
 
-/// The latest that could be made.
+/// The latest value that was built successfully.
 pub(crate) struct Current<S: Source> {
     source: S,
     now: Mutex<Now<S::Made>>,
@@ -33,32 +33,32 @@ struct Now<M> {
     ends: Vec<Expiry>,
 }
 
-/// When a certificate ends.
+/// When a certificate expires.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Expiry {
-    /// Its configuration key.
+    /// The certificate's configuration key.
     pub path: String,
-    /// In seconds since 1970.
+    /// In seconds since the Unix epoch.
     pub end: i64,
 }
 
-/// The result of looking at the files.
+/// The result of checking the files.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Refreshed {
-    /// They are as they were.
+    /// The files are unchanged.
     Same,
-    /// They have changed, and are used from now on.
+    /// The files have changed, and are used from now on.
     New,
-    /// They have changed and cannot be used. What was used before is kept.
+    /// The files have changed and are unusable. The previous value is kept.
     Kept(Vec<Problem>),
 }
 
-/// Something whose files can be looked at again.
+/// A value whose files can be reloaded.
 pub trait Live: Send + Sync {
-    /// Look at the files.
+    /// Checks the files, and reloads them if they have changed.
     fn refresh(&self) -> Refreshed;
 
-    /// When the certificates end that are shown to others.
+    /// The expiry times of the certificates that are presented to others.
     fn expiries(&self) -> Vec<Expiry>;
 }
 

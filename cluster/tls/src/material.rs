@@ -1,4 +1,4 @@
-//! PEM text for rustls. Every mistake is reported by its configuration key.
+//! Loads PEM text for rustls. Every problem is reported with its configuration key.
 
 use std::{
     collections::BTreeMap,
@@ -17,12 +17,12 @@ use rustls::{
 
 use crate::{certificate::not_after, live::Expiry};
 
-/// The text that was read, by its configuration key.
+/// The PEM texts that were read, by configuration key.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(crate) struct Texts(BTreeMap<String, Vec<u8>>);
 
 impl Texts {
-    /// Read all of it.
+    /// Reads all inputs.
     pub(crate) fn read<'a>(pems: impl IntoIterator<Item = &'a Pem>) -> Result<Self, Vec<Problem>> {
         let (mut texts, mut problems) = (BTreeMap::new(), Vec::new());
         for pem in pems {
@@ -34,7 +34,7 @@ impl Texts {
         if problems.is_empty() { Ok(Self(texts)) } else { Err(problems) }
     }
 
-    /// Certificates and their key.
+    /// Parses a certificate chain and its key.
     pub(crate) fn identity(&self, identity: &TlsIdentity) -> Result<Arc<CertifiedKey>, Problem> {
         let chain = self.certificates(&identity.certificate)?;
         let problem = |text: String| Problem::new(&identity.key.path, text);
@@ -46,7 +46,7 @@ impl Texts {
         })
     }
 
-    /// Trusted authorities.
+    /// Parses trusted CAs.
     pub(crate) fn authorities(&self, pems: &[Pem]) -> Result<RootCertStore, Problem> {
         let mut roots = RootCertStore::empty();
         for pem in pems {
@@ -58,7 +58,7 @@ impl Texts {
         Ok(roots)
     }
 
-    /// When the certificates of these end.
+    /// The expiry times of the certificates in `pems`.
     pub(crate) fn expiries<'a>(&self, pems: impl IntoIterator<Item = &'a Pem>) -> Vec<Expiry> {
         let mut ends = Vec::new();
         for pem in pems {
@@ -88,7 +88,7 @@ impl Texts {
     }
 }
 
-/// The cryptography that is used everywhere here.
+/// The crypto provider used throughout this crate.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
@@ -110,5 +110,5 @@ fn read(source: &PemSource) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The largest file of certificates, in bytes.
+/// Maximum size of a PEM file, in bytes.
 const MOST: u64 = 1 << 20;

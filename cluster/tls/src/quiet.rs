@@ -1,4 +1,4 @@
-//! Limits log lines that callers can cause: only so many of each kind in a while, so that no kind drowns another.
+//! Rate-limits log lines that callers can cause. The limit is per kind, so that no kind drowns out another.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,8 @@ struct Said {
 }
 
 impl Quiet {
-    /// Whether a line of a kind may be written, and how many of it were not since the last one that was.
+    /// Returns `None` if a line of this kind must be suppressed. Otherwise returns how many were suppressed since the
+    /// last one written.
     pub fn may_say(&self, kind: &'static str) -> Option<u64> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let said = all.entry(kind).or_insert_with(|| Said { since: Instant::now(), lines: 0, withheld: 0 });
@@ -36,7 +37,7 @@ impl Quiet {
     }
 }
 
-/// Lines of a kind in a [`WHILE`].
+/// Maximum lines of one kind per [`WHILE`].
 const LINES: u32 = 5;
 
 const WHILE: Duration = Duration::from_secs(10);

@@ -7,30 +7,30 @@ use rustls::{AlertDescription as Alert, CertificateError, Error};
 /// Why a handshake failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Reason {
-    /// The other side's certificate is from an authority that is not trusted here.
+    /// The peer's certificate is from a CA that is not trusted here.
     UnknownAuthority,
-    /// The other side's certificate has ended, or has not begun.
+    /// The peer's certificate has expired, or is not valid yet.
     Expired,
-    /// The other side's certificate has another name.
+    /// The peer's certificate is for another name.
     WrongName,
-    /// The other side showed no certificate and had to.
+    /// The peer presented no certificate, but one is required.
     NoCertificate,
-    /// The other side does not trust the certificate that was shown to it.
+    /// The peer does not trust the certificate that was presented to it.
     NotBelieved(String),
-    /// The other side does not speak TLS.
+    /// The peer does not speak TLS.
     NotTls,
-    /// It took too long.
+    /// The handshake timed out.
     Slow,
-    /// Too many handshakes were under way.
+    /// Too many handshakes were in progress.
     Crowded,
-    /// The other side hung up.
+    /// The peer closed the connection.
     HungUp,
-    /// Something else.
+    /// Any other error.
     Other(String),
 }
 
 impl Reason {
-    /// One word for it, for metrics.
+    /// The metric label of the reason.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -65,7 +65,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The reason of a failed handshake.
+/// Classifies the error of a failed handshake.
 #[must_use]
 pub fn reason(error: &io::Error) -> Reason {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());

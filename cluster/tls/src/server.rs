@@ -1,4 +1,4 @@
-//! The side that is called: the certificates that it shows, and those that it trusts.
+//! The TLS server: the certificates that it presents, and those that it trusts.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,27 +10,27 @@ use crate::{
     material::{Texts, provider},
 };
 
-/// The side that is called. Clones share everything.
+/// A TLS server. Clones share state.
 #[derive(Clone)]
 pub struct Server(Arc<Current<TlsServer>>);
 
-/// The certificates for callers that ask for certain names.
+/// The default configuration, and the overrides by requested server name (SNI).
 pub(crate) struct Faces {
     usual: Arc<ServerConfig>,
     by_name: BTreeMap<String, Arc<ServerConfig>>,
 }
 
 impl Server {
-    /// Read the certificates.
+    /// Loads the certificates.
     ///
     /// # Errors
     ///
-    /// Every mistake, by its configuration key.
+    /// Every problem, with its configuration key.
     pub fn load(config: &TlsServer) -> Result<Self, Vec<Problem>> {
         Current::load(config.clone()).map(|current| Self(Arc::new(current)))
     }
 
-    /// The configuration for callers that ask for this name.
+    /// The configuration for clients that request this server name.
     pub(crate) fn face(&self, name: Option<&str>) -> Arc<ServerConfig> {
         let faces = self.0.get();
         let chosen = name.and_then(|name| faces.by_name.get(&name.to_ascii_lowercase()));

@@ -1,4 +1,4 @@
-//! Hands are shaken with real certificates, and refused with a reason.
+//! Handshakes with real certificates succeed, or are refused with a reason.
 
 #![allow(clippy::disallowed_methods, reason = "the world of these tests is real")]
 
@@ -20,7 +20,7 @@ use tokio::{
     time::timeout,
 };
 
-/// Somebody who vouches.
+/// A certificate authority.
 struct Authority {
     folder: PathBuf,
     name: &'static str,
@@ -42,7 +42,7 @@ impl Authority {
         pem(&self.folder, &format!("{}.pem", self.name))
     }
 
-    /// A certificate for `name`, in `file`.
+    /// Issues a certificate for `name`, written to `file`.
     fn vouch(&self, file: &str, name: &str, change: impl FnOnce(&mut CertificateParams)) -> TlsIdentity {
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
         change(&mut params);
@@ -80,7 +80,7 @@ fn client(authority: &Authority, identity: Option<TlsIdentity>) -> TlsClient {
     }
 }
 
-/// A port that says to every caller by which names it knows him.
+/// A server that replies to every caller with the names in the caller's certificate.
 struct Port {
     address: SocketAddr,
     refused: Arc<Mutex<Vec<Reason>>>,
@@ -109,14 +109,14 @@ impl Port {
         Self { address, refused }
     }
 
-    /// Call it, and ask as whom it knows the caller; or why it does not come to that.
+    /// Calls the server. Returns the names that it sees for the caller, or why the call failed.
     async fn call(&self, client: &Client, host: &str) -> Result<String, Reason> {
         let stream = TcpStream::connect(self.address).await.expect("it listens");
         let mut stream = client.connect(host, stream).await.map_err(|error| tls::reason(&error))?;
         ask(&mut stream).await.map_err(|error| tls::reason(&error))
     }
 
-    /// It refuses a caller for this reason, or has done so.
+    /// Waits until the server has refused a caller for this reason.
     async fn refuses(&self, expected: Reason) {
         let told = async {
             while !self.refused.lock().expect("whole").contains(&expected) {
@@ -156,7 +156,7 @@ async fn those_who_are_not_who_they_should_be_are_refused() {
     let names = port.call(&known, "localhost").await.expect("all is well");
     assert_eq!(names, "b.example, rcgen self signed cert");
 
-    // Those who call are told by their own side.
+    // Failures detected on the client side.
     assert_eq!(port.call(&known, "other").await, Err(Reason::WrongName));
     let blind = TlsClient { verify_host: false, ..client(&ours, Some(ours.vouch("blind", "b", |_| ()))) };
     assert!(port.call(&load(&blind), "other").await.is_ok(), "no name is compared");
@@ -165,7 +165,7 @@ async fn those_who_are_not_who_they_should_be_are_refused() {
     let blind = TlsClient { verify_host: false, ..client(&theirs, None) };
     assert_eq!(port.call(&load(&blind), "localhost").await, Err(Reason::UnknownAuthority), "it is vouched for in vain");
 
-    // Those who are called say why.
+    // Failures reported by the server side.
     let check = async |identity: Option<TlsIdentity>, expected| {
         let answer = port.call(&load(&client(&ours, identity)), "localhost").await;
         assert!(answer.is_err(), "{answer:?}");
@@ -229,7 +229,7 @@ async fn certificates_change_and_connections_live_on() {
     assert_eq!(ask(&mut open).await.expect("it lives on"), "nobody");
 }
 
-/// Many say nothing. Whoever comes after them is answered, and in time they are gone.
+/// Many connections stay silent. A later caller is still served, and the silent ones are eventually closed.
 #[tokio::test]
 async fn nobody_holds_a_port() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -1,4 +1,4 @@
-//! How a record rests in a task, and in a search engine.
+//! The encoding of a visibility record in a task and in a search engine.
 
 use proto::meridian::visibility::v1::Record;
 use replicator::{ids::RunKey, io::VisibilityRecord, time::Timestamp};

@@ -1,4 +1,4 @@
-//! The contract of an index.
+//! The contract of a visibility index.
 
 use replicator::{
     ids::{NamespaceId, RangeId, RunKey, ShardId},
@@ -9,14 +9,15 @@ use store::{
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
-/// Answers lists and counts as [`store::Store`] does, though it may show a write only a moment after it took it.
+/// Serves list and count queries as [`store::Store`] does, though a write may become visible only a moment after it was
+/// accepted.
 pub trait Index: Send + Sync + 'static {
-    /// Write entries durably. Each is of another run. After a failure any of them may have been written.
+    /// Writes entries durably. Each is for a different run. After a failure, any of them may have been written.
     ///
     /// An entry never replaces one that a later owner of its shard wrote.
     fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>>;
 
-    /// A page of runs.
+    /// Lists a page of runs.
     fn list<'a>(
         &'a self,
         namespace: NamespaceId,
@@ -25,33 +26,33 @@ pub trait Index: Send + Sync + 'static {
         token: &'a [u8],
     ) -> Answer<'a, Result<Page, VisibilityError>>;
 
-    /// How many there are.
+    /// Counts the matching runs.
     fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>>;
 
-    /// Nothing more is written.
+    /// Closes the index. Nothing more is written.
     fn close(&self) -> Answer<'_, ()> {
         Box::pin(async {})
     }
 }
 
-/// What an index is to say of a run.
+/// The state of a run to write to an index.
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// The run.
     pub run: RunKey,
-    /// `None`: it was removed.
+    /// `None` if the run was deleted.
     pub record: Option<VisibilityRecord>,
     /// Orders the entries of the run.
     pub version: Version,
 }
 
-/// One round of writes by the owner of a shard.
+/// Identifies one round of writes by the owner of a shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Version {
     /// The shard.
     pub shard: ShardId,
-    /// Under which it is owned.
+    /// The range id under which the shard is owned.
     pub range: RangeId,
-    /// Higher than those of all rounds before, also under earlier ranges.
+    /// Higher than that of every earlier round, including those under earlier ranges.
     pub number: i64,
 }

@@ -1,7 +1,8 @@
-//! Lists that are kept apart from the store.
+//! Visibility records kept outside the cluster's store.
 //!
-//! [`Queued`] stands before a store. It turns what a transaction says about lists into tasks of the same transaction. A
-//! `pump` for each [`Index`] reads these tasks and writes them there, in order. No write of a workflow waits for an index.
+//! [`Queued`] wraps a store. It turns the visibility writes of a transaction into tasks of the same transaction. A
+//! `pump` for each [`Index`] reads these tasks and writes them to the index, in order. No write of a workflow waits for
+//! an index.
 //!
 //! The modules are in reading order.
 

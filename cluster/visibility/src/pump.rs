@@ -1,4 +1,5 @@
-//! Brings the queues of this process to one index. It is the only writer of their runs there, and writes one round at a time.
+//! Writes the visibility queues of this process to one index. The pump is the only writer of their runs in that index,
+//! and writes one round at a time.
 
 use std::{
     collections::BTreeMap,
@@ -23,23 +24,23 @@ use crate::{
     sql::unread,
 };
 
-/// How an index is doing.
+/// The health of an index.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
-    /// When the oldest change was written that is on its way there.
+    /// When the oldest change that the index still lacks was written.
     pub behind_since: Option<Timestamp>,
-    /// Rounds that failed.
+    /// Number of failed rounds.
     pub failures: u64,
-    /// Entries that it took.
+    /// Number of entries written.
     pub written: u64,
 }
 
 pub(crate) struct Pump {
-    /// Of the datastore.
+    /// The name of the datastore.
     pub(crate) name: String,
     pub(crate) index: Arc<dyn Index>,
     pub(crate) queues: Arc<Queues>,
-    /// Its number among the readers of the queues; `None`: transactions write the index themselves.
+    /// The pump's number among the readers of the queues; `None` if transactions write the index directly.
     pub(crate) reader: Option<usize>,
     pub(crate) health: Mutex<Health>,
 }
@@ -47,22 +48,22 @@ pub(crate) struct Pump {
 /// Tasks that were read from one queue.
 struct Read {
     version: Version,
-    /// Each with its id and the time when it was written.
+    /// Each entry with its task id and the time when it was written.
     entries: Vec<(i64, Timestamp, Entry)>,
-    /// They are all that the reader lacks below this id.
+    /// The entries are all that the reader lacks below this id.
     end: i64,
     has_more: bool,
 }
 
 impl Pump {
-    /// One round. Answers whether more waits.
+    /// Runs one round. Returns whether more tasks are waiting.
     pub(crate) async fn push(&self) -> Result<bool, Unavailable> {
         let Some(reader) = self.reader else { return Ok(false) };
         let unread = self.queues.unread(reader);
         let limit = (ROUND / unread.len().max(1)).max(4);
         let (mut reads, mut trouble) = (Vec::new(), None);
         for read in join_all(unread.into_iter().map(|(version, ids)| self.read(version, ids, limit))).await {
-            // A shard that cannot be read holds up no other.
+            // A shard that cannot be read does not block the others.
             reads.extend(read.map_err(|cause| trouble = Some(cause)));
         }
         let all: Vec<_> = reads.iter().flat_map(|read| &read.entries).collect();
@@ -105,7 +106,7 @@ impl Pump {
         if written.is_ok() {
             self.health().written += entries.len() as u64;
         } else {
-            // Perhaps another process has taken a shard, and written newer entries.
+            // Another process may have acquired a shard and written newer entries.
             let shards: BTreeMap<_, _> = entries.iter().map(|entry| (entry.version.shard, entry.version)).collect();
             self.queues.confirm(shards.into_values().collect()).await;
         }
@@ -117,5 +118,5 @@ impl Pump {
     }
 }
 
-/// Tasks of one round.
+/// Number of tasks per round.
 const ROUND: usize = 1000;

@@ -1,5 +1,5 @@
-//! How far the visibility queue of each shard is written, and how far each index has it. The tasks are in the store,
-//! and the newest ones also in memory.
+//! Tracks how far each shard's visibility queue is written, and how far each index has read it. The tasks are in the
+//! store, and the newest ones also in memory.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,29 +18,30 @@ use store::Store;
 
 use crate::{index::Version, sql::nothing};
 
-/// The queues of the shards that this process has taken.
+/// The queues of the shards that this process has acquired.
 pub(crate) struct Queues {
     pub(crate) store: Arc<dyn Store>,
-    /// How many indexes read them.
+    /// The number of indexes that read the queues.
     readers: usize,
     shards: Mutex<BTreeMap<ShardId, Queue>>,
 }
 
-/// Ids and versions begin with the range, so they grow from one owner to the next.
+/// Ids and versions have the range id in their high bits, so they increase from one owner to the next.
 struct Queue {
     range: RangeId,
     next_id: i64,
     version: i64,
-    /// First ids of transactions under way. Readers stay below them, so they pass over none that commits late.
+    /// The first ids of in-flight transactions. Readers stay below them, so they never skip one that commits late.
     writing: BTreeSet<i64>,
-    /// For each reader: it has all tasks below this id.
+    /// For each reader, the id below which it has all tasks.
     cursors: Vec<i64>,
-    /// Tasks that all readers have. They are deleted in this order, so whoever reads the rest again ends at the newest.
+    /// Tasks that all readers have. They are deleted in this order, so a replay of the rest still ends at the newest.
     done: Vec<i64>,
     recent: Recent,
 }
 
-/// The durable tasks from an id on, as far as a reader lacks them. An index that keeps up costs the store no reads.
+/// A cache of the durable tasks from an id on that some reader still lacks. An index that keeps up causes no store
+/// reads.
 #[derive(Default)]
 struct Recent {
     from: i64,
@@ -76,13 +77,13 @@ impl Queue {
     }
 }
 
-/// Ids of a transaction under way.
+/// The task ids of an in-flight transaction.
 pub(crate) struct Writing<'a> {
     queues: &'a Queues,
     shard: ShardId,
     range: RangeId,
     pub(crate) first: i64,
-    /// Its tasks, once it is committed. Otherwise only the store knows what became of them.
+    /// The transaction's tasks, once it is committed. Otherwise only the store knows their outcome.
     pub(crate) durable: Option<Vec<HistoryTask>>,
 }
 
@@ -108,7 +109,7 @@ impl Queues {
         Self { store, readers, shards: Mutex::default() }
     }
 
-    /// A shard was taken. Its queue is read from the beginning.
+    /// Registers an acquired shard. Its queue is read from the beginning.
     pub(crate) fn taken(&self, shard: ShardId, range: RangeId) {
         let mut shards = self.lock();
         if shards.get(&shard).is_none_or(|queue| queue.range < range) {
@@ -128,7 +129,7 @@ impl Queues {
         }
     }
 
-    /// Draw ids for tasks. `None`: the shard is not ours under this range.
+    /// Allocates task ids. Returns `None` if the shard is not ours under this range.
     pub(crate) fn draw(&self, shard: ShardId, range: RangeId, count: usize) -> Option<Writing<'_>> {
         self.with(shard, range, |queue| {
             let first = queue.next_id;
@@ -138,12 +139,12 @@ impl Queues {
         })
     }
 
-    /// A new version of each shard.
+    /// Allocates a new version for each shard.
     pub(crate) fn versions(&self) -> BTreeMap<ShardId, Version> {
         self.lock().iter_mut().map(|(shard, queue)| (*shard, queue.version(*shard))).collect()
     }
 
-    /// The ids that a reader lacks and may read, each with a new version of their shard.
+    /// The ids that a reader lacks and may read, for each shard with a new version of that shard.
     pub(crate) fn unread(&self, reader: usize) -> Vec<(Version, Range<i64>)> {
         let unread = |(shard, queue): (&ShardId, &mut Queue)| {
             let ids = queue.cursors[reader]..queue.writing.first().copied().unwrap_or(queue.next_id);
@@ -152,7 +153,7 @@ impl Queues {
         self.lock().iter_mut().filter_map(unread).collect()
     }
 
-    /// The first tasks with these ids, if memory has all.
+    /// The first tasks with these ids, if all of them are cached.
     pub(crate) fn recent(&self, of: Version, ids: Range<i64>, limit: usize) -> Option<Vec<HistoryTask>> {
         self.with(of.shard, of.range, |Queue { recent, .. }| {
             (recent.from <= ids.start)
@@ -160,7 +161,7 @@ impl Queues {
         })?
     }
 
-    /// A reader has these tasks now, and with them all below `end`.
+    /// Records that a reader has these tasks, and with them all below `end`.
     pub(crate) fn advance(&self, reader: usize, of: Version, ids: Vec<i64>, end: i64) {
         self.with(of.shard, of.range, |queue| {
             queue.cursors[reader] = end;
@@ -174,7 +175,7 @@ impl Queues {
         self.lock().values().all(|queue| queue.cursors.iter().all(|cursor| *cursor == queue.next_id))
     }
 
-    /// Delete tasks that all readers have. Answers whether more wait.
+    /// Deletes tasks that all readers have. Returns whether more are waiting.
     pub(crate) async fn clean(&self) -> bool {
         let done = |(shard, queue): (&ShardId, &Queue)| {
             (*shard, queue.range, queue.done.iter().copied().take(TOGETHER).collect())
@@ -188,7 +189,7 @@ impl Queues {
         join_all(cleaned).await.contains(&true)
     }
 
-    /// Those of these shards that are still ours for certain.
+    /// Returns those of these shards that are confirmed to be still ours.
     pub(crate) async fn confirm(&self, versions: Vec<Version>) -> BTreeSet<ShardId> {
         let ours = versions
             .into_iter()
@@ -196,7 +197,7 @@ impl Queues {
         join_all(ours).await.into_iter().flatten().collect()
     }
 
-    /// Answers whether the tasks are gone. If another process has the shard, its queue is forgotten.
+    /// Returns whether the tasks were deleted. If another process owns the shard, its queue is dropped.
     async fn delete(&self, shard: ShardId, range: RangeId, ids: &[i64]) -> bool {
         let completed = ids.iter().map(|id| (Category::Visibility, key(*id))).collect();
         let outcome = self.store.commit(Transaction { completed, ..nothing(shard, range) }).await;
@@ -218,8 +219,8 @@ impl Queues {
     }
 }
 
-/// What a shard keeps in memory at most.
+/// Maximum bytes of cached tasks per shard.
 const RECENT_BYTES: usize = 64 << 10;
 
-/// Tasks that one transaction deletes.
+/// Maximum number of tasks that one transaction deletes.
 const TOGETHER: usize = 2000;

@@ -1,4 +1,4 @@
-//! A store whose lists are in indexes.
+//! A store whose visibility records are kept in indexes.
 
 use std::{
     sync::{Arc, Mutex},
@@ -30,19 +30,20 @@ use crate::{
     sql::Beside,
 };
 
-/// What it is made of.
+/// The components of a [`Queued`].
 pub struct Parts {
     /// The cluster's store.
     pub store: Arc<dyn Store>,
-    /// By name. All are written, and the first is read. `None` stands for the lists of the store itself.
+    /// The indexes, with their names. All are written, and the first is read. `None` stands for the store's own
+    /// visibility records.
     pub indexes: Vec<(String, Option<Arc<dyn Index>>)>,
-    /// How many shards the cluster has.
+    /// The cluster's number of shards.
     pub shards: u32,
-    /// Tells the time.
+    /// Returns the current time.
     pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
 }
 
-/// It keeps the contract of a store, but its lists show a write a moment later.
+/// Keeps the contract of a store, except that a write appears in visibility queries a moment later.
 pub struct Queued {
     store: Arc<dyn Store>,
     queues: Arc<Queues>,
@@ -52,11 +53,11 @@ pub struct Queued {
 }
 
 impl Queued {
-    /// Begin to pump, on `spawner`.
+    /// Starts the pumps on `spawner`.
     ///
     /// # Panics
     ///
-    /// Without an index that is apart from the store.
+    /// If there is no index outside the store.
     #[must_use]
     pub fn start(Parts { store, indexes, shards, clock }: Parts, spawner: &Spawner) -> Self {
         let mut readers = 0..indexes.iter().filter(|(_, index)| index.is_some()).count();
@@ -74,12 +75,12 @@ impl Queued {
         Self { store, queues, pumps, clock, work }
     }
 
-    /// How each index is doing, by its name.
+    /// The health of each index, with its name.
     pub fn health(&self) -> impl Iterator<Item = (&str, Health)> {
         self.pumps.iter().map(|pump| (pump.name.as_str(), pump.health().clone()))
     }
 
-    /// Whether every index has taken all that was written.
+    /// Whether every index has everything that was written.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         self.queues.is_read()
@@ -110,10 +111,10 @@ async fn clean(queues: Arc<Queues>) {
     }
 }
 
-/// Between two rounds. A short workflow begins and ends within it, and is written once.
+/// The delay between two rounds. A short workflow starts and closes within it, and is written only once.
 const LINGER: Duration = Duration::from_millis(100);
 
-/// Between two attempts at an index that fails.
+/// Maximum backoff for a failing index.
 const LONGEST_REST: Duration = Duration::from_secs(3);
 
 /// How often tasks are deleted.
@@ -131,7 +132,7 @@ impl Store for Queued {
         if changes.is_empty() {
             return self.store.commit(transaction);
         }
-        // The store checks that a record has its run. That is plain for the runs that the transaction writes.
+        // The store checks that a record's run exists. That check is unnecessary for runs that the transaction writes.
         if self.pumps.iter().all(|pump| pump.reader.is_some()) {
             transaction
                 .visibility
@@ -147,7 +148,7 @@ impl Store for Queued {
                 transaction.tasks.push(HistoryTask { key: queue::key(id), run, version: FailoverVersion::EMPTY, kind });
             }
             let tasks = transaction.tasks[own..].to_vec();
-            // After an unknown outcome the shard is taken again, and its queue is read from the beginning.
+            // After an unknown outcome the shard is reacquired, and its queue is read from the beginning.
             let outcome = self.store.commit(transaction).await;
             writing.durable = (outcome == Ok(CommitOutcome::Committed)).then_some(tasks);
             outcome

@@ -1,7 +1,7 @@
-//! Writes every run of the store to an index again, and removes from it what the store does not have.
+//! Rewrites every run of the store to an index, and removes from the index what the store does not have.
 //!
-//! A document of the store says which shards are left. The pump of whoever has them does the work between its rounds. So a
-//! rebuild never overtakes the queue, and it goes on after a restart.
+//! A document in the store lists the remaining shards. The pump of each shard's owner does the work between its rounds.
+//! So a rebuild never overtakes the queue, and it resumes after a restart.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{index::Entry, pump::Pump, sql};
 
 const DOCUMENT: &str = "visibility rebuild";
 
-/// The last rebuild.
+/// Returns the latest rebuild.
 ///
 /// # Errors
 ///
@@ -26,7 +26,7 @@ pub async fn describe(store: &dyn Store) -> Result<Rebuild, Unavailable> {
     change(store, |_| {}).await
 }
 
-/// Begin a rebuild of these indexes, in place of any other one.
+/// Starts a rebuild of these indexes, replacing any other rebuild.
 ///
 /// # Errors
 ///
@@ -52,7 +52,7 @@ async fn change(store: &dyn Store, edit: impl Fn(&mut Rebuild)) -> Result<Rebuil
     }
 }
 
-/// The part of one pump.
+/// One pump's share of a rebuild.
 pub(crate) struct Rebuilder {
     shard_count: u32,
     next_look: Instant,
@@ -63,15 +63,15 @@ pub(crate) struct Rebuilder {
 struct Pass {
     number: i64,
     shards: BTreeSet<ShardId>,
-    /// Those that are left. The last one is under way.
+    /// The remaining namespaces. The last one is in progress.
     namespaces: Vec<NamespaceId>,
     stage: Stage,
 }
 
 enum Stage {
-    /// Runs of the store, after this one.
+    /// Scanning the store's runs, after this one.
     Stored(Option<RunKey>),
-    /// Runs of the index, from this token on.
+    /// Scanning the index's runs, from this token on.
     Listed(Bytes),
 }
 
@@ -80,7 +80,7 @@ impl Rebuilder {
         Self { shard_count, next_look: Instant::now() + LOOK, pass: None }
     }
 
-    /// Do a page of work, if there is any. Answers whether there is more.
+    /// Processes one page, if there is any work. Returns whether there is more.
     pub(crate) async fn step(&mut self, pump: &Pump) -> Result<bool, Unavailable> {
         if self.pass.is_none() && self.next_look <= Instant::now() {
             self.next_look = Instant::now() + LOOK;
@@ -127,7 +127,7 @@ impl Pass {
         pump.queues.confirm(versions.collect()).await
     }
 
-    /// Answers how many runs were written, and how many removed.
+    /// Returns the numbers of runs written and removed.
     async fn page(&mut self, pump: &Pump, shard_count: u32) -> Result<(i64, i64), Unavailable> {
         let Some(&namespace) = self.namespaces.last() else { return Ok((0, 0)) };
         let (store, versions) = (&*pump.queues.store, pump.queues.versions());
@@ -173,5 +173,5 @@ impl Pass {
 
 const PAGE: usize = 256;
 
-/// How often a pump looks whether a rebuild is wanted.
+/// How often a pump checks whether a rebuild was requested.
 const LOOK: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Lists in SQL: in a database of their own, or beside the runs.
+//! Visibility in SQL: in a separate database, or in the cluster's store.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,17 +26,17 @@ use crate::index::{Entry, Index};
 /// Opens a database.
 pub type Opener = Box<dyn Fn() -> Answer<'static, Result<Arc<dyn Store>, Failed>> + Send + Sync>;
 
-/// A database of its own. It has the tables of a store, and an empty run for each record. So filters are the same SQL, and
-/// ranges of its own keep former owners out.
+/// A separate visibility database. It has the schema of a store, and an empty run for each record. So filters are the
+/// same SQL, and its own range ids fence out former owners.
 pub struct SqlIndex {
     open: Opener,
     store: OnceCell<Arc<dyn Store>>,
-    /// By a shard and its range in the cluster's store: its range here.
+    /// Maps a shard and its range id in the cluster's store to its range id in this database.
     ranges: Mutex<BTreeMap<(ShardId, RangeId), RangeId>>,
 }
 
 impl SqlIndex {
-    /// It is opened when it is first needed, so a cluster starts while it is away.
+    /// The database is opened on first use, so a cluster can start while it is unavailable.
     #[must_use]
     pub fn new(open: Opener) -> Self {
         Self { open, store: OnceCell::new(), ranges: Mutex::default() }
@@ -60,7 +60,7 @@ impl Index for SqlIndex {
         Box::pin(async move {
             let store = self.store().await?;
             let mut kept = self.ranges.lock().await;
-            // After a failure the shards are taken again. That fences writes whose outcome is unknown.
+            // After a failure the shards are reacquired. That fences writes whose outcome is unknown.
             let mut ranges = std::mem::take(&mut *kept);
             let owner = |entry: &Entry| (entry.version.shard, entry.version.range);
             let new: BTreeSet<_> = entries.iter().map(owner).filter(|owner| !ranges.contains_key(owner)).collect();
@@ -97,7 +97,8 @@ impl Index for SqlIndex {
     }
 }
 
-/// Take a shard of the index. Its record is the range that its last writer had in the cluster's store.
+/// Acquires a shard of the index. The shard's record holds the range id that its last writer had in the cluster's
+/// store.
 async fn take(store: &dyn Store, shard: ShardId, owned: RangeId) -> Result<RangeId, Unavailable> {
     let (range, last) = match store.load(shard, Load::AcquireShard { leaps: false }).await {
         Loaded::Shard { range, state, .. } => (range, state),
@@ -111,7 +112,7 @@ async fn take(store: &dyn Store, shard: ShardId, owned: RangeId) -> Result<Range
     Ok(range)
 }
 
-/// The run is there or it is not. The likelier of the two is tried first.
+/// Writes an entry. Whether the run exists is unknown, so the likelier case is tried first.
 async fn put(store: &dyn Store, range: RangeId, entry: &Entry) -> Result<(), Unavailable> {
     const ONE: RecordVersion = RecordVersion(1);
     let attempt = |is_there: bool| {
@@ -130,11 +131,12 @@ async fn put(store: &dyn Store, range: RangeId, entry: &Entry) -> Result<(), Una
     }
 }
 
-/// The lists of the cluster's own store. Transactions write them, so only a rebuild comes here.
+/// The visibility records in the cluster's own store. Transactions write them directly, so only a rebuild writes
+/// through this.
 pub(crate) struct Beside(pub(crate) Arc<dyn Store>);
 
 impl Beside {
-    /// Write the record of a run as it is now, on condition that the run stays so.
+    /// Writes the current record of a run, on condition that the run has not changed.
     async fn renew(&self, entry: &Entry) -> Result<(), Unavailable> {
         let Entry { run, version, .. } = entry;
         while let Some((stored, record)) = read(&*self.0, version.shard, run).await? {
@@ -173,7 +175,7 @@ impl Index for Beside {
     }
 }
 
-/// A run of the cluster's store, and what lists are to show of it.
+/// Reads a run from the cluster's store, with its visibility record.
 pub(crate) async fn read(
     store: &dyn Store,
     shard: ShardId,

@@ -14,10 +14,10 @@ use std::{
 
 use tokio::sync::Notify;
 
-/// Changes the value. When it is dropped, the value never changes again.
+/// Changes the value. After the sender is dropped, the value never changes again.
 pub struct Sender<T>(Arc<Shared<T>>);
 
-/// Reads the value, and waits for changes. A clone has seen the same changes, and goes on independently.
+/// Reads the value and waits for changes. A clone has seen the same changes, and continues independently.
 pub struct Receiver<T> {
     shared: Arc<Shared<T>>,
     /// The last version that was seen.
@@ -36,14 +36,14 @@ struct State<T> {
     version: u64,
 }
 
-/// The value, which does not change for as long as this lives.
+/// A borrow of the value, which cannot change while the borrow is held.
 pub struct Ref<'a, T>(RwLockReadGuard<'a, State<T>>);
 
-/// The value never changes again.
+/// The sender was dropped, so the value never changes again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Closed;
 
-/// A value, with one receiver.
+/// Creates a channel with one receiver.
 pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     let sender = Sender::new(value);
     let receiver = sender.subscribe();
@@ -51,7 +51,7 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T> Sender<T> {
-    /// A value without receivers.
+    /// Creates a channel without receivers.
     pub fn new(value: T) -> Self {
         let state = RwLock::new(State { value, version: 0 });
         Self(Arc::new(Shared { state, changed: Notify::new(), is_closed: AtomicBool::new(false) }))
@@ -62,7 +62,7 @@ impl<T> Sender<T> {
         Ref(self.0.read())
     }
 
-    /// Another receiver, which sees changes from now on.
+    /// Creates a receiver that sees changes from now on.
     pub fn subscribe(&self) -> Receiver<T> {
         Receiver { shared: self.0.clone(), seen: self.0.read().version }
     }
@@ -96,14 +96,14 @@ impl<T> Receiver<T> {
         Ref(self.shared.read())
     }
 
-    /// The value, which then counts as seen.
+    /// Borrows the value and marks it as seen.
     pub fn borrow_and_update(&mut self) -> Ref<'_, T> {
         let state = self.shared.read();
         self.seen = state.version;
         Ref(state)
     }
 
-    /// Count the value as seen.
+    /// Marks the value as seen.
     pub fn mark_unchanged(&mut self) {
         self.seen = self.shared.read().version;
     }
@@ -114,7 +114,7 @@ impl<T> Receiver<T> {
         self.shared.read().version != self.seen
     }
 
-    /// Whether the value never changes again.
+    /// Whether the sender was dropped.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.shared.is_closed.load(Ordering::Acquire)
@@ -129,11 +129,11 @@ impl<T> Receiver<T> {
         self.shared.newer(&mut self.seen).await
     }
 
-    /// Wait for a value that fits.
+    /// Waits for a value that satisfies a predicate.
     ///
     /// # Errors
     ///
-    /// [`Closed`], if the last value does not fit.
+    /// [`Closed`], if the final value does not satisfy it.
     pub async fn wait_for(&mut self, is_wanted: impl Fn(&T) -> bool) -> Result<Ref<'_, T>, Closed> {
         let Self { shared, seen } = self;
         loop {
@@ -168,7 +168,7 @@ impl<T> Shared<T> {
         }
     }
 
-    /// A change that panicked has left a value, and that one is used.
+    /// Ignores poisoning: the value left by a change that panicked is used.
     fn read(&self) -> RwLockReadGuard<'_, State<T>> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,5 +1,5 @@
-//! A client for the web servers that hold a cluster's data: search engines and buckets. It keeps its connections. It
-//! follows no redirect and repeats no request that a server may have got.
+//! An HTTP client for the servers that hold a cluster's data: search engines and buckets. It pools its connections. It
+//! follows no redirect and never retries a request that a server may have received.
 
 use std::{error::Error, time::Duration};
 
@@ -14,7 +14,7 @@ use hyper_util::{
 };
 use rustls::pki_types::ServerName;
 
-/// Clones share their connections.
+/// An HTTP client. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct Client(legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
 
@@ -51,7 +51,7 @@ impl Client {
                 self.0.request(request.map(Full::new)).await.map_err(|error| cause(&error))?.into_parts();
             let announced =
                 head.headers.get(http::header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
-            // The answer to HEAD has the length of an object, and no body.
+            // The response to HEAD has the length of an object, but no body.
             if announced.is_some_and(|announced: usize| LARGEST < announced) && has_body {
                 return Err(TOO_LARGE.to_owned());
             }
@@ -65,12 +65,12 @@ impl Client {
     }
 }
 
-/// The innermost error says what happened.
+/// The message of the innermost error, which says what happened.
 fn cause(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
 
-/// Why there is no response, if it was too long to be read.
+/// The error text for a response that is too large to read.
 pub const TOO_LARGE: &str = "the answer has more than 128 MiB";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,5 +78,5 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// S3 closes idle connections after 20 seconds.
 const IDLE: Duration = Duration::from_secs(15);
 
-/// Bytes of a response.
+/// Maximum size of a response, in bytes.
 const LARGEST: usize = 128 << 20;

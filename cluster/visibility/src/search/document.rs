@@ -1,7 +1,7 @@
-//! A run as a document of a search engine.
+//! The search engine document of a run.
 //!
-//! The mapping is the same whatever search attributes namespaces register: each value is a term that begins with its type
-//! and name. So no attribute conflicts with another one, and the number of fields has no limit to reach.
+//! The mapping is the same whatever search attributes namespaces register: each value is a term prefixed with its type
+//! and name. So attributes never conflict, and the limit on the number of fields is never reached.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use prost::Message as _;
@@ -25,18 +25,18 @@ pub const VERSION: i64 = 1;
 pub(super) const NAMESPACE: &str = "NamespaceId";
 /// Terms of all search attributes.
 pub(super) const TERMS: &str = "Terms";
-/// What [`read`] needs.
+/// The fields that [`read`] needs.
 pub(super) const SOURCE: [&str; 3] = ["WorkflowId", "RunId", "Record"];
 
 pub(super) fn mapping() -> Json {
     let mut properties = json!({
         NAMESPACE: {"type": "keyword", "doc_values": false},
         TERMS: {"type": "keyword", "doc_values": false},
-        // Attributes with one value once more, to sort by.
+        // A second copy of single-valued attributes, for sorting.
         "Sorted": {"type": "nested", "properties": {"Name": {"type": "keyword"}, "Term": {"type": "keyword"}}},
         "Record": {"type": "binary"},
     });
-    // One document that the server refuses would hold up its queue. It refuses terms of more than 32,766 bytes.
+    // The server rejects terms of more than 32,766 bytes, and one rejected document would block its queue.
     let [text, number] = [json!({"type": "keyword", "ignore_above": 8191}), json!({"type": "long"})];
     for column in Column::ALL {
         properties[column.name()] = if Attribute::Column(column).is_text() { text.clone() } else { number.clone() };
@@ -44,7 +44,7 @@ pub(super) fn mapping() -> Json {
     json!({"dynamic": "strict", "_meta": {"meridian": VERSION}, "properties": properties})
 }
 
-/// A workflow id may be longer than an id of a document, and a run id is unique.
+/// Uses the run id, which is unique. A workflow id may be too long for a document id.
 pub(super) fn id(run: &RunKey) -> String {
     format!("{}~{}", run.workflow.namespace, run.run)
 }
@@ -75,12 +75,12 @@ pub(super) fn read(namespace: NamespaceId, document: &Json) -> Option<Visibility
     Some(change::from_wire(run, Record::decode(&STANDARD.decode(record?).ok()?[..]).ok()?))
 }
 
-/// The term of runs that have an attribute. With its length, no name is the beginning of another one.
+/// The term of all runs that have an attribute. It includes the name's length, so no name is a prefix of another.
 pub(super) fn name(field: &Field) -> String {
     format!("{}:{}:{}", field.kind.name(), field.name.len(), field.name)
 }
 
-/// Terms are ordered as their values are.
+/// Terms sort in the same order as their values.
 fn term(field: &Field, value: &Value) -> String {
     match value {
         Value::Number(number) => format!("{}={:016x}", name(field), number ^ i64::MIN),
@@ -88,7 +88,7 @@ fn term(field: &Field, value: &Value) -> String {
     }
 }
 
-/// A value as the index has it.
+/// A value in its indexed form.
 pub(super) fn value(attribute: &Attribute, value: &Value) -> Json {
     match (attribute, value) {
         (Attribute::Field(field), _) => term(field, value).into(),

@@ -1,4 +1,4 @@
-//! Lists in OpenSearch or Elasticsearch. Both get the same calls.
+//! Visibility in OpenSearch or Elasticsearch. Both get the same calls.
 
 use std::{
     fmt,
@@ -21,12 +21,12 @@ mod query;
 pub use self::document::VERSION;
 use crate::index::{Entry, Index};
 
-/// An index of a search engine. Its name is an alias, so that no write makes a new index when ours was deleted.
+/// An index of a search engine. Its name is an alias, so that a write does not create a new index if ours was deleted.
 #[derive(Debug)]
 pub struct SearchIndex {
     config: config::SearchIndex,
     client: web::Client,
-    /// Whether the mapping was found to be ours, and no write has failed since.
+    /// Whether the mapping was verified to be ours, and no write has failed since.
     is_checked: AtomicBool,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for SearchIndex {
 }
 
 impl SearchIndex {
-    /// Nothing is asked yet, so a cluster starts while the server is away.
+    /// Does not contact the server, so a cluster can start while the server is unavailable.
     ///
     /// # Errors
     ///
@@ -46,11 +46,11 @@ impl SearchIndex {
         Ok(Self { client: web::Client::new(&config.tls).map_err(Failed)?, config, is_checked: AtomicBool::new(false) })
     }
 
-    /// The version of its mapping; `None`: there is no such index.
+    /// The version of the index's mapping, or `None` if there is no such index.
     ///
     /// # Errors
     ///
-    /// It cannot be asked, or belongs to another program.
+    /// The server cannot be queried, or the index belongs to another application.
     pub async fn version(&self) -> Result<Option<i64>, Unavailable> {
         let answer = self.ask(Method::GET, "/_mapping", String::new()).await?;
         if answer.0 == StatusCode::NOT_FOUND {
@@ -62,14 +62,14 @@ impl SearchIndex {
         version.map(Some).ok_or_else(|| self.trouble("it has the mapping of another program"))
     }
 
-    /// Make the index with so many copies of each document, unless it is there.
+    /// Creates the index with this many copies of each document, unless it exists.
     ///
     /// # Errors
     ///
     /// The server refuses, or the index is not ours.
     pub async fn setup(&self, replicas: Option<u32>) -> Result<(), Unavailable> {
         if self.version().await?.is_none() {
-            // For ten minutes the index knows the version of a deleted run, and refuses older entries.
+            // For ten minutes the index remembers the version of a deleted run, and rejects older entries.
             let mut settings = json!({"gc_deletes": "10m"});
             match replicas {
                 Some(replicas) => settings["number_of_replicas"] = replicas.saturating_sub(1).into(),
@@ -82,11 +82,11 @@ impl SearchIndex {
         self.check().await
     }
 
-    /// Make sure that the index is there, with the mapping of this program.
+    /// Checks that the index exists, with the mapping of this binary.
     ///
     /// # Errors
     ///
-    /// What is there instead.
+    /// What was found instead.
     pub async fn check(&self) -> Result<(), Unavailable> {
         if !self.is_checked.load(Relaxed) {
             match self.version().await? {
@@ -100,14 +100,14 @@ impl SearchIndex {
         Ok(())
     }
 
-    /// Send actions. Those that the server refuses are sent again, for as long as it takes some.
+    /// Sends bulk actions. Rejected ones are retried as long as the server accepts some in each request.
     async fn bulk(&self, mut actions: Vec<String>) -> Result<(), Unavailable> {
         const PATH: &str = "/_bulk?require_alias=true&filter_path=error,items.*.status,items.*.error";
         let (mut waiting, mut most) = (Vec::new(), usize::MAX);
         while !actions.is_empty() {
             waiting.splice(..0, actions.split_off(most.min(actions.len())));
             let answer = self.ask(Method::POST, PATH, actions.concat()).await?;
-            // A proxy may take less than the server.
+            // A proxy may have a lower size limit than the server.
             if answer.0 == StatusCode::PAYLOAD_TOO_LARGE && 1 < actions.len() {
                 most = actions.len() / 2;
                 continue;
@@ -117,7 +117,7 @@ impl SearchIndex {
             let items = answer["items"].as_array().filter(|items| items.len() == sent);
             let items = items.ok_or_else(|| self.trouble("it answers a part of a bulk"))?;
             let outcome = |at: usize| items[at].get("index").unwrap_or(&items[at]["delete"]);
-            // Not to find what is to be deleted is no error.
+            // Deleting a missing document is not an error.
             let is_done =
                 |at| outcome(at)["error"].is_null() && matches!(outcome(at)["status"].as_u64(), Some(200 | 201 | 404));
             actions =
@@ -131,7 +131,7 @@ impl SearchIndex {
     }
 
     async fn write_all(&self, entries: &[Entry]) -> Result<(), Unavailable> {
-        // A deletion with a version makes a missing index, though an alias is required.
+        // A versioned delete creates a missing index, even though an alias is required.
         if entries.iter().any(|entry| entry.record.is_none()) {
             self.is_checked.store(false, Relaxed);
         }
@@ -245,7 +245,7 @@ impl Index for SearchIndex {
     }
 }
 
-/// A bulk is sent when it has so many bytes.
+/// A bulk request is sent once it exceeds this size.
 const BULK_BYTES: usize = 4 << 20;
 
 const PATIENCE: Duration = Duration::from_secs(30);

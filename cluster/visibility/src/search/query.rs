@@ -1,4 +1,4 @@
-//! Filters in the language of search engines.
+//! Translates filters to the search engine's query DSL.
 
 use replicator::{ids::NamespaceId, time::Timestamp};
 use serde_json::{Value as Json, json};
@@ -9,7 +9,7 @@ use store::visibility::{
 
 use super::document::{NAMESPACE, SOURCE, TERMS, name, value};
 
-/// The body of a search for one run more than a page has.
+/// The body of a search for one run more than the page size.
 pub(super) fn list(namespace: NamespaceId, query: &Query, size: usize, after: Option<After>) -> Json {
     let usual = [Column::CloseTime, Column::StartTime, Column::RunId]
         .map(|column| Order { attribute: Attribute::Column(column), descending: true });
@@ -55,7 +55,8 @@ fn runs(namespace: NamespaceId, query: &Query) -> Json {
     all(condition.chain([json!({"term": {NAMESPACE: namespace.to_string()}})]))
 }
 
-/// Runs for which a condition is true, or those for which it is false. Where it is null, a run is in neither.
+/// Matches the runs for which a condition evaluates to `truth`. A run for which it is null matches neither true nor
+/// false.
 fn those(condition: &Condition, truth: bool) -> Json {
     let (attribute, matches, truth) = match condition {
         Condition::All(parts) | Condition::Any(parts) => {
@@ -112,7 +113,7 @@ fn range(attribute: &Attribute, ends: &[(&str, &Value)]) -> Json {
     if bounds.as_object().is_some_and(|bounds| bounds.values().any(is_long)) {
         return scripted(attribute, bounds);
     }
-    // An open end stops where the terms of the attribute do. `>` is the sign after `=`.
+    // Bound an open end to the attribute's own terms. `>` is the character after `=`.
     match (attribute, ends) {
         (Attribute::Field(field), [("lt" | "lte", _)]) => bounds["gte"] = (name(field) + "=").into(),
         (Attribute::Field(field), [_]) => bounds["lt"] = (name(field) + ">").into(),
@@ -121,12 +122,12 @@ fn range(attribute: &Attribute, ends: &[(&str, &Value)]) -> Json {
     json!({"range": {place(attribute): bounds}})
 }
 
-/// Lucene makes an automaton of a prefix or a range, and refuses one for more than about 1,000 bytes.
+/// Lucene builds an automaton for a prefix or a range, and refuses to for more than about 1,000 bytes.
 fn is_long(bound: &Json) -> bool {
     bound.as_str().is_some_and(|text| 900 < text.len())
 }
 
-/// A prefix or a range, checked run by run.
+/// A prefix or range query, evaluated by a script for each run.
 fn scripted(attribute: &Attribute, bounds: Json) -> Json {
     let script =
         |field: &str| json!({"script": {"script": {"source": WITHIN, "params": {"field": field, "bounds": bounds}}}});
@@ -139,7 +140,7 @@ fn scripted(attribute: &Attribute, bounds: Json) -> Json {
     }
 }
 
-/// Painless. It compares code points, whose order is that of UTF-8.
+/// A Painless script. It compares code points, whose order is that of UTF-8.
 const WITHIN: &str = "
     if (doc[params.field].size() == 0) { return false; }
     String text = doc[params.field].value;

@@ -1,4 +1,4 @@
-//! What only Cassandra does to a store. These tests are here to share its server with the others.
+//! Store behaviour that is specific to Cassandra. These tests are here to share its server with the others.
 
 use std::sync::{Arc, LazyLock};
 
@@ -20,7 +20,7 @@ use store::{
     conformance::model::{Owner, SHARD, acquire, batch, delete, namespace, nothing, put, root, run, start, timer},
 };
 
-/// It gives up on a read after few tombstones.
+/// A server that fails a read after only a few tombstones.
 static CASSANDRA: LazyLock<Server> =
     LazyLock::new(|| Server::start("cassandra", &["CASSANDRA_YAML=tombstone_failure_threshold: 200"]));
 
@@ -46,7 +46,7 @@ impl Keyspace {
         Owner { range: acquire(&*store, SHARD).await.0, store }
     }
 
-    /// The batch of this transaction arrives after the store has given it up.
+    /// Makes the batch of this transaction arrive after the store has abandoned it.
     async fn comes_late(&self, owner: &Owner, transaction: Transaction) {
         self.link.set(Fault::BatchIsLate);
         owner.store.commit(Transaction { range: owner.range, ..transaction }).await.expect_err("it is not written");
@@ -83,7 +83,7 @@ async fn nodes_of_failed_batches_and_of_former_owners_are_not_read() {
     let next = |history| Transaction { runs: vec![put(&run, Some(1), 2)], history, ..nothing() };
     let lost = next(vec![batch(&branch, 3, 5, 11, 10), batch(&branch, 5, 8, 12, 11)]);
     keyspace.comes_late(&former, lost.clone()).await;
-    // So it believes to know the run.
+    // This makes the former owner believe that it knows the run.
     former.commits(Transaction { runs: vec![put(&run, Some(1), 1)], ..nothing() }).await;
     let owner = keyspace.owner().await;
     owner.commits(next(vec![batch(&branch, 3, 8, 20, 10)])).await;

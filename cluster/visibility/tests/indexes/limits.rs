@@ -1,4 +1,4 @@
-//! What a search engine, or a proxy before it, takes and gives only so much of.
+//! Size limits of a search engine, or of a proxy in front of it.
 
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -25,7 +25,8 @@ fn entry(workflow: &str, number: u128) -> Entry {
     Entry { record: Some(listed(&run, 1)), run, version }
 }
 
-/// An index whose server gives a status, a length and a body for each request. The bodies of requests are passed on.
+/// An index whose stub server returns a status, a length and a body for each request. Request bodies are forwarded to
+/// the returned channel.
 fn answering(answer: fn(&str) -> (u16, Option<usize>, Json)) -> (SearchIndex, mpsc::Receiver<String>) {
     let (listener, (tell, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
     let index = search_at(&listener.local_addr().unwrap().to_string(), "runs");

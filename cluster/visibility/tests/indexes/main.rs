@@ -1,4 +1,4 @@
-//! The contract of a store, held with lists apart from it, and with faults between the calls.
+//! The store contract holds with external visibility indexes, and with faults between the calls.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime of its own")]
 
@@ -59,7 +59,7 @@ async fn until<F: Future<Output = bool>>(holds: impl Fn() -> F) {
     tokio::time::timeout(Duration::from_secs(120), looking).await.expect("it comes to pass");
 }
 
-/// Where lists are.
+/// Where visibility records are kept.
 #[derive(Clone)]
 enum Lists {
     Sqlite,
@@ -98,7 +98,7 @@ impl Lists {
     }
 }
 
-/// Every other write breaks off half-way.
+/// An index on which every other write fails halfway.
 struct Unsteady {
     index: Arc<dyn Index>,
     lists: Lists,
@@ -130,7 +130,7 @@ impl Index for Unsteady {
     }
 }
 
-/// Answers lists when the index has everything.
+/// Serves visibility queries only once the index has caught up.
 struct AtRest {
     store: Arc<Queued>,
 }
@@ -172,7 +172,7 @@ impl Store for AtRest {
     }
 }
 
-/// A store in Cassandra or in memory, and its lists.
+/// A store in Cassandra or in memory, and its visibility backend.
 struct Scratch(Option<cassandra::Keyspace>, Lists);
 
 impl Fixture for Scratch {
@@ -192,7 +192,7 @@ impl Fixture for Scratch {
     }
 }
 
-/// No batch of a shard gets its answer: the store has to read each back.
+/// The response to every batch of a shard is lost, so the store has to read each one back.
 mod cassandra_and_opensearch {
     use super::*;
     store::suite!(Scratch(Some(cassandra::Keyspace::new(Fault::AnswerIsLost)), Lists::Search(fresh_name())));

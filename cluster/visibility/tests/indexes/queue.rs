@@ -1,4 +1,4 @@
-//! The queue loses nothing, and an index takes nothing old.
+//! The queue loses nothing, and an index rejects stale writes.
 
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -42,7 +42,7 @@ async fn an_index_that_is_away_holds_up_no_other_and_misses_nothing() {
     let near = Lists::Sqlite.index().await;
     let store = queued(memory().await, &[&near, &away]);
     let owner = Owner { range: acquire(&*store, SHARD).await.0, store: store.clone() };
-    // More than one round takes.
+    // More runs than fit in one round.
     let runs = (0..1200).map(|number| run(&number.to_string(), number));
     futures_util::future::join_all(
         runs.map(|run| owner.commits(Transaction { visibility: vec![show(&listed(&run, 1))], ..start(&run) })),
