@@ -1,4 +1,4 @@
-//! The program as an operator uses it.
+//! Tests the binary as an operator uses it.
 
 #![allow(clippy::disallowed_methods, reason = "a test may look at the clock")]
 
@@ -23,18 +23,18 @@ use tonic_reflection::pb::v1::{
     server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
 };
 
-/// Runs the program to its end.
+/// Runs the binary to completion.
 fn meridian(arguments: &[&str]) -> Output {
     meridian_in(&[], arguments)
 }
 
-/// The same, with these variables.
+/// Runs the binary to completion with these environment variables.
 fn meridian_in(variables: &[(&str, &str)], arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_meridian"));
     command.args(arguments).env_remove("TEMPORAL_ADDRESS").envs(variables.iter().copied()).output().unwrap()
 }
 
-/// What a command that must succeed answered.
+/// Runs a command that must succeed and returns its JSON output.
 fn answer(arguments: &[&str]) -> Value {
     let output = meridian(&[arguments, &["--output", "json"]].concat());
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -42,7 +42,8 @@ fn answer(arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// What a command that must fail said. It said nothing else, and nothing to standard output.
+/// Runs a command that must fail and returns its error: a single line on standard error, with nothing on standard
+/// output.
 fn refusal(arguments: &[&str]) -> String {
     let output = meridian(arguments);
     assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(1), &b""[..]), "{arguments:?}");
@@ -51,7 +52,7 @@ fn refusal(arguments: &[&str]) -> String {
     line.trim_end().to_owned()
 }
 
-/// A `meridian dev` that runs.
+/// A running `meridian dev` process.
 struct Dev {
     process: Child,
     port: u16,
@@ -75,7 +76,7 @@ impl Dev {
         let begin = Instant::now();
         let mut process = command.stdout(Stdio::piped()).stderr(log).spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        // The document ends with the brace that closes it.
+        // The JSON document ends at its closing brace.
         let mut text = String::new();
         while !text.ends_with("\n}") {
             text = text + "\n" + &lines.next().expect("the program tells what it started").unwrap();
@@ -97,7 +98,7 @@ impl Dev {
         page
     }
 
-    /// Ask it to stop, and wait.
+    /// Sends SIGTERM and waits for a clean exit.
     fn stop(mut self) {
         let kill = Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status().unwrap();
         assert!(kill.success());
@@ -107,7 +108,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // It has been waited for, or its test has failed already.
+        // The process has already been waited for, or its test has already failed.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -194,7 +195,7 @@ fn services_tell_about_themselves() {
     dev.stop();
 }
 
-/// Credentials and traces may be long. grpc-go takes 16 MB, and programs that were written for it send what they like.
+/// Credential and trace headers can be long. grpc-go accepts 16 MB, and clients written against it rely on that.
 #[test]
 fn long_headers_are_taken() {
     let dev = Dev::start(1, None);
@@ -274,7 +275,7 @@ fn what_is_in_files_is_there_again() {
     let dev = Dev::start(2, Some(folder.path()));
     assert_eq!(dev.started["active"], "b");
     dev.stop();
-    // A cluster more.
+    // Add one more cluster.
     let dev = Dev::start(3, Some(folder.path()));
     let status = answer(&["status", "--address", &dev.address(2)]);
     assert_eq!(status["namespaces"][0]["clusters"], serde_json::json!(["a", "b", "c"]));
@@ -320,14 +321,14 @@ fn an_address_that_is_none_is_named_by_its_origin() {
     assert_eq!(String::from_utf8(output.stderr).unwrap(), format!("meridian: TEMPORAL_ADDRESS {wrong}\n"));
 }
 
-/// A server that says this to whoever calls, by the first byte of what he says, and hangs up.
+/// Starts a server that sends each client a canned reply, chosen by the client's first byte, and closes the connection.
 fn curt(answer: fn(u8) -> &'static [u8]) -> String {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let mut said = [0; 4096];
-            // Whoever is gone is told nothing.
+            // The client may already have disconnected.
             let _ = stream.read(&mut said).and_then(|_| stream.write_all(answer(said[0])));
         }
     });
@@ -369,7 +370,7 @@ fn what_cannot_be_written_is_a_failure() {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
         let line = "meridian: cannot write to standard output: No space left on device (os error 28)\n";
         assert_eq!(run(full.into()), (Some(1), line.to_owned()), "{arguments:?}");
-        // A development process goes on when nobody reads what it started.
+        // `meridian dev` keeps running when nothing reads its startup output.
         if arguments[0] != "dev" {
             let (reader, writer) = std::io::pipe().unwrap();
             drop(reader);

@@ -1,6 +1,7 @@
-//! What a workflow of one activity costs a whole server on a SQLite file, in counts that do not depend on the machine's speed.
+//! Measures the cost of a one-activity workflow on a whole server with a SQLite file, in counts independent of machine
+//! speed.
 //!
-//! The counters are those of the process, so this program has one test. Client and worker are counted too.
+//! The counters are process-wide, so this binary has a single test. They include the client and the worker.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime and sockets of its own")]
 
@@ -16,10 +17,10 @@ use crate::world::World;
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Name and amount for one workflow. When a change is meant, record what the test prints.
+/// Name and amount per workflow. After an intended change, record the values that the test prints.
 const RECORDED: [(&str, usize); 3] = [("allocations", 2_120), ("bytes allocated", 865_000), ("bytes written", 78_500)];
 
-/// Timers and the grouping of commits move the counts a little. A doubling is far beyond this factor.
+/// Timers and group commit make the counts vary slightly. A doubling is far beyond this factor.
 const ROOM: f64 = 1.4;
 
 const WARM_UP: usize = 10;
@@ -43,7 +44,7 @@ async fn a_workflow_of_one_activity_costs_about_what_is_recorded() {
     let after = run(WARM_UP..WARM_UP + COUNTED).await;
 
     let now: [_; 3] = std::array::from_fn(|at| (RECORDED[at].0, (after[at] - before[at]) / COUNTED));
-    // A count that has fallen is recorded too, or it could double unnoticed.
+    // A decrease must be recorded too, or the count could later double unnoticed.
     let is_near =
         |(now, recorded): (&(_, usize), (_, usize))| (1.0 / ROOM..ROOM).contains(&(now.1 as f64 / recorded.1 as f64));
     assert!(now.iter().zip(RECORDED).all(is_near), "a workflow costs {now:?}, and {RECORDED:?} is recorded");
@@ -52,11 +53,11 @@ async fn a_workflow_of_one_activity_costs_about_what_is_recorded() {
 /// In the order of [`RECORDED`].
 fn counters() -> [usize; 3] {
     let heap = ALLOCATOR.stats();
-    // All sockets belong to this thread. The others are SQLite's.
+    // All sockets belong to this thread. The other threads are SQLite's.
     [heap.allocations + heap.reallocations, heap.bytes_allocated, written("self") - written("thread-self")]
 }
 
-/// The bytes that this process or this thread has passed to the system to write.
+/// Returns the bytes that this process or thread has passed to write system calls.
 fn written(by: &str) -> usize {
     let counters =
         fs::read_to_string(format!("/proc/{by}/io")).expect("cannot run: only Linux counts the bytes written");

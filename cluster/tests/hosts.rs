@@ -1,4 +1,4 @@
-//! A cluster of several hosts: whoever is asked, the answer is the same; and hosts come and go.
+//! Tests a multi-host cluster: every host gives the same response, and hosts join and leave.
 
 #![allow(clippy::disallowed_methods, reason = "a test brings its own world")]
 
@@ -28,7 +28,7 @@ use tonic::{Code, Request, Response, Status, client::Grpc, metadata::MetadataVal
 
 use self::world::{Client, Host, LONG, NAMESPACE, World};
 
-/// What a workflow of one activity leaves, each thing once.
+/// The history of a one-activity workflow, without retries.
 const STORY: [EventType; 11] = [
     EventType::WorkflowExecutionStarted,
     EventType::WorkflowTaskScheduled,
@@ -43,7 +43,7 @@ const STORY: [EventType; 11] = [
     EventType::WorkflowExecutionCompleted,
 ];
 
-/// Eight shards on two hosts, task queues on a third, clients at a fourth and fifth.
+/// Eight shards on two hosts, task queues on a third, frontends on a fourth and fifth.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn services_apart_are_one_cluster() {
     let world = World::new().await;
@@ -58,7 +58,7 @@ async fn services_apart_are_one_cluster() {
         host.sees(6).await;
     }
     let [here, there] = frontends.each_ref().map(|host| host.client());
-    // Known to all hosts when it is answered.
+    // All hosts know the namespace once the call returns.
     here.register().await;
     let _workers = [here.work(), there.work()];
     begin(&there, 0..20).await;
@@ -68,7 +68,7 @@ async fn services_apart_are_one_cluster() {
     assert_eq!(said, "state of 11 events");
 }
 
-/// A host that runs everything dies under load; a new one takes its place.
+/// A host that runs all services dies under load, and a new one replaces it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_dies_and_another_one_comes() {
     let all = [Frontend, History, Matching, Worker];
@@ -91,7 +91,8 @@ async fn a_host_dies_and_another_one_comes() {
     finish(&client, 0..120).await;
 }
 
-/// An operator has a host give away what it has. It is not missed, answers, and takes its part again when it is told to.
+/// An operator drains a host. The cluster is unaffected, the host keeps serving calls, and it takes its share back when
+/// resumed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_is_drained_and_resumed() {
     let all = [Frontend, History, Matching, Worker];
@@ -105,7 +106,7 @@ async fn a_host_is_drained_and_resumed() {
     let _workers = [client.work(), client.work()];
     begin(&client, 0..20).await;
     let [here, there] = [&one, &two].map(|host| host.cluster.membership().view().me().address.clone());
-    // Whoever is asked.
+    // Either host can receive the request.
     for (asked, process) in [(&one, "host-2"), (&two, &here)] {
         let answer = set_draining(asked, process, true).await.expect("it drains");
         assert!(answer.member.expect("a member").is_draining);
@@ -124,7 +125,7 @@ async fn a_host_is_drained_and_resumed() {
     }
 }
 
-/// One that is about to stop is not given its part again, whatever an operator says who has not heard of it.
+/// A host that is shutting down is not resumed, even if an operator who is unaware of the shutdown requests it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_that_is_about_to_stop_is_not_resumed() {
     let all = [Frontend, History, Matching, Worker];
@@ -146,8 +147,8 @@ async fn set_draining(asked: &Host, process: &str, is_draining: bool) -> Result<
     client.set_draining(request).await.map(Response::into_inner)
 }
 
-/// A host has not heard yet that a queue is its own, or hears late that it is not any more. It says so instead of taking a
-/// task that it would forget.
+/// A host may learn late that it has gained or lost a queue. It rejects the task instead of accepting and then
+/// forgetting it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_takes_no_task_of_a_queue_that_is_not_its_own() {
     let world = World::new().await;
@@ -178,8 +179,8 @@ async fn a_host_takes_no_task_of_a_queue_that_is_not_its_own() {
     assert_eq!(refused, (0..32).collect::<Vec<_>>(), "each queue is taken by one of the two");
 }
 
-/// One queue is worked off by all hosts that run matching, whichever a worker's few polls come to; what an operator is told
-/// is of all of them.
+/// All matching hosts serve one queue, whichever of them a worker's few polls reach. The queue's description covers all
+/// of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_is_shared_out_among_hosts() {
     let world = World::new().await;
@@ -190,7 +191,7 @@ async fn a_queue_is_shared_out_among_hosts() {
     }
     let client = front.client();
     client.register().await;
-    // Nobody is there yet: what is begun waits where it was put.
+    // There are no pollers yet, so tasks stay in the partition they were added to.
     begin(&client, 0..40).await;
     let spread = async {
         let mut waiting = [0; 3];
@@ -213,7 +214,7 @@ async fn a_queue_is_shared_out_among_hosts() {
     let addresses = parts.each_ref().map(|host| host.cluster.membership().view().me().address.clone());
     assert_eq!(owners, addresses.into());
 
-    // One poll at a time: it goes where it is wanted.
+    // One poll at a time: it is forwarded to a partition with poller demand.
     let _workers = client.work();
     finish(&client, 0..40).await;
     for host in &parts {
@@ -226,7 +227,7 @@ async fn a_queue_is_shared_out_among_hosts() {
     assert_eq!(said, "state of 11 events");
 }
 
-/// One partition is the root, and all of the queue.
+/// With one partition, the root is the whole queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_has_as_many_partitions_as_somebody_says() {
     let mut world = World::new().await;
@@ -255,7 +256,7 @@ async fn a_queue_has_as_many_partitions_as_somebody_says() {
     finish(&client, 0..20).await;
 }
 
-/// Tasks wait on all of them when one dies, and one that it did not have when another comes.
+/// All matching hosts have a backlog when one dies, and a host that joins takes over a backlog that it never received.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_with_a_part_of_a_queue() {
     let world = World::new().await;
@@ -281,7 +282,7 @@ async fn nothing_is_lost_with_a_part_of_a_queue() {
     assert_eq!(part(&four).await.pollers.len(), 1);
 }
 
-/// What a host tells of its part of the queue.
+/// Describes a host's own partitions of the queue.
 async fn part(host: &Host) -> DescribeTaskQueueResponse {
     let mut request = Request::new(Bytes::from(world::describe().encode_to_vec()));
     request.metadata_mut().insert("meridian-part", MetadataValue::from_static("true"));
@@ -292,8 +293,8 @@ async fn part(host: &Host) -> DescribeTaskQueueResponse {
     DescribeTaskQueueResponse::decode(answer).expect("an answer")
 }
 
-/// Two clusters of several hosts. What happens in one is known in the other, though peers dial frontends alone and shards
-/// are elsewhere; and again when a host with shards is gone.
+/// Two multi-host clusters replicate, although peers dial only frontends and the shards are on other hosts. Replication
+/// continues after a history host is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_reach_shards_on_any_host() {
     let (a, b) = (World::of(0).await, World::of(1).await);
@@ -315,11 +316,11 @@ async fn peers_reach_shards_on_any_host() {
     lost.kill();
     begin(&client, 20..40).await;
     finish(&far.client().here(), 20..40).await;
-    // By a host that has no shard, of those too that have just got another one.
+    // Ask a host that has no shards, including about shards that have just changed owner.
     operators_are_told(&near, 0..40).await;
 }
 
-/// What operators ask of single runs is answered by whichever host they ask.
+/// Checks that this host serves operator requests about individual runs.
 async fn operators_are_told(host: &Host, workflows: std::ops::Range<usize>) {
     let mut divergence = DivergenceServiceClient::new(host.channel());
     let mut verification = VerificationServiceClient::new(host.channel());
@@ -341,8 +342,8 @@ async fn operators_are_told(host: &Host, workflows: std::ops::Range<usize>) {
     }
 }
 
-/// Shards on two hosts of each cluster, and clients at a third. Every shard says that it is near, and then that everything is
-/// on the other side, to whichever host drives it. What operators are told is of all shards.
+/// Each cluster has shards on two hosts and a frontend on a third. Every shard reports to the host that drives the
+/// handover that it has almost caught up, and then that it is drained. The status shown to operators covers all shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_is_handed_over_by_several_hosts() {
     let (a, b) = (World::of(0).await, World::of(1).await);
@@ -378,7 +379,7 @@ async fn a_namespace_is_handed_over_by_several_hosts() {
     timeout(LONG, connected).await.expect("all shards are connected and have told everything");
 
     let request = HandOverRequest { namespace: NAMESPACE.into(), to_cluster: "b".into(), ..Default::default() };
-    // The other side may just be reading what it is to have.
+    // The target cluster may still be loading the data that it is to take over.
     let begun = async {
         loop {
             match FailoverServiceClient::new(near.channel()).hand_over(request.clone()).await {
@@ -409,7 +410,7 @@ async fn finish(client: &Client, workflows: std::ops::Range<usize>) {
     for number in workflows {
         let id = format!("w{number}");
         let story = timeout(LONG, client.finished(&id)).await.unwrap_or_else(|_| panic!("{id} is not finished"));
-        // An attempt that was lost with a host is repeated, and nothing else is.
+        // Only an attempt that was lost with a host is repeated.
         let count = |wanted: EventType| story.iter().filter(|event| **event == wanted).count();
         for event in [EventType::WorkflowExecutionStarted, EventType::ActivityTaskScheduled, *STORY.last().unwrap()] {
             assert_eq!(count(event), 1, "{id}: {story:?}");

@@ -1,4 +1,4 @@
-//! A shard that panics starts again, and one that keeps doing so is reported.
+//! A shard that panics is restarted, and a shard that keeps panicking is reported.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime and sockets of its own")]
 
@@ -46,7 +46,7 @@ async fn a_shard_that_panics_starts_again_and_is_reported_when_it_keeps_failing(
     client.finished("order").await;
 }
 
-/// Panics in the task of a shard that writes a run.
+/// A store that panics in the shard's task when the shard writes a run.
 struct Panicking {
     store: Arc<dyn Store>,
     left: Arc<AtomicU32>,

@@ -1,4 +1,4 @@
-//! Calls are followed from host to host, and whoever collects traces is told.
+//! Calls are traced across hosts, and the spans are exported to a collector.
 
 #![allow(clippy::disallowed_methods, reason = "a test brings its own world")]
 
@@ -42,11 +42,12 @@ use tracing_subscriber::{layer::SubscriberExt as _, util::SubscriberInitExt as _
 
 use self::world::{LONG, NAMESPACE, World};
 
-/// The trace and the span of the caller.
+/// The caller's trace id and span id.
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const CALLER: &str = "b7ad6b7169203331";
 
-/// A client asks a host that has no shard. Its trace goes on there, on the host that has, and in the store of that.
+/// A client calls a host that has no shards. Its trace continues on that host, on the owning host, and in the owner's
+/// store.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_over_two_hosts_is_one_trace() {
     let collector = Collector::start().await;
@@ -68,7 +69,7 @@ call SignalWorkflowExecution [server] orders w
     assert_eq!(collector.tree(), expected.trim_start());
 }
 
-/// The same with a process that is told by its environment, and two clusters of which one passes the call on.
+/// As above, with a process configured through its environment and two clusters, one of which forwards the call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_over_two_clusters_is_one_trace() {
     let collector = Collector::start().await;
@@ -86,7 +87,7 @@ call SignalWorkflowExecution [server] default w
     assert_eq!(collector.services(), ["two-clusters"]);
 }
 
-/// Start a workflow, and when its shard has answered, signal it in a trace.
+/// Starts a workflow and, once its shard has replied, signals it within a trace.
 async fn signal_when_started(channel: Channel, namespace: &str) {
     let mut client = WorkflowServiceClient::new(channel);
     let start = StartWorkflowExecutionRequest {
@@ -115,7 +116,7 @@ async fn signal_when_started(channel: Channel, namespace: &str) {
     signaled.expect("in time").expect("it is signaled");
 }
 
-/// Two clusters in one process, of which the first has its port for gRPC there.
+/// Starts two clusters in one process. Returns the process and the first cluster's gRPC port.
 fn dev(endpoint: &str) -> (Child, u16) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_meridian"));
     let port = scratch_ports::free_port(2);
@@ -123,13 +124,13 @@ fn dev(endpoint: &str) -> (Child, u16) {
     command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint).env("OTEL_SERVICE_NAME", "two-clusters");
     let mut process = command.stdout(Stdio::piped()).spawn().expect("it runs");
     let lines = BufReader::new(process.stdout.take().expect("piped")).lines();
-    // The document that says that they run ends with the brace that closes it.
+    // The JSON document that announces startup ends at its closing brace.
     let end = lines.map_while(Result::ok).find(|line| line == "}");
     assert!(end.is_some(), "the program tells what it started");
     (process, port)
 }
 
-/// Somebody who collects spans, and keeps those of one trace.
+/// A span collector that reports the spans of one trace.
 #[derive(Clone)]
 struct Collector {
     endpoint: String,
@@ -152,7 +153,7 @@ impl Collector {
         spans.filter(|span| hex(&span.trace_id) == TRACE).cloned().collect()
     }
 
-    /// The names under which spans came.
+    /// The service names under which spans were exported.
     fn services(&self) -> Vec<String> {
         let told = self.told.lock().expect("whole");
         let attributes = told.iter().filter_map(|resource| resource.resource.as_ref()).flat_map(|it| &it.attributes);
@@ -161,7 +162,7 @@ impl Collector {
         names.into_iter().collect()
     }
 
-    /// What hangs below the caller's span, each below its parent.
+    /// Renders the tree of spans below the caller's span.
     fn tree(&self) -> String {
         let mut below: BTreeMap<String, Vec<Span>> = BTreeMap::new();
         for span in self.spans() {
@@ -220,7 +221,7 @@ impl UnaryService<Bytes> for Collector {
     }
 }
 
-// What is looked at of the messages of OTLP.
+// The parts of the OTLP messages that the tests inspect.
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Export {
@@ -265,7 +266,7 @@ struct Span {
 }
 
 impl Span {
-    /// What it is, with its name where that says something else.
+    /// The span's kind of operation, with its name where that adds information.
     fn what(&self) -> String {
         match (self.name.as_str(), self.kind) {
             ("write", _) => "write".to_owned(),

@@ -1,4 +1,4 @@
-//! One cluster of several processes, each of which runs one service, on one database.
+//! A multi-process cluster on one database, with one service per process.
 
 use std::{fs, net::TcpStream};
 
@@ -17,10 +17,10 @@ use crate::{
 /// The processes of a cluster.
 #[derive(Debug)]
 pub struct Apart {
-    /// Each with the service that it runs.
+    /// The processes, each with the service that it runs.
     pub hosts: Vec<(&'static str, Server)>,
     database: String,
-    /// The first port of the first of them.
+    /// The first port of the first process.
     base: u16,
 }
 
@@ -35,12 +35,12 @@ impl Apart {
         Self::start_as("a", name, server, services)
     }
 
-    /// The same, and they reach each other by TLS alone, and hear gossip only of each other. Each shows the certificate
-    /// `host` of `authority`.
+    /// Like [`Self::start`], but the hosts connect to each other only over TLS and accept only each other's gossip.
+    /// Each presents the certificate `host` of `authority`.
     ///
     /// # Panics
     ///
-    /// As [`Self::start`], and when the key of gossip cannot be written.
+    /// As [`Self::start`], and when the gossip key cannot be written.
     #[must_use]
     pub fn start_by_tls(
         name: &str,
@@ -52,9 +52,8 @@ impl Apart {
         Start { global: &global, ..Start::of("a", name, services) }.on(server, |_| {})
     }
 
-    /// The clusters `a` and `b`, whose processes reach each other, and are reached, by TLS alone. Those of a cluster show each
-    /// other the certificate `host` of `authority`, and show everybody else that of their cluster. The clusters do not know
-    /// each other yet.
+    /// Starts the clusters `a` and `b` with TLS on all connections. Hosts of a cluster present the certificate `host`
+    /// of `authority` to each other, and their cluster's certificate to everyone else. The clusters are not joined yet.
     ///
     /// # Panics
     ///
@@ -90,7 +89,7 @@ impl Apart {
         })
     }
 
-    /// The same of the cluster `a` or `b`. They do not know each other yet.
+    /// Like [`Self::start`], for cluster `a` or `b`. The clusters are not joined yet.
     ///
     /// # Panics
     ///
@@ -100,7 +99,7 @@ impl Apart {
         Start::of(cluster, name, services).on(server, |_| {})
     }
 
-    /// The same of the cluster `a`, and the database notes what each of them writes.
+    /// Like [`Self::start`], but the database records each host's writes.
     ///
     /// # Panics
     ///
@@ -116,50 +115,50 @@ impl Apart {
         Start::of("a", name, services).each(&stores[0].name, |_| String::new(), |config| stores::with(&config, stores))
     }
 
-    /// The database that all of them share.
+    /// The database that all hosts share.
     #[must_use]
     pub fn database(&self) -> &str {
         &self.database
     }
 
-    /// What the database calls a host.
+    /// A host's database user name.
     ///
     /// # Panics
     ///
-    /// When there are very many.
+    /// When `host` exceeds `u16::MAX`.
     #[must_use]
     pub fn user(&self, host: usize) -> String {
         user(&self.database, u16::try_from(host).expect("a few"))
     }
 
-    /// Where the others call a host.
+    /// The address on which other hosts call a host.
     #[must_use]
     pub fn internal_address(&self, host: usize) -> String {
         self.address(host, INTERNAL)
     }
 
-    /// What a host has counted.
+    /// A host's metrics.
     #[must_use]
     pub fn metrics(&self, host: usize) -> Metrics {
         Metrics::read(&self.address(host, METRICS))
     }
 
-    /// The same of one that began just now.
+    /// The metrics of a host that may still be starting.
     ///
     /// # Errors
     ///
-    /// It does not answer yet.
+    /// The host does not accept connections yet.
     pub fn metrics_yet(&self, host: usize) -> Result<Metrics, String> {
         let address = self.address(host, METRICS);
         drop(TcpStream::connect(&address).map_err(|error| format!("{address}: {error}"))?);
         Ok(Metrics::read(&address))
     }
 
-    /// Wait until each history host has what is its part now that all of them are there.
+    /// Waits until each history host has acquired the shards assigned to it with all hosts present.
     ///
     /// # Panics
     ///
-    /// When one never does.
+    /// When a host never does.
     pub fn until_settled(&self) {
         wait::until("every shard to be where it stays", || {
             let shards = cli::meridian(&["cluster", "shards", "--address", &self.addresses()[0], "-o", "json"]);
@@ -178,7 +177,7 @@ impl Apart {
         });
     }
 
-    /// Where clients call a host that is a frontend.
+    /// The address on which a frontend host serves clients.
     #[must_use]
     pub fn client_address(&self, host: usize) -> String {
         self.address(host, 0)
@@ -188,23 +187,23 @@ impl Apart {
         format!("127.0.0.1:{}", usize::from(self.base + port) + host * usize::from(PORTS))
     }
 
-    /// Where clients ask.
+    /// The addresses on which the cluster serves clients.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.hosts.iter().flat_map(|(_, server)| server.addresses().to_vec()).collect()
     }
 }
 
-/// What is to be started.
+/// The parameters of a cluster to start.
 struct Start<'a> {
     cluster: &'a str,
     name: &'a str,
     services: &'a [&'static str],
-    /// More lines of the configuration's section `global`.
+    /// Additional lines for the configuration's `global` section.
     global: &'a str,
     /// The first port of the first process.
     base: u16,
-    /// Whether frontends answer whoever asks, so that it can be seen when they do.
+    /// Whether frontends accept any client, so that their readiness can be probed.
     is_asked: bool,
 }
 
@@ -240,8 +239,8 @@ impl<'a> Start<'a> {
     }
 }
 
-/// The beginning of the section `tls`, and what goes before it: processes reach each other by TLS alone, each shows the
-/// certificate `host`, and they hear gossip only of each other.
+/// The start of the `tls` section and the lines before it: hosts connect to each other only over TLS, each presents the
+/// certificate `host`, and they accept only each other's gossip.
 fn internode(authority: &Authority) -> String {
     let folder = authority.folder().display();
     fs::write(authority.folder().join("gossip.key"), "a key that only the hosts of the cluster have")
@@ -259,7 +258,7 @@ fn internode(authority: &Authority) -> String {
 /// The end of the section `tls`.
 const REFRESH: &str = "    refreshInterval: 200ms\n";
 
-/// The file of a process at three ports from `port` on, of a cluster whose first is at `first`.
+/// The configuration file of a process whose ports start at `port`, in a cluster whose first process is at `first`.
 fn config(cluster: &str, service: &str, sql: &str, first: u16, port: u16) -> String {
     let version = if cluster == "a" { 1 } else { 2 };
     let (internal, gossip, metrics) = (port + INTERNAL, port + 20, port + METRICS);
@@ -297,11 +296,11 @@ fn user(database: &str, host: u16) -> String {
     format!("{database}_host_{host}")
 }
 
-/// From the first port of a process to the one at which the others call it.
+/// The offset of the internal port from a process's first port.
 const INTERNAL: u16 = 10;
 
-/// From the first port of a process to that of what it counts.
+/// The offset of the metrics port from a process's first port.
 const METRICS: u16 = 30;
 
-/// From the ports of one process to those of the next.
+/// The distance between the ports of consecutive processes.
 const PORTS: u16 = 100;

@@ -1,4 +1,4 @@
-//! A headless browser: opens pages, and says what a person can read on them.
+//! A headless browser that opens pages and reads their visible text.
 
 use std::{
     env,
@@ -16,18 +16,18 @@ use crate::{process::Process, provision, wait};
 /// A browser with one page.
 #[derive(Debug)]
 pub struct Browser {
-    /// Calls of the DevTools protocol, each ended by a zero byte.
+    /// The pipe for DevTools protocol calls, each terminated by a zero byte.
     calls: File,
     answers: BufReader<File>,
     number: u64,
-    /// Names the page in calls.
+    /// Identifies the page in calls.
     session: Value,
     _process: Process,
     _interfaces: File,
 }
 
 impl Browser {
-    /// `CHROMIUM`, or the first that lies in the path.
+    /// The browser binary: `CHROMIUM`, or the first one found in the search path.
     ///
     /// # Panics
     ///
@@ -43,7 +43,7 @@ impl Browser {
         files.find(|file| file.is_file()).expect("cannot run: there is no Chromium (Debian: apt-get install chromium)")
     }
 
-    /// Start a program that [`Self::installed`] found, with its files in a scratch folder.
+    /// Starts a binary found by [`Self::installed`], with its files in a scratch folder.
     ///
     /// # Panics
     ///
@@ -55,7 +55,8 @@ impl Browser {
         let made = Command::new("mkfifo").args([&calls, &answers]).status().expect("run mkfifo");
         assert!(made.success(), "mkfifo: {made}");
         let mut command = Command::new("sh");
-        // The browser has its pipes at 3 and 4, and ends when nobody holds the other ends. Both sides open them in this order.
+        // The browser uses descriptors 3 and 4 as its pipes, and exits when their other ends close. Both sides open
+        // them in this order.
         command.args(["-c", r#"exec "$0" "$@" 3<calls 4>answers"#]).arg(program).current_dir(&folder);
         command.args(["--headless", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe"]);
         command.arg(format!("--user-data-dir={}", folder.join("profile").display()));
@@ -69,12 +70,12 @@ impl Browser {
         browser
     }
 
-    /// Go to an address.
+    /// Navigates to a URL.
     pub fn open(&mut self, url: &str) {
         self.call("Page.navigate", json!({"url": url}));
     }
 
-    /// Wait until all of these can be read on the page.
+    /// Waits until all of these texts are visible on the page.
     ///
     /// # Panics
     ///
@@ -101,17 +102,17 @@ impl Browser {
         ));
     }
 
-    /// Click what has this id, as soon as it is there: a link, a button or a field.
+    /// Clicks the link, button or field with this id, as soon as it exists.
     ///
     /// # Panics
     ///
-    /// When it is not.
+    /// When it does not appear.
     pub fn click_id(&mut self, id: &str) {
         self.click_on(&format!("document.getElementById({id:?})"));
     }
 
     fn click_on(&mut self, what: &str) {
-        // A page that is on its way may not have it yet.
+        // A page that is still loading may not have the element yet.
         let click = json!({"expression": format!("((it) => it ? (it.click(), true) : false)({what})")});
         wait::until(what, || {
             let clicked = self.call("Runtime.evaluate", click.clone());
@@ -119,11 +120,11 @@ impl Browser {
         });
     }
 
-    /// What a person sees on a screen that is so wide, as a picture in a file.
+    /// Saves a screenshot of the page on a screen of the given width.
     ///
     /// # Panics
     ///
-    /// When it cannot be written.
+    /// When the file cannot be written.
     pub fn picture(&mut self, width: u32, file: &Path) {
         let screen = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", screen);
@@ -133,7 +134,7 @@ impl Browser {
         std::fs::write(file, bytes).expect("write the picture");
     }
 
-    /// Whether the page is wider than its screen, so that people have to move it sideways.
+    /// Whether the page is wider than the screen and needs horizontal scrolling.
     pub fn overflows(&mut self) -> bool {
         let wide = "document.documentElement.scrollWidth > document.documentElement.clientWidth";
         self.call("Runtime.evaluate", json!({"expression": wide}))["result"]["value"] == true
@@ -151,9 +152,9 @@ impl Browser {
             self.answers.read_until(0, &mut text).expect("a browser that answers");
             let text = text.strip_suffix(b"\0").expect("a browser that lives");
             let mut answer: Value = serde_json::from_slice(text).expect("JSON");
-            // What else happens on the page is told as well.
+            // The browser also sends unrelated page events.
             if answer["id"] == self.number {
-                // A page that is left while it is asked has no answer.
+                // A call has no result if the page navigates away during it.
                 let is_left = answer["error"]["message"].as_str().is_some_and(|text| text.contains("navigated"));
                 assert!(answer["error"].is_null() || is_left, "{method}: {answer}");
                 return answer["result"].take();

@@ -1,4 +1,4 @@
-//! Certificates in a folder, as an operator has them and as nobody should.
+//! Certificates in a folder: valid ones as an operator has them, and invalid ones.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use rcgen::{
 
 use crate::provision;
 
-/// Somebody who vouches for others, and the folder in which their certificates are.
+/// A certificate authority, and the folder of the certificates that it issues.
 pub struct Authority {
     folder: PathBuf,
     name: String,
@@ -19,17 +19,17 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// One in a scratch folder, called `ca`.
+    /// Creates an authority named `ca` in a scratch folder.
     ///
     /// # Panics
     ///
-    /// When it cannot be made.
+    /// When it cannot be created.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self::in_folder(&provision::scratch(&format!("certificates-{name}")), "ca")
     }
 
-    /// Another one in a folder that there is.
+    /// Creates another authority in an existing folder.
     ///
     /// # Panics
     ///
@@ -51,18 +51,18 @@ impl Authority {
         &self.folder
     }
 
-    /// Who it is, in PEM.
+    /// The CA certificate, in PEM.
     #[must_use]
     pub fn pem(&self) -> String {
         fs::read_to_string(self.folder.join(format!("{}.pem", self.name))).expect("read a certificate")
     }
 
-    /// `FILE.pem` and `FILE.key`: for `name`, and for this machine.
+    /// Issues `FILE.pem` and `FILE.key`, valid for `name` and for localhost.
     pub fn vouch(&self, file: &str, name: &str) {
         self.write(file, name, |_| ());
     }
 
-    /// The same, and it ended long ago.
+    /// Issues a certificate that expired long ago.
     pub fn vouch_formerly(&self, file: &str, name: &str) {
         self.write(file, name, |params| params.not_after = date_time_ymd(2020, 1, 1));
     }
@@ -75,7 +75,7 @@ impl Authority {
         change(&mut params);
         let key = KeyPair::generate().expect("a key");
         let made = params.signed_by(&key, &self.issuer).expect("a certificate");
-        // A file at a time, so that whoever looks meanwhile finds a pair that does not fit.
+        // Replace one file at a time, so that a concurrent reader can see a mismatched pair.
         for (kind, text) in [("key", key.serialize_pem()), ("pem", made.pem())] {
             fs::write(self.folder.join(format!("{file}.{kind}.new")), text).expect("write a file");
             let [from, to] = [".new", ""].map(|end| self.folder.join(format!("{file}.{kind}{end}")));
@@ -83,18 +83,19 @@ impl Authority {
         }
     }
 
-    /// From now on those who believed this one believe these.
+    /// Replaces this CA's certificate file, so that everything that trusted it trusts `authorities` instead.
     ///
     /// # Panics
     ///
-    /// When it cannot be written.
+    /// When the file cannot be written.
     pub fn is_replaced_by(&self, authorities: &[&str]) {
         let [from, to] = ["pem.new", "pem"].map(|end| self.folder.join(format!("{}.{end}", self.name)));
         fs::write(&from, authorities.concat()).expect("write certificates");
         fs::rename(from, to).expect("put them in their place");
     }
 
-    /// What a client needs that believes this one, shows the certificate of that file, and expects a name.
+    /// The environment of a client that trusts this CA, presents the certificate `shows`, and expects the server name
+    /// `expects`.
     #[must_use]
     pub fn environment(&self, shows: Option<&str>, expects: Option<&str>) -> Environment {
         let shown = shows.map(|file| self.folder.join(file));
@@ -102,16 +103,17 @@ impl Authority {
     }
 }
 
-/// Variables of the environment of a client: of the published CLI, of our own, or of an SDK's driver.
+/// Environment variables for a client: the published CLI, our CLI, or an SDK driver.
 #[derive(Clone, Debug, Default)]
 pub struct Environment(pub Vec<(&'static str, String)>);
 
 impl Environment {
-    /// One that believes `authority`, shows `shown.pem`, and expects a name.
+    /// The environment of a client that trusts `authority`, presents `shown.pem`, and expects the server name
+    /// `expects`.
     ///
     /// # Panics
     ///
-    /// When a path is not in UTF-8.
+    /// When a path is not UTF-8.
     #[must_use]
     pub fn new(authority: &Path, shown: Option<&Path>, expects: Option<&str>) -> Self {
         let text = |path: &Path| path.to_str().expect("a path in UTF-8").to_owned();
@@ -124,7 +126,7 @@ impl Environment {
         Self(all)
     }
 
-    /// The same with one more variable.
+    /// Adds a variable.
     #[must_use]
     pub fn and(mut self, name: &'static str, value: &str) -> Self {
         self.0.push((name, value.to_owned()));

@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use crate::{certificates::Environment, provision};
 
-/// What a command left behind.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Outcome {
     /// Whether it exited with 0.
     pub success: bool,
-    /// The code it exited with; nothing when a signal ended it.
+    /// The exit code; `None` if a signal killed the process.
     pub code: Option<i32>,
     /// Standard output.
     pub out: String,
@@ -25,7 +25,7 @@ pub fn temporal(address: &str, arguments: &[&str]) -> Outcome {
     run(&provision::temporal(), &[arguments, &["--address", address]].concat(), &Environment::default())
 }
 
-/// The same with variables of the environment, and an address among the arguments if it wants one.
+/// Runs the published CLI with environment variables. The arguments must include the address if one is needed.
 #[must_use]
 pub fn temporal_with(environment: &Environment, arguments: &[&str]) -> Outcome {
     run(&provision::temporal(), arguments, environment)
@@ -37,7 +37,7 @@ pub fn meridian(arguments: &[&str]) -> Outcome {
     run(&provision::meridian(), arguments, &Environment::default())
 }
 
-/// The same with variables of the environment.
+/// Runs our own command line with environment variables.
 #[must_use]
 pub fn meridian_with(environment: &Environment, arguments: &[&str]) -> Outcome {
     run(&provision::meridian(), arguments, environment)
@@ -46,7 +46,7 @@ pub fn meridian_with(environment: &Environment, arguments: &[&str]) -> Outcome {
 fn run(program: &Path, arguments: &[&str], environment: &Environment) -> Outcome {
     let output = Command::new(program)
         .args(arguments)
-        // A configuration file of whoever runs the tests is none of ours.
+        // Ignore the configuration file of the user who runs the tests.
         .env("TEMPORAL_CONFIG_FILE", "/dev/null")
         .env("NO_COLOR", "1")
         .envs(environment.0.iter().cloned())
@@ -81,7 +81,7 @@ impl Outcome {
         serde_json::from_str(&out).unwrap_or_else(|error| panic!("{error} in {out}"))
     }
 
-    /// What a command that must fail said.
+    /// The error output of a command that must fail.
     ///
     /// # Panics
     ///

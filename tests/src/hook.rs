@@ -1,4 +1,4 @@
-//! A web server that others post to.
+//! A web server that receives POST requests.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,7 @@ pub struct Posted {
     pub body: String,
 }
 
-/// Answer requests with a code and a text of JSON, as long as the process lives. Answers the address.
+/// Serves requests with a status code and a JSON body for the lifetime of the process. Returns the address.
 ///
 /// # Panics
 ///

@@ -1,20 +1,20 @@
-//! What tests share that need real processes: servers, SDKs, the command line and raw clients.
+//! Shared support for tests that need real processes: servers, SDKs, the command line and raw clients.
 //!
 //! - [`provision`]: the published SDKs, CLI and dev server, installed by the test run itself.
-//! - [`process`], [`ports`], [`server`], [`pair`], [`apart`], [`regions`]: a process that never outlives the test; ports for it;
-//!   Meridian and the real dev server as such processes; two of Meridian's clusters that are one process each; one cluster of several processes; two
-//!   of those.
-//! - [`secured`], [`certificates`], [`tokens`]: two clusters that are reached by TLS alone, and what everybody shows there.
-//! - [`stores`]: databases and indexes that are prepared for them.
-//! - [`proxy`]: a link between two of them that can be cut.
-//! - [`written`], [`pages`]: what each host wrote, as its database saw it; what a server says over HTTP, and what it counts.
-//! - [`ui`], [`browser`]: the published Web UI in front of a server, and what a person reads there.
+//! - [`process`], [`ports`], [`server`], [`pair`], [`apart`], [`regions`]: a process that never outlives the test;
+//!   ports for it; Meridian and the real dev server as such processes; two single-process clusters; one multi-process
+//!   cluster; two multi-process clusters.
+//! - [`secured`], [`certificates`], [`tokens`]: two TLS-only clusters, and the credentials used with them.
+//! - [`stores`]: databases and indexes prepared for the servers.
+//! - [`proxy`]: a link between two servers that can be cut.
+//! - [`written`], [`pages`]: each host's writes, as recorded by its database; a server's HTTP endpoints and metrics.
+//! - [`ui`], [`browser`]: the published Web UI in front of a server, and a browser that reads it.
 //! - [`sdk`]: the Python and the TypeScript SDK behind one line protocol; [`cli`]: the command lines.
-//! - [`raw`], [`request`]: the public API without an SDK; [`load`]: many calls that outlive a server; [`wait`]: waiting for a
-//!   condition with a deadline.
+//! - [`raw`], [`request`]: the public API without an SDK; [`load`]: a load that survives server restarts; [`wait`]:
+//!   waiting for a condition with a deadline.
 //!
-//! A test that cannot run has failed, so everything here panics instead of returning errors. Nothing measures time: the
-//! deadlines only keep a broken server from hanging the run.
+//! A test that cannot run counts as failed, so everything here panics instead of returning errors. Nothing measures
+//! time: the deadlines only keep a broken server from hanging the run.
 
 pub mod apart;
 pub mod browser;

@@ -1,8 +1,8 @@
-//! A load of workflows that outlives servers: clients send a request until it is acknowledged, with the same request id, as
-//! SDKs do, and what was acknowledged is compared with what is there afterwards.
+//! A workflow load that survives server failures. Clients retry a request with the same request id until it is
+//! acknowledged, as SDKs do, and afterwards the acknowledged requests are compared with the stored state.
 //!
-//! It runs at full speed while a test waits for acknowledgements, and for a few more: that is when the test does harm.
-//! Otherwise it trickles, and leaves the processor to others.
+//! The load runs at full speed while a test waits for acknowledgements, and for a few more: that is when the test
+//! injects its fault. Otherwise it is throttled, to leave the CPU to other tests.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,16 +24,16 @@ use crate::{
     wait,
 };
 
-/// Workflows that are driven at a time, and workers of each kind.
+/// The number of workflows driven concurrently, and of workers of each kind.
 const CONCURRENCY: usize = 4;
 
-/// How long a driver rests between two workflows while the load trickles.
+/// How long a driver pauses between two workflows while the load is throttled.
 const REST: Duration = Duration::from_secs(1);
 
-/// The load stays at full speed for so many more acknowledgements than a test has waited for.
+/// How many acknowledgements the load stays at full speed for, beyond those that a test has waited for.
 const AFTERWARDS: usize = 8;
 
-/// Signals that every workflow gets.
+/// The number of signals that every workflow gets.
 const SIGNALS: usize = 2;
 
 /// What the server acknowledged.
@@ -47,15 +47,15 @@ pub struct Ledger {
     completed: BTreeSet<String>,
 }
 
-/// A load that goes on until it is told to end, and remembers what was acknowledged.
+/// A load that runs until it is stopped, and records what was acknowledged.
 #[derive(Debug, Default)]
 pub struct Load {
     ledger: Mutex<Ledger>,
     /// Acknowledgements so far; kills are spread over them.
     acknowledged: AtomicUsize,
-    /// Up to so many acknowledgements the load runs at full speed.
+    /// The load runs at full speed up to this number of acknowledgements.
     wanted: AtomicUsize,
-    /// No further workflows, please.
+    /// Set to stop starting workflows.
     over: AtomicBool,
 }
 
@@ -82,7 +82,7 @@ impl Load {
         self.over.load(Ordering::Relaxed)
     }
 
-    /// Rest, unless a test wants more or the load is over.
+    /// Pauses, unless a test is waiting for more acknowledgements or the load has been stopped.
     async fn rest(&self) {
         let began = Instant::now();
         let has_enough = || self.wanted.load(Ordering::Relaxed) <= self.acknowledged.load(Ordering::Relaxed);
@@ -92,11 +92,11 @@ impl Load {
     }
 }
 
-/// A client that outlives servers: it asks another one when the one that it asked is in trouble.
+/// A client that survives server failures by switching to another server when the current one is unavailable.
 #[derive(Clone, Debug)]
 pub struct Stubborn {
     addresses: Vec<String>,
-    /// Which of them it asks.
+    /// The index of the current server.
     at: usize,
     client: Option<Client>,
 }
@@ -108,16 +108,16 @@ impl Stubborn {
         Self { addresses, at: 0, client: None }
     }
 
-    /// The same, which begins at another of them.
+    /// A copy of this client that starts at another server.
     fn starting_at(&self, at: usize) -> Self {
         Self { at: at % self.addresses.len(), ..self.clone() }
     }
 
-    /// Call until there is an answer that is not a sign of trouble.
+    /// Retries a call until it succeeds or fails with a non-transient error.
     ///
     /// # Errors
     ///
-    /// What the server answered instead.
+    /// The non-transient error that the server returned.
     pub async fn call(&mut self, rpc: &str, request: Value) -> Result<Value, Refusal> {
         let began = Instant::now();
         loop {
@@ -128,7 +128,7 @@ impl Stubborn {
         }
     }
 
-    /// One attempt; nothing when the server is in trouble.
+    /// Makes one attempt. Returns `None` on a transient error.
     async fn attempt(&mut self, rpc: &str, request: Value) -> Option<Result<Value, Refusal>> {
         if self.client.is_none() {
             self.at = (self.at + 1) % self.addresses.len();
@@ -148,12 +148,12 @@ impl Stubborn {
     }
 }
 
-/// Whether the connection ended in the middle of a call, which no server answers. Every SDK tries again then.
+/// Whether the connection broke in the middle of a call, without a server response. Every SDK retries in that case.
 fn is_broken_off(refusal: &Refusal) -> bool {
     refusal.code == Code::Internal && refusal.message.starts_with("h2 protocol error")
 }
 
-/// A load that goes on.
+/// A running load.
 #[derive(Debug)]
 pub struct Running {
     load: Arc<Load>,
@@ -168,15 +168,15 @@ impl Running {
         self.load.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Wait until so many more things are acknowledged.
+    /// Waits for `count` more acknowledgements.
     ///
     /// # Panics
     ///
-    /// When they are not by the deadline.
+    /// When they do not arrive by the deadline.
     pub async fn more(&self, count: usize) {
         let enough = self.acknowledged() + count;
         self.load.wanted.store(enough + AFTERWARDS, Ordering::Relaxed);
-        // Without growing pauses: the load has to be at full speed when this returns.
+        // No backoff: the load must be at full speed when this returns.
         let began = Instant::now();
         while self.acknowledged() < enough {
             assert!(began.elapsed() < wait::DEADLINE, "waited in vain for {count} acknowledgements");
@@ -184,11 +184,11 @@ impl Running {
         }
     }
 
-    /// End it, when everything that was started is finished. Answers what was acknowledged.
+    /// Stops the load and waits for all started workflows to complete. Returns what was acknowledged.
     ///
     /// # Panics
     ///
-    /// When it is not, or the load met something that it should not.
+    /// When they do not complete, or the load got an unexpected error.
     pub async fn end(mut self) -> Ledger {
         self.load.over.store(true, Ordering::Relaxed);
         self.drivers.join_all().await;
@@ -202,7 +202,7 @@ impl Running {
     }
 }
 
-/// Start and signal workflows until the load is over.
+/// Starts and signals workflows until the load is stopped.
 async fn drive(driver: usize, mut client: Stubborn, load: Arc<Load>) {
     for number in 0.. {
         if load.is_over() {
@@ -218,8 +218,8 @@ async fn drive(driver: usize, mut client: Stubborn, load: Arc<Load>) {
             let signalled = client.call("SignalWorkflowExecution", merged(request::signal(&id), fields)).await;
             match signalled {
                 Ok(_) => {}
-                // An attempt whose answer was lost may have been the last signal, and the workflow is over by now. Whether
-                // it counts shows in the end.
+                // An attempt whose response was lost may have delivered the last signal, so the workflow has already
+                // closed. The final check shows whether it was applied.
                 Err(refusal) if refusal.code == Code::NotFound => {}
                 Err(refusal) => panic!("signal {name}: {refusal}"),
             }
@@ -241,7 +241,7 @@ async fn work(mut client: Stubborn, load: Arc<Load>) {
         match client.call("RespondWorkflowTaskCompleted", request).await {
             Ok(_) if last => load.acknowledge(|ledger| ledger.completed.insert(id.to_owned())),
             Ok(_) => {}
-            // The task timed out, or its answer was lost and counts.
+            // The task timed out, or an earlier attempt succeeded and its response was lost.
             Err(refusal) if refusal.code == Code::NotFound => {
                 let describe = json!({"namespace": "default", "execution": {"workflowId": id}});
                 let description = client.call("DescribeWorkflowExecution", describe).await.expect("it was started");
@@ -249,7 +249,7 @@ async fn work(mut client: Stubborn, load: Arc<Load>) {
                     load.acknowledge(|ledger| ledger.completed.insert(id.to_owned()));
                 }
             }
-            // A signal came meanwhile; there will be another task.
+            // A signal arrived in the meantime; there will be another task.
             Err(refusal) if refusal.code == Code::InvalidArgument => {}
             Err(refusal) => panic!("complete {id}: {refusal}"),
         }
@@ -268,7 +268,7 @@ impl Ledger {
         self.started.len()
     }
 
-    /// The store holds what was acknowledged, once.
+    /// Checks that the store holds everything that was acknowledged exactly once.
     ///
     /// # Panics
     ///
@@ -277,7 +277,7 @@ impl Ledger {
         check(client, self).await;
     }
 
-    /// A list of all runs has each once, as completed.
+    /// Checks that listing all runs returns each one once, as completed.
     pub async fn check_list(&self, client: &Client, rpc: &str) {
         let expected: Vec<_> = self.started.iter().map(|(id, run)| json!({"workflowId": id, "runId": run})).collect();
         wait::until_async("the list to be right", async || {
@@ -296,7 +296,7 @@ impl Ledger {
         .await;
     }
 
-    /// Two stores hold the same bytes of what was started.
+    /// Checks that two stores hold byte-identical histories of the started workflows.
     ///
     /// # Panics
     ///

@@ -1,39 +1,39 @@
-//! What a server answers over plain HTTP: health, and what it counts.
+//! A server's plain HTTP endpoints: health and metrics.
 
 use std::{
     io::{Read, Write},
     net::TcpStream,
 };
 
-/// Where a cluster answers HTTP that answers gRPC at this address: ten ports above, in `meridian dev`, in the examples and
-/// here.
+/// The HTTP address of the cluster with this gRPC address: ten ports higher, in `meridian dev`, in the examples and in
+/// the tests.
 ///
 /// # Panics
 ///
-/// When it is no `host:port`.
+/// When the address is not `host:port`.
 #[must_use]
 pub fn http(grpc: &str) -> String {
     let (host, port) = grpc.rsplit_once(':').expect("a port");
     format!("{host}:{}", port.parse::<u16>().expect("a number") + 10)
 }
 
-/// Where its metrics are.
+/// The metrics address of the cluster with this gRPC address.
 #[must_use]
 pub fn metrics(grpc: &str) -> String {
     http(&http(grpc))
 }
 
-/// What a page says, and with which code.
+/// Fetches a page. Returns its status code and body.
 ///
 /// # Panics
 ///
-/// When nobody answers, or what answers is no page.
+/// When the connection fails, or the response is not HTTP.
 #[must_use]
 pub fn page(address: &str, path: &str) -> (u16, String) {
     ask(address, "GET", path, &[], "")
 }
 
-/// What a request is answered, and with which code. Without a header `host` it names the address.
+/// Sends a request and returns the status code and body. The `host` header defaults to the address.
 ///
 /// # Panics
 ///
@@ -41,7 +41,7 @@ pub fn page(address: &str, path: &str) -> (u16, String) {
 #[must_use]
 pub fn ask(address: &str, verb: &str, path: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("connect to {address}: {error}"));
-    // In this version answers come in one piece, and end with the connection.
+    // With HTTP/1.0, responses are not chunked and end when the connection closes.
     let mut request = format!("{verb} {path} HTTP/1.0\r\ncontent-length: {}\r\n", body.len());
     if !headers.iter().any(|(name, _)| *name == "host") {
         request += &format!("host: {address}\r\n");
@@ -55,16 +55,16 @@ pub fn ask(address: &str, verb: &str, path: &str, headers: &[(&str, &str)], body
     (code.expect("a code"), text.expect("a page"))
 }
 
-/// What a server counted up to some moment.
+/// A snapshot of a server's metrics.
 #[derive(Clone, Debug)]
 pub struct Metrics(String);
 
 impl Metrics {
-    /// What `/metrics` says at an address.
+    /// Reads `/metrics` at an address.
     ///
     /// # Panics
     ///
-    /// When it says nothing.
+    /// When the request fails.
     #[must_use]
     pub fn read(address: &str) -> Self {
         let (code, text) = page(address, "/metrics");
@@ -87,7 +87,7 @@ impl Metrics {
         series.sum()
     }
 
-    /// Everything, for whoever looks at why a number is not as it should be.
+    /// The full text, for diagnosing an unexpected value.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.0

@@ -15,13 +15,13 @@ use crate::{
 /// Where the clusters keep their data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Keep {
-    /// In a file each, as in the examples.
+    /// In one file per cluster, as in the examples.
     OnDisk,
-    /// Nowhere.
+    /// In memory only.
     InMemory,
 }
 
-/// Start the clusters `a` and `b` on ports of their own. They do not know each other yet.
+/// Starts the clusters `a` and `b` on their own ports. They are not joined yet.
 ///
 /// # Panics
 ///
@@ -31,7 +31,7 @@ pub fn start(name: &str, keep: Keep) -> [Server; 2] {
     start_as(name, |cluster| example(cluster, keep))
 }
 
-/// The same, with nothing of the examples changed but their ports.
+/// Like [`start`], but with the examples unchanged except for their ports.
 ///
 /// # Panics
 ///
@@ -41,7 +41,7 @@ pub fn start_as_deployed(name: &str) -> [Server; 2] {
     start_as(name, |cluster| deployed(&format!("cluster-{cluster}.yaml")))
 }
 
-/// The same with more in the configuration of both.
+/// Like [`start`], with `more` appended to both configurations.
 ///
 /// # Panics
 ///
@@ -51,7 +51,7 @@ pub fn start_with(name: &str, keep: Keep, more: &str) -> [Server; 2] {
     start_as(name, |cluster| format!("{}{more}\n", example(cluster, keep)))
 }
 
-/// The same with more in the section `global` of both.
+/// Like [`start`], with `more` added to the `global` section of both configurations.
 ///
 /// # Panics
 ///
@@ -61,7 +61,7 @@ pub fn start_with_global(name: &str, keep: Keep, more: &str) -> [Server; 2] {
     start_as(name, |cluster| example(cluster, keep).replace("global:\n", &format!("global:\n  {more}\n")))
 }
 
-/// The same, and each passes on everything that belongs to the other, as workers on both sides want it.
+/// Like [`start`], but each cluster forwards all APIs to the active cluster, as needed with workers in both.
 ///
 /// # Panics
 ///
@@ -96,7 +96,7 @@ pub fn second(name: &str, keep: Keep) -> Server {
     Server::meridian_from_file(&format!("{name}-b"), &moved(&example("b", keep), base), base + 133)
 }
 
-/// Start the cluster `a` alone, with more in its configuration.
+/// Starts only cluster `a`, with `more` appended to its configuration.
 ///
 /// # Panics
 ///
@@ -108,7 +108,7 @@ pub fn alone(name: &str, keep: Keep, more: &str) -> Server {
     Server::meridian_from_file(name, &text, base + 33)
 }
 
-/// The same with more in the section `global`.
+/// Starts only cluster `a`, with `more` added to its `global` section.
 ///
 /// # Panics
 ///
@@ -120,7 +120,7 @@ pub fn alone_with_global(name: &str, keep: Keep, more: &str) -> Server {
     Server::meridian_from_file(name, &text, base + 33)
 }
 
-/// The same with so many shards, and nothing more.
+/// Starts only cluster `a`, with the given number of shards.
 ///
 /// # Panics
 ///
@@ -134,17 +134,17 @@ pub fn alone_with_shards(name: &str, keep: Keep, shards: usize) -> Server {
     Server::meridian_from_file(name, &text, base + 33)
 }
 
-/// Start the cluster `a` alone on a database that is prepared for it, with more in its configuration.
+/// Sets up a database and starts only cluster `a` on it, with `more` appended to its configuration.
 ///
 /// # Panics
 ///
-/// As [`start`], and when the database cannot be prepared.
+/// As [`start`], and when the database cannot be set up.
 #[must_use]
 pub fn alone_on_postgres(name: &str, server: &scratch_postgres::Server, database: &str, more: &str) -> Server {
     on_database(name, "a", &server.url(database), &postgres(server, database), more)
 }
 
-/// Start a third cluster `c`, which is as `b` but for its name. Nobody knows it yet.
+/// Starts a third cluster `c`, configured like `b` except for its identity. It is not joined yet.
 ///
 /// # Panics
 ///
@@ -171,28 +171,28 @@ pub fn register(a: &Server, name: &str) {
 }
 
 fn example(cluster: &str, keep: Keep) -> String {
-    // Most tests want to see what each cluster has itself.
+    // Most tests need to see each cluster's own state.
     let text = deployed(&format!("cluster-{cluster}.yaml")).replace("all-apis-forwarding", "selected-apis-forwarding");
     if keep == Keep::InMemory { text.replace("mode: rwc", "mode: memory") } else { text }
 }
 
-/// A file of `deploy`.
+/// Reads a file from `deploy`.
 pub(crate) fn deployed(name: &str) -> String {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name);
     fs::read_to_string(&example).unwrap_or_else(|error| panic!("{}: {error}", example.display()))
 }
 
-/// Start one of the clusters, `a` or `b`, on a database that is prepared for it.
+/// Sets up a database and starts cluster `a` or `b` on it.
 ///
 /// # Panics
 ///
-/// As [`start`], and when the database cannot be prepared.
+/// As [`start`], and when the database cannot be set up.
 #[must_use]
 pub fn on_postgres(name: &str, cluster: &str, server: &scratch_postgres::Server, database: &str) -> Server {
     on_database(name, cluster, &server.url(database), &postgres(server, database), "")
 }
 
-/// The same by a link to the server.
+/// Starts cluster `a` on PostgreSQL, connected through `link`.
 ///
 /// # Panics
 ///
@@ -204,7 +204,7 @@ pub fn on_linked_postgres(name: &str, link: &Link, server: &scratch_postgres::Se
     on_database(name, "a", &server.url(database), &sql, "")
 }
 
-/// Start both clusters as [`start_forwarding_all`] does, `a` on a database by a link to its server, and `b` on disk.
+/// Starts both clusters like [`start_forwarding_all`], with `a` on PostgreSQL through `link` and `b` on disk.
 ///
 /// # Panics
 ///
@@ -229,7 +229,7 @@ fn postgres(server: &scratch_postgres::Server, database: &str) -> String {
     format!("pluginName: postgres12, databaseName: {database}, connectProtocol: unix, {place}")
 }
 
-/// The same by a link to a server of MariaDB.
+/// Starts cluster `a` on MariaDB, connected through `link`.
 ///
 /// # Panics
 ///
@@ -241,7 +241,7 @@ pub fn on_linked_mariadb(name: &str, link: &Link, server: &scratch_mariadb::Serv
     on_database(name, "a", &server.url(database), &sql, "")
 }
 
-/// The same on MariaDB.
+/// Like [`on_postgres`], on MariaDB.
 ///
 /// # Panics
 ///
@@ -269,8 +269,8 @@ fn start_on_database(name: &str, cluster: &str, url: &str, sql: &str, config: &s
     Server::meridian_from_file(&format!("{name}-{cluster}"), &text, base + port)
 }
 
-/// Start one of the clusters on these stores (see [`stores::with`]), with more in its configuration. It passes on everything
-/// that belongs to the other one.
+/// Starts one of the clusters on these stores (see [`stores::with`]), with `more` appended to its configuration. It
+/// forwards all APIs to the active cluster.
 #[must_use]
 pub fn on_stores(name: &str, cluster: &str, stores: &[&Datastore], more: &str) -> Server {
     let base = free_port(4);
@@ -278,7 +278,7 @@ pub fn on_stores(name: &str, cluster: &str, stores: &[&Datastore], more: &str) -
     Server::meridian_from_file(&format!("{name}-{cluster}"), &text, base + if cluster == "a" { 33 } else { 133 })
 }
 
-/// Let each know the other, as an operator does.
+/// Adds each cluster to the other as a peer, as an operator does.
 ///
 /// # Panics
 ///
@@ -288,7 +288,7 @@ pub fn join(a: &Server, b: &Server) {
     introduce(b.address(0), a.address(0));
 }
 
-/// The same through links that can be cut: to `a`, and to `b`.
+/// Joins the clusters through links that can be cut. Returns the links to `a` and to `b`.
 ///
 /// # Panics
 ///
@@ -301,7 +301,7 @@ pub fn join_by_links(a: &Server, b: &Server) -> [Proxy; 2] {
     links
 }
 
-/// Let the cluster that answers at `address` know the one that is reached at `peer`.
+/// Adds the cluster at `peer` as a peer of the cluster at `address`.
 ///
 /// # Panics
 ///
@@ -312,7 +312,8 @@ pub fn introduce(address: &str, peer: &str) {
     let _ = cli::temporal(address, &command).ok();
 }
 
-/// The file with its ports, which are 69xx and 72xx for `a`, 79xx and 82xx for `b`, moved to the hundreds after `base`.
+/// Returns the text with its ports (69xx and 72xx for `a`, 79xx and 82xx for `b`) moved to the blocks starting at
+/// `base`.
 pub(crate) fn moved(text: &str, base: u16) -> String {
     let place = |word: &str| match word.parse::<u16>() {
         Ok(port) => match port / 100 {

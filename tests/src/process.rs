@@ -9,11 +9,11 @@ use std::{
 
 use crate::wait;
 
-/// A running program, its output in a log.
+/// A running process, with its output in a log.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    /// Kills `child` when its input closes, which happens even if this program is killed.
+    /// Kills `child` when its own input closes, which happens even if this process is killed.
     watchdog: Child,
     log: PathBuf,
 }
@@ -43,11 +43,11 @@ impl Process {
         Self { child, watchdog, log: log.to_owned() }
     }
 
-    /// The pipes of a process started `piped`; closing the input is how it is told to end.
+    /// Takes the pipes of a process started `piped`. Closing the input makes the process exit.
     ///
     /// # Panics
     ///
-    /// When it was not, or the pipes were taken before.
+    /// When the process is not piped, or the pipes were already taken.
     pub fn pipes(&mut self) -> (std::process::ChildStdin, std::process::ChildStdout) {
         (self.child.stdin.take().expect("piped"), self.child.stdout.take().expect("piped"))
     }
@@ -58,32 +58,32 @@ impl Process {
         self.child.id()
     }
 
-    /// How it ended, if it did.
+    /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("look at a child")
     }
 
-    /// `kill -9`; nothing of it runs when this returns.
+    /// `kill -9`. The process is gone when this returns.
     pub fn kill(&mut self) {
-        // The watchdog first: the process id must not be free while it may still use it.
+        // Kill the watchdog first: the process id must not be reusable while the watchdog could still signal it.
         let _ = self.watchdog.kill();
         let _ = self.watchdog.wait();
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Ask it to end and wait until it has.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Panics
     ///
-    /// When it does not.
+    /// When it does not exit.
     pub fn stop(&mut self) -> ExitStatus {
         let asked = Command::new("kill").args(["-TERM", &self.id().to_string()]).status();
         assert!(asked.is_ok_and(|status| status.success()), "send SIGTERM to {}", self.id());
         wait::until("the process to end", || self.ended().ok_or("it runs"))
     }
 
-    /// The end of what it wrote.
+    /// The last lines of the log.
     #[must_use]
     pub fn last_words(&self) -> String {
         let text = fs::read(&self.log).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Where the published SDKs and the published CLI are, after `provision.sh` has seen to them.
+//! The locations of the published SDKs and CLI, as installed by `provision.sh`.
 
 use std::{
     fs::{self, File},
@@ -13,7 +13,7 @@ fn package() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Where `provision.sh` puts things.
+/// The folder that `provision.sh` installs into.
 pub(crate) fn folder() -> PathBuf {
     package().join(".provision")
 }
@@ -77,11 +77,11 @@ pub fn meridian() -> PathBuf {
     newest.expect("no meridian: `cargo build -p cluster`, or name it in MERIDIAN_BIN").1
 }
 
-/// Cargo's target directory, on the file system that the checkout is on.
+/// Cargo's target directory, on the same file system as the checkout.
 ///
 /// # Panics
 ///
-/// When the running program does not come from one.
+/// When the running binary is not in one.
 #[must_use]
 pub fn target() -> PathBuf {
     let exe = std::env::current_exe().expect("path of the running program");
@@ -89,12 +89,12 @@ pub fn target() -> PathBuf {
     target.expect("a program built by cargo").to_owned()
 }
 
-/// An empty folder for what `name` leaves behind: data, logs. It stays until another process asks for the same name. While
-/// this one runs, whoever asks gets a folder with a number after the name.
+/// An empty folder for the data and logs of `name`. It is kept until another process requests the same name. While this
+/// process runs, further requests get a folder with a numeric suffix.
 ///
 /// # Panics
 ///
-/// When it cannot be made.
+/// When it cannot be created.
 #[must_use]
 pub fn scratch(name: &str) -> PathBuf {
     static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
@@ -117,11 +117,11 @@ pub fn scratch(name: &str) -> PathBuf {
     folder
 }
 
-/// Variables that have a program believe that it is so many days later.
+/// Environment variables that shift a process's clock forward by `days`.
 ///
 /// # Panics
 ///
-/// When the library that does it is not installed.
+/// When `libfaketime` is not installed.
 #[must_use]
 pub fn later(days: u32) -> [(&'static str, String); 3] {
     let library = faketime().to_str().expect("a path in UTF-8").to_owned();

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Passes bytes on to a server, or one of several, unless it is cut.
+/// Forwards bytes to a server, or to one of several, unless it is cut.
 #[derive(Debug)]
 pub struct Proxy {
     address: String,
@@ -22,16 +22,16 @@ pub struct Proxy {
 #[derive(Debug)]
 struct Link {
     is_cut: AtomicBool,
-    /// Whether bytes wait.
+    /// Whether forwarding is stalled.
     is_clogged: AtomicBool,
-    /// How long bytes are under way, in microseconds.
+    /// The one-way latency, in microseconds.
     way: AtomicU64,
-    /// Both ends of everything that was accepted.
+    /// Both ends of every accepted connection.
     open: Mutex<Vec<TcpStream>>,
 }
 
 impl Proxy {
-    /// A link to the server at `address`, whole at first.
+    /// A link to the server at `address`, initially healthy.
     ///
     /// # Panics
     ///
@@ -41,7 +41,7 @@ impl Proxy {
         Self::to_any(&[address.to_owned()])
     }
 
-    /// A link to whichever of these servers takes a connection, each in turn, as a load balancer has it.
+    /// A link that picks round-robin among the servers that accept a connection, like a load balancer.
     ///
     /// # Panics
     ///
@@ -60,24 +60,24 @@ impl Proxy {
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 targets.rotate_left(1);
-                // Refusing is what a router without a way does.
+                // Drop the connection, like a router that has no route.
                 let _ = passes.pass(client, &targets);
             }
         });
         Self { address: own, link }
     }
 
-    /// Where it listens, as `host:port`.
+    /// The listen address, as `host:port`.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Nothing passes any more, and everything that was connected is not.
+    /// Closes all connections and rejects new ones.
     ///
     /// # Panics
     ///
-    /// Never, unless a thread of it did.
+    /// When a proxy thread has panicked.
     pub fn cut(&self) {
         let mut open = self.link.open.lock().expect("no panic here");
         self.link.is_cut.store(true, Ordering::SeqCst);
@@ -86,21 +86,21 @@ impl Proxy {
         }
     }
 
-    /// Nothing passes any more, and nobody is told: connections stay, and bytes wait.
+    /// Silently stalls all traffic: connections stay open, and bytes are held back.
     pub fn clog(&self) {
         self.link.is_clogged.store(true, Ordering::SeqCst);
     }
 
-    /// From now on bytes take so long to get to the other end. As many as before are under way.
+    /// Sets the one-way latency, without limiting the bytes in flight.
     ///
     /// # Panics
     ///
-    /// When that is longer than the age of the world.
+    /// When the latency in microseconds overflows a `u64`.
     pub fn lengthen(&self, way: Duration) {
         self.link.way.store(way.as_micros().try_into().expect("a short time"), Ordering::SeqCst);
     }
 
-    /// New connections pass, and what waits.
+    /// Accepts new connections again, and forwards the bytes that were held back.
     pub fn heal(&self) {
         self.link.is_cut.store(false, Ordering::SeqCst);
         self.link.is_clogged.store(false, Ordering::SeqCst);
@@ -127,7 +127,7 @@ impl Link {
     }
 }
 
-/// Carry bytes one way until one end is gone; then both are.
+/// Forwards bytes in one direction until either end closes, and then closes both.
 fn carry(mut from: TcpStream, mut to: TcpStream, link: &Link) {
     let (under_way, arriving) = mpsc::channel::<(Instant, Vec<u8>)>();
     let mut end = to.try_clone();
@@ -145,7 +145,7 @@ fn carry(mut from: TcpStream, mut to: TcpStream, link: &Link) {
             thread::sleep(Duration::from_millis(5));
         }
         let way = Duration::from_micros(link.way.load(Ordering::SeqCst));
-        // On a short way a second thread would only cost time.
+        // Without latency, a second thread would only add overhead.
         let is_there = match way.is_zero() {
             true => to.write_all(&buffer[..count]).is_ok(),
             false => under_way.send((Instant::now() + way, buffer[..count].to_vec())).is_ok(),

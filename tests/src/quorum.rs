@@ -1,4 +1,4 @@
-//! Two clusters and a witness that decide together where a namespace is.
+//! Two clusters and a witness that decide together where a namespace is active.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -14,12 +14,12 @@ use crate::{
     wait,
 };
 
-/// Clusters `a` and `b` on disk, which pass on all calls, a witness `w`, and the namespace `shop`, active in `a`.
+/// Clusters `a` and `b` on disk, which forward all APIs, a witness `w`, and the namespace `shop`, active in `a`.
 #[derive(Debug)]
 pub struct Quorum {
     /// The first cluster.
     pub a: Server,
-    /// The second one.
+    /// The second cluster.
     pub b: Server,
     /// The witness.
     pub witness: Witness,
@@ -34,7 +34,7 @@ pub struct Witness {
 }
 
 impl Quorum {
-    /// Start them, and make them a quorum.
+    /// Starts the clusters and the witness, and forms a quorum.
     ///
     /// # Panics
     ///
@@ -44,7 +44,7 @@ impl Quorum {
         Self::of(name, pair::start_forwarding_all(name, Keep::OnDisk))
     }
 
-    /// Make a quorum of clusters that do not know each other yet.
+    /// Forms a quorum of clusters that are not joined yet.
     ///
     /// # Panics
     ///
@@ -55,7 +55,7 @@ impl Quorum {
         Self::joined(name, [a, b])
     }
 
-    /// The same through links that can be cut or lengthened: to `a`, and to `b`.
+    /// Like [`Self::start`], through links that can be cut or delayed. Returns the links to `a` and to `b`.
     ///
     /// # Panics
     ///
@@ -82,7 +82,7 @@ impl Quorum {
         let quorum = Self { a, b, witness };
         let _ = quorum.at_a(&["quorum", "add", "b"]).ok();
         let _ = quorum.at_a(&["quorum", "add", "--witness", quorum.witness.address()]).ok();
-        // The quorum gives a namespace to no cluster that has not got all of it yet.
+        // The quorum does not fail a namespace over to a cluster that has not fully replicated it yet.
         wait::until("b to be ready for the namespace", || {
             let plan = quorum.at_a(&["failover", "shop", "--to", "b", "--plan"]);
             plan.success.then_some(()).ok_or(format!("{plan:?}"))
@@ -90,24 +90,24 @@ impl Quorum {
         quorum
     }
 
-    /// Run `meridian` with cluster `a`.
+    /// Runs `meridian` against cluster `a`.
     #[must_use]
     pub fn at_a(&self, arguments: &[&str]) -> cli::Outcome {
         cli::meridian(&[arguments, &["--address", self.a.address(0)]].concat())
     }
 
-    /// Run `meridian` with cluster `b`.
+    /// Runs `meridian` against cluster `b`.
     #[must_use]
     pub fn at_b(&self, arguments: &[&str]) -> cli::Outcome {
         cli::meridian(&[arguments, &["--address", self.b.address(0)]].concat())
     }
 
-    /// Wait until cluster `b` says that a cluster has the namespace.
+    /// Waits until cluster `b` reports `cluster` as the namespace's active cluster.
     pub fn until_active(&self, cluster: &str) {
         let status = || self.at_b(&["status", "-o", "json"]).json();
         wait::until(&format!("{cluster} to have the namespace"), || {
             let is_active = status()["namespaces"][0]["active"] == cluster;
-            // The quorum's status shows who leads, and what the members complain of.
+            // The quorum status shows the leader and the members' errors.
             is_active.then_some(()).ok_or_else(|| self.at_b(&["quorum", "status"]))
         });
     }
@@ -124,7 +124,7 @@ impl Witness {
         Self::start_with(name, "")
     }
 
-    /// The same with more in its configuration.
+    /// Like [`Self::start`], with `more` appended to the configuration.
     ///
     /// # Panics
     ///
@@ -140,7 +140,7 @@ impl Witness {
         Self { folder, address, process }
     }
 
-    /// Where it listens.
+    /// The listen address.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
@@ -152,7 +152,7 @@ impl Witness {
         self.process.id()
     }
 
-    /// What it has logged.
+    /// The witness's log.
     #[must_use]
     pub fn log(&self) -> String {
         fs::read_to_string(self.folder.join("log")).unwrap_or_default()
@@ -163,7 +163,7 @@ impl Witness {
         self.process.kill();
     }
 
-    /// Start it again with what it remembers.
+    /// Restarts the witness with its stored state.
     pub fn restart(&mut self) {
         self.process = launch(&self.folder);
     }

@@ -1,6 +1,6 @@
-//! The public API without an SDK: requests and answers as JSON, checked against the descriptors.
+//! The public API without an SDK: requests and responses as JSON, checked against the descriptors.
 //!
-//! Scripts stay readable, a mistyped field is refused here, and an answer can be had as the very bytes that came.
+//! Scripts stay readable, a mistyped field is rejected here, and a response is also available as its raw bytes.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +31,7 @@ static POOL: LazyLock<DescriptorPool> =
 const SERVICES: [&str; 2] =
     ["temporal.api.workflowservice.v1.WorkflowService", "temporal.api.operatorservice.v1.OperatorService"];
 
-/// By this name hosts pass calls of the public API on.
+/// The service name under which hosts forward public API calls to each other.
 const INSIDE: &str = "meridian.internal.v1.WorkflowService";
 
 /// A connection to one cluster.
@@ -40,7 +40,7 @@ pub struct Client {
     channel: Channel,
     metadata: BTreeMap<&'static str, &'static str>,
     deadline: Duration,
-    /// As another host of the cluster, which passes calls on.
+    /// Whether to call as another host of the cluster that forwards calls.
     is_inside: bool,
 }
 
@@ -49,30 +49,31 @@ pub struct Client {
 pub struct Refusal {
     /// gRPC code.
     pub code: Code,
-    /// Text for people.
+    /// The human-readable message.
     pub message: String,
     /// Detail messages, each with its type under `@type`.
     pub details: Vec<Value>,
 }
 
 impl Client {
-    /// Connect to `host:port`.
+    /// Connects to `host:port`.
     ///
     /// # Errors
     ///
-    /// When nobody listens there.
+    /// When nothing listens there.
     pub async fn connect(address: &str) -> Result<Self, Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.connect_timeout(Duration::from_secs(5));
         Ok(Self { channel: endpoint.connect().await?, metadata: BTreeMap::new(), deadline: DEADLINE, is_inside: false })
     }
 
-    /// The same connection for calls that the cluster must answer from its own store, not from the active one's.
+    /// A client on the same connection whose calls the cluster must serve from its own store, without forwarding to the
+    /// active cluster.
     #[must_use]
     pub fn without_redirection(&self) -> Self {
         self.with_metadata("xdc-redirection", "false")
     }
 
-    /// The same connection for calls that carry a header.
+    /// A client on the same connection that adds a header to its calls.
     #[must_use]
     pub fn with_metadata(&self, key: &'static str, value: &'static str) -> Self {
         let mut client = self.clone();
@@ -80,37 +81,38 @@ impl Client {
         client
     }
 
-    /// The same connection for calls with a deadline of their own; a worker's poll answers before it.
+    /// A client on the same connection with a different call deadline. A worker's poll returns before the deadline.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }
     }
 
-    /// The same connection, which is to the internal port of a host, for calls that it must answer itself.
+    /// A client on the same connection, which must be to a host's internal port, for calls that this host must serve
+    /// itself.
     #[must_use]
     pub fn inside(&self) -> Self {
         Self { is_inside: true, ..self.clone() }
     }
 
-    /// Call an RPC by its bare name.
+    /// Calls an RPC by its bare name.
     ///
     /// # Errors
     ///
-    /// What the server answered instead.
+    /// The error that the server returned.
     ///
     /// # Panics
     ///
-    /// When there is no such RPC or the request is not one.
+    /// When there is no such RPC or the request does not match its type.
     pub async fn call(&self, rpc: &str, request: Value) -> Result<Value, Refusal> {
         let bytes = self.call_for_bytes(rpc, request).await?;
         Ok(to_json(method(rpc).output(), bytes))
     }
 
-    /// [`Client::call`], again and again while the server says that it is a matter of time, as every SDK does.
+    /// [`Client::call`], retried while the server is unavailable, as every SDK does.
     ///
     /// # Errors
     ///
-    /// What the server answered instead, at last.
+    /// The last error that the server returned.
     ///
     /// # Panics
     ///
@@ -127,11 +129,11 @@ impl Client {
         }
     }
 
-    /// [`Client::call`] with the answer's bytes as they came.
+    /// [`Client::call`], returning the raw bytes of the response.
     ///
     /// # Errors
     ///
-    /// What the server answered instead.
+    /// The error that the server returned.
     ///
     /// # Panics
     ///
@@ -143,26 +145,26 @@ impl Client {
         self.send(&method, message.encode_to_vec().into()).await.map_err(|status| Refusal::of(&status))
     }
 
-    /// Call an RPC with bytes that need not be a request at all.
+    /// Calls an RPC with arbitrary bytes, which need not be a valid request.
     ///
     /// # Errors
     ///
-    /// What the server answered instead.
+    /// The error that the server returned.
     pub async fn call_with_bytes(&self, rpc: &str, request: Bytes) -> Result<Value, Refusal> {
         let method = method(rpc);
         let bytes = self.send(&method, request).await.map_err(|status| Refusal::of(&status))?;
         Ok(to_json(method.output(), bytes))
     }
 
-    /// Call any RPC with a request that names a namespace at most.
+    /// Calls any RPC with a request that is empty except for the namespace, if one is given.
     ///
     /// # Errors
     ///
-    /// What the server answered instead.
+    /// The error that the server returned.
     ///
     /// # Panics
     ///
-    /// When the request cannot name one.
+    /// When the request has no namespace field.
     pub async fn call_method(&self, method: &MethodDescriptor, namespace: &str) -> Result<(), Refusal> {
         let mut request = DynamicMessage::new(method.input());
         if !namespace.is_empty() {
@@ -189,7 +191,7 @@ impl Client {
     }
 }
 
-/// A payload as the SDKs make it of a JSON value.
+/// Encodes a JSON value as a payload, as the SDKs do.
 #[must_use]
 pub fn payload(value: &Value) -> Value {
     json!({"metadata": {"encoding": base64(b"json/plain")}, "data": base64(value.to_string().as_bytes())})
@@ -201,19 +203,19 @@ pub fn payloads(values: &[Value]) -> Value {
     json!({"payloads": values.iter().map(payload).collect::<Vec<_>>()})
 }
 
-/// Bytes as JSON carries them.
+/// Encodes bytes for JSON.
 #[must_use]
 pub fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// The text in bytes as JSON carries them, if it is text.
+/// Decodes base64 from JSON, if it holds UTF-8 text.
 #[must_use]
 pub fn text(base64: &str) -> Option<String> {
     String::from_utf8(STANDARD.decode(base64).ok()?).ok()
 }
 
-/// Names of the RPCs of the public API that are called by their bare name.
+/// The RPCs of the public API that can be called by their bare name.
 pub fn rpcs() -> impl Iterator<Item = MethodDescriptor> {
     SERVICES.iter().flat_map(|&name| {
         let service = POOL.get_service_by_name(name).expect("in the descriptors");
@@ -221,13 +223,13 @@ pub fn rpcs() -> impl Iterator<Item = MethodDescriptor> {
     })
 }
 
-/// Every RPC that callers from outside may try: of the public API, of Meridian's own services and of those for clusters.
+/// Every RPC that external callers can reach: the public API, Meridian's own services and the inter-cluster services.
 pub fn every_rpc() -> impl Iterator<Item = MethodDescriptor> {
     let services = POOL.services().filter(|service| !service.full_name().starts_with("meridian.internal."));
     services.flat_map(|service| service.methods().collect::<Vec<_>>())
 }
 
-/// The verb and the path by which the HTTP API has an RPC, if it has.
+/// The verb and path of an RPC in the HTTP API, if it has them.
 #[must_use]
 pub fn http_path(method: &MethodDescriptor) -> Option<(&'static str, String)> {
     let (rule, options) = (POOL.get_extension_by_name("google.api.http")?, method.options());
@@ -238,7 +240,7 @@ pub fn http_path(method: &MethodDescriptor) -> Option<(&'static str, String)> {
     })
 }
 
-/// The public RPC of this name, or else another one.
+/// The RPC with this name, preferring the public API.
 fn method(rpc: &str) -> MethodDescriptor {
     rpcs().chain(every_rpc()).find(|method| method.name() == rpc).unwrap_or_else(|| panic!("no RPC {rpc}"))
 }
@@ -246,7 +248,8 @@ fn method(rpc: &str) -> MethodDescriptor {
 fn to_json(kind: MessageDescriptor, bytes: Bytes) -> Value {
     let name = kind.full_name().to_owned();
     let message = DynamicMessage::decode(kind, bytes).unwrap_or_else(|error| panic!("not a {name}: {error}"));
-    // Values that cannot be JSON (a duration out of range) show as text: what a server answers must not stop the test.
+    // Values that have no JSON form (an out-of-range duration) are shown as text: no server response may abort the
+    // test.
     let options = SerializeOptions::new();
     message
         .serialize_with_options(serde_json::value::Serializer, &options)
@@ -273,7 +276,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Messages as bytes.
+/// A codec that passes messages through as bytes.
 struct Verbatim;
 
 impl Codec for Verbatim {

@@ -1,4 +1,4 @@
-//! Two clusters of several processes each, which replicate, and the namespace `default` that goes from one to the other.
+//! Two replicating multi-process clusters, and the namespace `default`, which fails over between them.
 
 use std::thread::{self, JoinHandle};
 
@@ -9,18 +9,18 @@ use crate::{apart::Apart, cli, load::Stubborn, pair, proxy::Proxy, wait};
 /// The clusters `a` and `b`.
 #[derive(Debug)]
 pub struct Regions {
-    /// Both.
+    /// Both clusters.
     pub clusters: [Apart; 2],
-    /// The ways to `a` and to `b`: to whichever of its frontends is there.
+    /// The links to `a` and to `b`, each to any available frontend.
     pub links: [Proxy; 2],
 }
 
-/// A namespace has moved.
+/// The result of a completed failover.
 #[derive(Debug)]
 pub struct Moved {
-    /// For how long writes were held back, as the command says it that moved it; nothing when nobody could say.
+    /// How long writes were paused, as reported by the command that succeeded; `None` if unknown.
     pub paused: Option<f64>,
-    /// What commands before it said; what several said is there once.
+    /// The errors of the earlier attempts, without consecutive duplicates.
     pub refusals: Vec<String>,
 }
 
@@ -58,19 +58,19 @@ impl Regions {
         regions
     }
 
-    /// Where clients ask: frontends of both in turn.
+    /// The client addresses, alternating between the frontends of both clusters.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         let [a, b] = self.clusters.each_ref().map(Apart::addresses);
         a.into_iter().zip(b).flat_map(|(a, b)| [a, b]).collect()
     }
 
-    /// Wait until nothing stands in the way of a handover: every shard of the new side is where it stays, and hears the old
-    /// one.
+    /// Waits until nothing blocks a handover: every shard of the target cluster is on its final host and receives from
+    /// the active cluster.
     ///
     /// # Panics
     ///
-    /// When something does all the time.
+    /// When a blocker persists.
     pub fn until_ready(&self, to: &str) {
         self.clusters[usize::from(to == "b")].until_settled();
         let address = &self.clusters[usize::from(to == "a")].addresses()[0];
@@ -82,11 +82,11 @@ impl Regions {
         });
     }
 
-    /// Hand the namespace over, asking one frontend after the other of the cluster that gives it away until it has moved.
+    /// Hands the namespace over, trying the active cluster's frontends in turn until the handover succeeds.
     ///
     /// # Panics
     ///
-    /// The thread: when it does not move.
+    /// The thread panics if the handover never succeeds.
     #[must_use]
     pub fn hand_over(&self, to: &'static str) -> JoinHandle<Moved> {
         let mut addresses = self.clusters[usize::from(to == "a")].addresses();

@@ -1,4 +1,4 @@
-//! Requests to the public API that many scripts begin with, for [`crate::raw::Client`].
+//! Common public API requests, for [`crate::raw::Client`].
 
 use crate::raw::payloads;
 use serde_json::{Value, json};
@@ -30,14 +30,14 @@ pub fn signal(id: &str) -> Value {
     })
 }
 
-/// A start and a signal in one.
+/// A signal-with-start.
 #[must_use]
 pub fn signal_with_start(id: &str, queue: &str) -> Value {
     let signal = json!({"signalName": "signal", "signalInput": payloads(&[json!("signalled")])});
     merged(start(id, queue), signal)
 }
 
-/// `base` with the fields of `patch` in place of its own, at every level; null removes one.
+/// Merges `patch` into `base` recursively. A null removes the field.
 #[must_use]
 pub fn merged(mut base: Value, patch: Value) -> Value {
     match (&mut base, patch) {
@@ -56,7 +56,7 @@ pub fn merged(mut base: Value, patch: Value) -> Value {
     }
 }
 
-/// Commands as workers give them.
+/// Workflow commands, as workers send them.
 pub mod command {
     use crate::raw::payloads;
     use serde_json::{Value, json};
@@ -100,7 +100,7 @@ pub mod command {
         })
     }
 
-    /// Ask another workflow to cancel itself.
+    /// Request cancellation of another workflow.
     #[must_use]
     pub fn cancel_external(id: &str, fields: Value) -> Value {
         json!({
@@ -109,7 +109,7 @@ pub mod command {
         })
     }
 
-    /// Ask an activity to stop.
+    /// Request cancellation of an activity.
     #[must_use]
     pub fn cancel_activity(scheduled: i64) -> Value {
         json!({
@@ -162,7 +162,7 @@ pub mod command {
         })
     }
 
-    /// Ask a Nexus operation to stop.
+    /// Request cancellation of a Nexus operation.
     #[must_use]
     pub fn cancel_operation(scheduled: i64) -> Value {
         json!({
@@ -190,7 +190,7 @@ pub mod command {
         })
     }
 
-    /// Go on as a new run.
+    /// Continue as new.
     #[must_use]
     pub fn continue_as_new(fields: Value) -> Value {
         let attributes = json!({"input": payloads(&[json!("next")])});
@@ -200,9 +200,10 @@ pub mod command {
         })
     }
 
-    /// Go on as a new run that gets no workflow task while the test lasts.
+    /// Continue as a new run that gets no workflow task during the test.
     ///
-    /// Without a delay the run waits for the rest of a second. Then what it shows depends on how fast the test is.
+    /// Without an explicit delay the run waits for the remainder of a second, so its state would depend on the test's
+    /// speed.
     #[must_use]
     pub fn continue_later(fields: Value) -> Value {
         continue_as_new(merged(json!({"backoffStartInterval": "3600s"}), fields))

@@ -44,7 +44,7 @@ pub struct Sdk {
     input: Mutex<ChildStdin>,
     waiting: Arc<Mutex<HashMap<u64, Sender<Answer>>>>,
     asked: AtomicU64,
-    /// After `input`: dropping that lets it end by itself.
+    /// Declared after `input`: dropping `input` first lets the driver exit by itself.
     process: Process,
 }
 
@@ -59,7 +59,7 @@ impl Sdk {
         Self::start_with(language, &Environment::default())
     }
 
-    /// The same, for servers that are reached by TLS.
+    /// Starts the driver with an environment, for servers that require TLS.
     ///
     /// # Panics
     ///
@@ -72,7 +72,7 @@ impl Sdk {
             Language::Go => ("go", provision::go()),
         };
         command.envs(environment.0.iter().cloned());
-        // A test binary may run several drivers of one language at once.
+        // A test binary may run several drivers of one language concurrently.
         static STARTED: AtomicU64 = AtomicU64::new(1);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let log = provision::scratch(&format!("{name}-{number}")).join("log");
@@ -82,28 +82,28 @@ impl Sdk {
         let answers = Arc::clone(&waiting);
         thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                // The SDKs' core warns on standard output.
+                // The SDK core prints warnings to standard output.
                 let Some((call, answer)) = parse(&line) else { continue };
                 if let Some(asker) = answers.lock().expect("no panic here").remove(&call) {
-                    // Who asked may have given up.
+                    // The caller may have given up.
                     let _ = asker.send(answer);
                 }
             }
-            // Dropping the senders tells those who wait that no answer will come.
+            // Dropping the senders notifies waiting callers that no response will come.
             answers.lock().expect("no panic here").clear();
         });
         Self { name, input: Mutex::new(input), waiting, asked: AtomicU64::new(0), process }
     }
 
-    /// Have the driver do one operation.
+    /// Has the driver perform one operation.
     ///
     /// # Errors
     ///
-    /// What the SDK raised, as text.
+    /// The error that the SDK raised, as text.
     ///
     /// # Panics
     ///
-    /// When no answer comes.
+    /// When the driver does not respond.
     #[track_caller]
     pub fn ask(&self, operation: &str, arguments: Value) -> Answer {
         let mut request = arguments;
@@ -139,7 +139,7 @@ impl Sdk {
     }
 }
 
-/// The answer in a line, if it is one.
+/// Parses a line as a response, if it is one.
 fn parse(line: &str) -> Option<(u64, Answer)> {
     let mut answer: Value = serde_json::from_str(line).ok()?;
     let call = answer["call"].as_u64()?;
@@ -165,11 +165,11 @@ impl<'a> Run<'a> {
         Self { address, ..self.clone() }
     }
 
-    /// Ask the driver for an operation on this workflow.
+    /// Has the driver perform an operation on this workflow.
     ///
     /// # Errors
     ///
-    /// What the SDK raised, as text.
+    /// The error that the SDK raised, as text.
     #[track_caller]
     pub fn ask(&self, operation: &str, arguments: Value) -> Answer {
         let mut arguments = arguments;
@@ -177,7 +177,7 @@ impl<'a> Run<'a> {
         self.sdk.ask(operation, arguments)
     }
 
-    /// Wait for the end: the result, or how else it ended under `failure`.
+    /// Waits for the workflow to close. Returns its result, or any other outcome under `failure`.
     #[track_caller]
     pub fn result(&self) -> Value {
         self.ask("result", json!({})).expect("wait for the result")
@@ -195,19 +195,19 @@ impl<'a> Run<'a> {
         self.ask("update", json!({"name": name, "args": args})).expect("update")
     }
 
-    /// Ask a query.
+    /// Runs a query.
     #[track_caller]
     pub fn query(&self, name: &str) -> Value {
         self.ask("query", json!({"name": name})).expect("query")
     }
 
-    /// Ask a query until the answer is the expected one.
+    /// Repeats a query until it returns the expected result.
     #[track_caller]
     pub fn until(&self, query: &str, expected: &Value) {
         wait::until_eq(expected, || self.query(query));
     }
 
-    /// Wait until an activity is with a worker.
+    /// Waits until a worker is running an activity.
     #[track_caller]
     pub fn until_activity_runs(&self) {
         wait::until("a running activity", || {

@@ -1,4 +1,4 @@
-//! Two `meridian server` processes that ask callers who they are, from the example files that operators start from.
+//! Two `meridian server` processes that authenticate callers, from the example files that operators start from.
 
 use std::{
     fs,
@@ -18,7 +18,7 @@ use crate::{
     wait,
 };
 
-/// One of them.
+/// One of the two servers.
 #[derive(Debug)]
 pub struct Secured {
     server: Server,
@@ -27,7 +27,7 @@ pub struct Secured {
     certificates: PathBuf,
 }
 
-/// Start the clusters `a` and `b`, with certificates of `authority` or with those of the example. They do not know each other
+/// Starts the clusters `a` and `b`, with certificates of `authority` or with those of the example. They are not joined
 /// yet.
 ///
 /// # Panics
@@ -38,7 +38,7 @@ pub fn pair(name: &str, authority: Option<&Authority>) -> [Secured; 2] {
     pair_with(name, authority, "")
 }
 
-/// The same with more in the section `global` of their configuration.
+/// Like [`pair`], with `more` added to the `global` section of both configurations.
 ///
 /// # Panics
 ///
@@ -66,7 +66,7 @@ pub fn pair_with(name: &str, authority: Option<&Authority>, more: &str) -> [Secu
     })
 }
 
-/// The same without TLS, so that nobody shows a certificate.
+/// Like [`pair_with`], but without TLS and so without certificates.
 ///
 /// # Panics
 ///
@@ -91,7 +91,7 @@ pub fn alone_without_tls(name: &str, more: &str) -> Secured {
     Secured::start(name, &moved(&deployed("cluster-a.yaml"), base), more, base + 33, PathBuf::new())
 }
 
-/// The folder with what `deploy/tls/certificates.sh` makes.
+/// Runs `deploy/tls/certificates.sh` and returns its output folder.
 fn made_by_the_example(name: &str) -> PathBuf {
     let folder = provision::scratch(&format!("{name}-certificates"));
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/tls/certificates.sh");
@@ -100,7 +100,7 @@ fn made_by_the_example(name: &str) -> PathBuf {
     folder
 }
 
-/// Let each know the other, as an operator does.
+/// Adds each cluster to the other as a peer, as an operator does.
 ///
 /// # Panics
 ///
@@ -129,7 +129,7 @@ pub fn register(a: &Secured, b: &Secured, operator: &Environment) {
     });
 }
 
-/// Change certificates, and wait until all of these use what is new: as servers, and as clients of the other one.
+/// Changes certificates, and waits until both servers use the new ones: as servers, and as clients of each other.
 ///
 /// # Panics
 ///
@@ -144,7 +144,7 @@ pub fn replace(servers: [&Secured; 2], change: impl FnOnce()) {
 }
 
 impl Secured {
-    /// Start one with a configuration, and with more in its section `global`.
+    /// Starts a server with a configuration, with `more` added to its `global` section.
     fn start(name: &str, text: &str, more: &str, port: u16, certificates: PathBuf) -> Self {
         let text = text.replace("global:\n", &format!("global:\n  {more}\n"));
         let server = Server::meridian_that_is_not_asked(name, &text);
@@ -154,26 +154,26 @@ impl Secured {
         started
     }
 
-    /// Where it answers gRPC.
+    /// The gRPC address.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// The id of its process.
+    /// The process id.
     #[must_use]
     pub fn process(&self) -> u32 {
         self.server.process().id()
     }
 
-    /// What a client needs for the certificates of the example.
+    /// The client environment for the example's certificates.
     #[must_use]
     pub fn environment(&self) -> Environment {
         let shown = self.certificates.join("client");
         Environment::new(&self.certificates.join("ca.pem"), Some(&shown), None)
     }
 
-    /// Wait until its log says something.
+    /// Waits until the log contains a text.
     pub fn says(&self, told: &str) {
         wait::until(&format!("{told} in the log"), || match self.count(told) {
             0 => Err(self.server.process().last_words()),
@@ -181,24 +181,24 @@ impl Secured {
         });
     }
 
-    /// How many lines of its log say something.
+    /// The number of log lines that contain a text.
     #[must_use]
     pub fn count(&self, told: &str) -> usize {
         let text = fs::read_to_string(self.server.folder().join("log")).unwrap_or_default();
         text.lines().filter(|line| line.contains(told)).count()
     }
 
-    /// What it measures, as `/metrics` shows it: the sum over all labels.
+    /// A metric from `/metrics`, summed over all labels.
     ///
     /// # Panics
     ///
-    /// When it does not answer.
+    /// When the server does not respond.
     #[must_use]
     pub fn metric(&self, name: &str) -> f64 {
         Metrics::read(&self.metrics).sum(name, &[])
     }
 
-    /// Stop it and start it again, with the certificates that are there now.
+    /// Restarts the server, which loads the current certificates.
     pub fn restart(&mut self) {
         assert!(self.server.stop().success(), "{}", self.server.process().last_words());
         let before = self.count(r#""message":"started""#);

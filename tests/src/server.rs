@@ -22,7 +22,7 @@ use crate::{
 /// How far apart the ports of two clusters of `meridian dev` are.
 const CLUSTER_STEP: u16 = 100;
 
-/// Settings of the real dev server: limits that are made for production are raised, caches are refreshed soon.
+/// Settings of the real dev server: production rate limits are raised, and caches refresh quickly.
 const TEMPORAL_SETTINGS: [&str; 15] = [
     "frontend.enableBatchOperationsForStandaloneActivities=true",
     "history.enableCHASMSignalBacklinks=true",
@@ -41,7 +41,7 @@ const TEMPORAL_SETTINGS: [&str; 15] = [
     r#"system.namespaceCacheRefreshInterval="200ms""#,
 ];
 
-/// The real dev server on disk, with full durability as Meridian has it.
+/// Arguments that put the real dev server on disk, with the same full durability as Meridian.
 pub const ON_DISK: [&str; 3] =
     ["--db-filename=temporal.db", "--sqlite-pragma=journal_mode=WAL", "--sqlite-pragma=synchronous=FULL"];
 
@@ -57,17 +57,18 @@ pub struct Server {
     first_answer: Duration,
 }
 
-/// What is there from the start.
+/// The namespaces that exist at startup.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Namespaces {
     /// The namespace `default`.
     Default,
-    /// Nothing.
+    /// No namespaces.
     None,
 }
 
 impl Server {
-    /// `meridian dev` with so many connected clusters and further arguments, its files in a scratch folder called `name`.
+    /// `meridian dev` with `clusters` connected clusters and extra arguments, its files in a scratch folder called
+    /// `name`.
     #[must_use]
     pub fn meridian(name: &str, clusters: u16, arguments: &[&str]) -> Self {
         let port = free_port(clusters);
@@ -84,7 +85,7 @@ impl Server {
         Self::meridian(name, clusters, &["--db-dir=data"])
     }
 
-    /// The same with settings of the environment, as `NAME=value`.
+    /// [`Self::meridian_on_disk`] with environment variables, as `NAME=value`.
     #[must_use]
     pub fn meridian_on_disk_with(name: &str, clusters: u16, settings: &[String]) -> Self {
         let port = free_port(clusters);
@@ -109,7 +110,8 @@ impl Server {
         Self::start(&provision::meridian(), &folder, command, vec![port], Namespaces::None)
     }
 
-    /// The same of a server that answers no call without TLS, so that whoever starts it has to see when it is ready.
+    /// Like [`Self::meridian_from_file`], without the readiness probe, for a server that requires TLS. The caller must
+    /// wait for readiness.
     ///
     /// # Panics
     ///
@@ -142,7 +144,7 @@ impl Server {
         Self::temporal_at(free_port(1), name, &[&["--headless"], arguments].concat())
     }
 
-    /// The real dev server with its Web UI, and where that is.
+    /// The real dev server with its Web UI, and the UI's address.
     #[must_use]
     pub fn temporal_with_ui(name: &str) -> (Self, String) {
         let port = free_port(1);
@@ -152,7 +154,7 @@ impl Server {
 
     fn temporal_at(port: u16, name: &str, arguments: &[&str]) -> Self {
         let mut command: Vec<_> = ["server", "start-dev", "--log-level=error"].map(str::to_owned).into();
-        // As far apart as Meridian's.
+        // The same port offset as Meridian's.
         command.extend([format!("--port={port}"), format!("--http-port={}", port + 10)]);
         command.extend(TEMPORAL_SETTINGS.map(|setting| format!("--dynamic-config-value={setting}")));
         command.extend(arguments.iter().map(|&argument| argument.to_owned()));
@@ -193,7 +195,7 @@ impl Server {
         [pair::alone(&format!("{name}-under-test"), Keep::InMemory, &file), theirs]
     }
 
-    /// The same for tests of what a server keeps: two clusters of Meridian on disk, or the real dev server on disk.
+    /// The server under test for durability tests: two Meridian clusters on disk, or the real dev server on disk.
     #[must_use]
     pub fn under_test_on_disk(name: &str) -> Self {
         if temporal_is_under_test() { Self::temporal(name, &ON_DISK) } else { Self::meridian_on_disk(name, 2) }
@@ -213,13 +215,13 @@ impl Server {
         server
     }
 
-    /// Start it again with the same arguments, on the same ports and data.
+    /// Restarts the server with the same arguments, ports and data.
     pub fn restart(&mut self) {
         self.process = launch(&self.program, &self.folder, &self.command);
         self.wait_until_ready();
     }
 
-    /// The same so many days from now, as far as it knows.
+    /// Restarts the server with its clock shifted forward by `days`.
     pub fn restart_after(&mut self, days: u32) {
         let variables = provision::later(days).map(|(name, value)| format!("{name}={value}"));
         let program = self.program.to_str().expect("a path in UTF-8").to_owned();
@@ -229,17 +231,17 @@ impl Server {
         self.wait_until_ready();
     }
 
-    /// Change its configuration file, for its next start.
+    /// Changes the configuration file for the next start.
     ///
     /// # Panics
     ///
-    /// When it has none.
+    /// When the server has none.
     pub fn configure(&self, change: impl FnOnce(&str) -> String) {
         let file = self.folder.join("cluster.yaml");
         fs::write(&file, change(&fs::read_to_string(&file).expect("read the configuration"))).expect("write it");
     }
 
-    /// Wait until its log has a text.
+    /// Waits until the log contains a text.
     pub fn says(&self, text: &str) {
         let log = || std::fs::read_to_string(self.folder().join("log")).unwrap_or_default();
         crate::wait::until(text, || log().contains(text).then_some(()).ok_or_else(|| self.process().last_words()));
@@ -250,12 +252,12 @@ impl Server {
         self.process.kill();
     }
 
-    /// Ask it to end, and wait until it has.
+    /// Sends SIGTERM and waits for the server to exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.process.stop()
     }
 
-    /// Every cluster answers, and knows the namespaces it starts with. The process was launched just now.
+    /// Waits until every cluster responds and knows its initial namespaces. Call this right after the launch.
     fn wait_until_ready(&mut self) {
         let launched = Instant::now();
         self.wait_for_answers("GetSystemInfo", &json!({}));
@@ -276,31 +278,31 @@ impl Server {
         }
     }
 
-    /// How long after its launch every cluster answered a first call.
+    /// The time from the launch until every cluster responded to a first call.
     #[must_use]
     pub fn first_answer(&self) -> Duration {
         self.first_answer
     }
 
-    /// Where its clusters answer gRPC.
+    /// The gRPC addresses of the server's clusters.
     #[must_use]
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// Where cluster `index` answers gRPC, as `host:port`.
+    /// The gRPC address of cluster `index`, as `host:port`.
     #[must_use]
     pub fn address(&self, index: usize) -> &str {
         &self.addresses[index]
     }
 
-    /// The process behind it.
+    /// The server's process.
     #[must_use]
     pub fn process(&self) -> &Process {
         &self.process
     }
 
-    /// Where its files are.
+    /// The folder of the server's files.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
@@ -313,12 +315,12 @@ fn temporal_is_under_test() -> bool {
 
 fn launch(program: &Path, folder: &Path, arguments: &[String]) -> Process {
     let mut command = Command::new(program);
-    // With these, no archive asks a cloud for keys.
+    // With these variables, no archive fetches credentials from a cloud provider.
     command.args(arguments).current_dir(folder).envs(scratch_servers::S3_KEYS).env("GOOGLE_SKIP_SIGNATURE", "true");
     Process::start(command, &folder.join("log"), false)
 }
 
-/// Whether the server at `address` answers. In a thread of its own: the caller may be within a runtime.
+/// Probes the server at `address`. Uses its own thread, because the caller may be inside a runtime.
 fn answers(address: &str, rpc: &'static str, request: &Value) -> Result<(), String> {
     let (address, request) = (address.to_owned(), request.clone());
     let look = async move {

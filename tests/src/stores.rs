@@ -1,22 +1,22 @@
-//! Fresh databases and indexes of every kind, as commands and configuration files name them.
+//! Fresh databases and indexes of every kind, in the forms that commands and configuration files use.
 
 use scratch_servers::fresh_name;
 
 use crate::{cli, provision, wait};
 
-/// One that is prepared.
+/// A datastore with its schema set up.
 #[derive(Clone, Debug)]
 pub struct Datastore {
-    /// Of the database, keyspace or index.
+    /// The name of the database, keyspace or index.
     pub name: String,
-    /// For commands.
+    /// The URL for commands.
     pub url: String,
-    /// For `datastores`.
+    /// The entry for `datastores`.
     pub yaml: String,
 }
 
 impl Datastore {
-    /// A file that is not there yet.
+    /// A SQLite file that does not exist yet.
     #[must_use]
     pub fn sqlite() -> Self {
         let name = fresh_name();
@@ -52,7 +52,7 @@ impl Datastore {
         Self { url: scratch_servers::mysql::url(server, &name), name, yaml }.prepared()
     }
 
-    /// In the Cassandra at `host:port`, with more keys.
+    /// In the Cassandra at `host:port`, with additional configuration keys.
     #[must_use]
     pub fn cassandra(address: &str, more: &str) -> Self {
         let name = fresh_name();
@@ -71,16 +71,16 @@ impl Datastore {
         Self { url: format!("http://{address}/{name}"), name, yaml }.prepared()
     }
 
-    /// Make its tables.
+    /// Sets up the schema.
     #[must_use]
     pub fn prepared(self) -> Self {
         self.replicated(1)
     }
 
-    /// The same with so many copies of a new keyspace or index.
+    /// Sets up the schema, with `copies` replicas for a new keyspace or index.
     #[must_use]
     pub fn replicated(self, copies: u32) -> Self {
-        // A server that has just begun to listen may not know its users yet.
+        // A server that has just started listening may not have loaded its users yet.
         wait::until("the tables", || {
             let done = cli::meridian(&["schema", "setup", &format!("--replicas={copies}"), "--store", &self.url]);
             if done.success { Ok(()) } else { Err(done.err) }
@@ -89,11 +89,11 @@ impl Datastore {
     }
 }
 
-/// A configuration with these stores in place of its own: the default store, and up to two visibility stores.
+/// Replaces a configuration's stores with these: the default store, and up to two visibility stores.
 ///
 /// # Panics
 ///
-/// When it names no number of shards.
+/// When the configuration has no shard count.
 #[must_use]
 pub fn with(config: &str, stores: &[&Datastore]) -> String {
     let (before, rest) = config.split_once("persistence:\n").expect("the section");
@@ -108,7 +108,7 @@ pub fn with(config: &str, stores: &[&Datastore]) -> String {
     format!("{before}persistence:\n{shards}\n{keys}  datastores:\n{stores}{rest}")
 }
 
-/// The sections with which every new namespace archives to `uri`, by these providers.
+/// The configuration sections that make every new namespace archive to `uri`, using these providers.
 #[must_use]
 pub fn archival(providers: &str, uri: &str) -> String {
     let (archive, default) = (

@@ -1,4 +1,4 @@
-//! Signs tokens of callers, as an identity provider does.
+//! Signs caller tokens, as an identity provider does.
 
 use std::{fs, path::PathBuf, time::SystemTime};
 
@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::provision;
 
-/// Whoever signs tokens, and the file with the keys that count.
+/// A token issuer, and the file with the trusted keys.
 #[derive(Debug)]
 pub struct Issuer {
     id: &'static str,
@@ -20,7 +20,7 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// One with a new key, which is in its file.
+    /// Creates an issuer with a new key, and publishes the key in its file.
     ///
     /// # Panics
     ///
@@ -32,7 +32,8 @@ impl Issuer {
         issuer
     }
 
-    /// One that takes over the file, with another key. The old one counts, too, until this one is published alone.
+    /// Creates an issuer with another key in the same file. The old key stays trusted until the new one is published
+    /// alone.
     ///
     /// # Panics
     ///
@@ -49,7 +50,7 @@ impl Issuer {
         Self { id, key: Ed25519KeyPair::from_pkcs8(made.as_ref()).expect("the key that was made"), file }
     }
 
-    /// What a configuration needs, in its section `global`, to accept these tokens.
+    /// The lines for a configuration's `global` section that make it accept these tokens.
     #[must_use]
     pub fn configuration(&self) -> String {
         format!(
@@ -59,11 +60,11 @@ impl Issuer {
         )
     }
 
-    /// A token that counts for an hour, with permissions such as `orders:write`.
+    /// A token that is valid for an hour, with permissions such as `orders:write`.
     ///
     /// # Panics
     ///
-    /// When the clock of this machine is before 1970.
+    /// When the system clock is before 1970.
     #[must_use]
     pub fn token(&self, permissions: &[&str]) -> String {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_secs();
@@ -75,7 +76,7 @@ impl Issuer {
         format!("{message}.{signature}")
     }
 
-    /// From now on, only tokens of these count, and of somebody else.
+    /// Replaces the trusted keys with those of `issuers`, plus one unrelated key.
     ///
     /// # Panics
     ///

@@ -1,4 +1,4 @@
-//! The published Web UI, which the real dev server has, in front of another server.
+//! The published Web UI, served by the real dev server, in front of another server.
 
 use std::{
     io::{self, Read, Write},
@@ -6,14 +6,14 @@ use std::{
     thread,
 };
 
-/// Answers a browser: pages and settings come from the UI, everything that they ask for from a server.
+/// A proxy for a browser: pages and settings come from the UI, and all their API calls go to a server.
 #[derive(Debug)]
 pub struct Ui {
     address: String,
 }
 
 impl Ui {
-    /// The UI at one address before the server whose HTTP API is at another one.
+    /// Puts the UI at `ui` in front of the server whose HTTP API is at `api`.
     ///
     /// # Panics
     ///
@@ -26,21 +26,21 @@ impl Ui {
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 let (ui, api) = (ui.clone(), api.clone());
-                // A browser that goes away is its own affair.
+                // Ignore browsers that disconnect.
                 thread::spawn(move || pass(client, &ui, &api));
             }
         });
         Self { address }
     }
 
-    /// Where it listens, as `host:port`.
+    /// The listen address, as `host:port`.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 }
 
-/// Pass one request on, and its answer back.
+/// Forwards one request and its response.
 fn pass(mut client: TcpStream, ui: &str, api: &str) -> io::Result<()> {
     let (mut head, mut byte) = (Vec::new(), [0]);
     while !head.ends_with(b"\r\n\r\n") {
@@ -57,7 +57,7 @@ fn pass(mut client: TcpStream, ui: &str, api: &str) -> io::Result<()> {
     {
         write!(server, "{line}\r\n")?;
     }
-    // The UI reads payloads in their full form. It asks by a server of its own, which says who it is.
+    // The UI reads payloads in their full form. It normally calls through its own server, which identifies itself.
     let says = "accept: application/json+no-payload-shorthand\r\nclient-name: temporal-ui\r\nclient-version: 2.54.1";
     write!(server, "connection: close\r\n{says}\r\n\r\n")?;
     let (mut body, mut to) = (client.try_clone()?, server.try_clone()?);

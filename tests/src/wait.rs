@@ -1,4 +1,4 @@
-//! Waiting for a condition, never for a time.
+//! Waits for a condition, never for a fixed time.
 
 use std::{
     fmt::Debug,
@@ -6,24 +6,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long anything may take before the test gives up. Generous: only a broken server meets it.
+/// How long anything may take before the test gives up. Generous: only a broken server exceeds it.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The shortest pause between two looks at a condition that nothing announces.
+/// The minimum pause between two polls of a condition.
 pub const PAUSE: Duration = Duration::from_millis(5);
 
-/// The pause before the next look of a wait that began at `started`. It grows, because a look may cost a process or a call,
-/// and other tests need the processor.
+/// The pause before the next poll of a wait that began at `started`. It grows, because a poll may cost a process or a
+/// call, and other tests need the CPU.
 #[must_use]
 pub fn pause(started: Instant) -> Duration {
     (started.elapsed() / 5).clamp(PAUSE, Duration::from_millis(100))
 }
 
-/// Look until there is an answer.
+/// Polls until `look` succeeds.
 ///
 /// # Panics
 ///
-/// When there is none by the deadline, naming `what` was awaited and what the last look said.
+/// When it has not by the deadline. The message names `what` and the last error.
 #[track_caller]
 pub fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
     let started = Instant::now();
@@ -36,7 +36,7 @@ pub fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) ->
     }
 }
 
-/// Look until `look` sees what is expected.
+/// Polls until `look` returns the expected value.
 #[track_caller]
 pub fn until_eq<T: Debug + PartialEq>(expected: &T, mut look: impl FnMut() -> T) {
     until(&format!("{expected:?}"), || {
@@ -45,7 +45,7 @@ pub fn until_eq<T: Debug + PartialEq>(expected: &T, mut look: impl FnMut() -> T)
     });
 }
 
-/// [`until`] for a look that awaits.
+/// [`until`] for an async check.
 ///
 /// # Panics
 ///

@@ -1,8 +1,8 @@
-//! What each host of a cluster wrote, in the words of the database.
+//! Each host's writes, as recorded by the database.
 //!
-//! Each host of an [`Apart`] has a user of the database for itself. Triggers note for every row that is written who did, and
-//! which shard was taken by whom under which range. Writes of one shard follow each other, because each holds the row of the
-//! shard until it is committed, so the order of the notes is theirs.
+//! Each host of an [`Apart`] has its own database user. Triggers record who wrote every row, and who acquired which
+//! shard under which range id. Writes to one shard are serialized, because each locks the shard's row until it commits,
+//! so the records are in commit order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,16 +17,16 @@ use tonic::transport::Channel;
 
 use crate::apart::Apart;
 
-/// What the database noted.
+/// The database's records.
 #[derive(Clone, Debug, Default)]
 pub struct Written {
     notes: Vec<Note>,
 }
 
-/// Something that was written.
+/// One recorded write.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Note {
-    /// The user of the host.
+    /// The host's database user.
     host: String,
     shard: u32,
     what: What,
@@ -34,19 +34,19 @@ struct Note {
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 enum What {
-    /// The shard is this host's, under this range.
+    /// The host acquired the shard under this range id.
     Taken(u64),
     /// A row of this table.
     Row(String),
 }
 
-/// A row that a host wrote in a shard that was another one's.
+/// A row that a host wrote in a shard that it did not own.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Foreign {
     host: String,
     shard: u32,
     table: String,
-    /// Whose the shard was, and under which range.
+    /// The shard's owner at the time, and its range id.
     owner: Option<(String, u64)>,
 }
 
@@ -61,11 +61,11 @@ impl fmt::Display for Foreign {
     }
 }
 
-/// Have the database note what is written from now on. No shard was taken yet.
+/// Makes the database record all later writes. Must be called before any shard is acquired.
 ///
 /// # Panics
 ///
-/// When the database refuses.
+/// When a statement fails.
 pub fn note(server: &scratch_postgres::Server, database: &str) {
     server.query(database, NOTES);
     for table in ["run", "item", "start", "name", "node", "task", "visibility"] {
@@ -74,7 +74,7 @@ pub fn note(server: &scratch_postgres::Server, database: &str) {
     }
 }
 
-/// Rows know their shard, or the workflow that they are about.
+/// A row identifies either its shard or its workflow.
 const NOTES: &str = "
 CREATE TABLE noted (
     id BIGSERIAL PRIMARY KEY, host TEXT NOT NULL DEFAULT session_user, what TEXT NOT NULL,
@@ -100,7 +100,7 @@ END $$;
 CREATE TRIGGER noted AFTER INSERT OR UPDATE ON shard FOR EACH ROW EXECUTE FUNCTION note_shard();
 ";
 
-/// The shards that a host was the last to take.
+/// The shards that a host was the last to acquire.
 #[must_use]
 pub fn owned(cluster: &Apart, server: &scratch_postgres::Server, host: &str) -> BTreeSet<u32> {
     let last = "SELECT DISTINCT ON (shard) shard, host FROM noted WHERE what = 'taken' ORDER BY shard, id DESC";
@@ -109,14 +109,14 @@ pub fn owned(cluster: &Apart, server: &scratch_postgres::Server, host: &str) -> 
 }
 
 impl Written {
-    /// What was noted so far. A frontend at `address` is asked in which shard each workflow of `default` is.
+    /// Reads the records so far. The frontend at `address` supplies the shard of each workflow of `default`.
     ///
     /// # Panics
     ///
-    /// When the database or the frontend does not say.
+    /// When the database or the frontend fails.
     pub async fn read(cluster: &Apart, server: &scratch_postgres::Server, address: &str) -> Self {
         let ask = |query: &str| server.ask(cluster.database(), query);
-        // First, for workflows are begun all the time.
+        // Read the records first, because workflows keep being started.
         let notes = ask(
             "SELECT host, what, n.shard, range, convert_from(COALESCE(n.workflow, w.workflow), 'UTF8') FROM noted AS n \
              LEFT JOIN (SELECT DISTINCT row, workflow FROM name) AS w ON w.row = n.row ORDER BY n.id",
@@ -180,7 +180,7 @@ impl Written {
 mod tests {
     use super::*;
 
-    /// Notes as `host shard table`, or `host shard range`.
+    /// Parses records of the form `host shard table` or `host shard range`.
     fn written(notes: &str) -> Written {
         let read = |note: &str| {
             let words: Vec<_> = note.split(' ').collect();

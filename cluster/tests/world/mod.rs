@@ -1,5 +1,5 @@
-//! The hosts of one cluster in one process: real gRPC and gossip over loopback, one store in memory, and clients and workers
-//! that repeat what a host could not answer, as their libraries do.
+//! Runs the hosts of one cluster in one process: real gRPC and gossip over loopback, one in-memory store, and clients
+//! and workers that retry transient errors as the SDKs do.
 
 #![allow(dead_code, unreachable_pub, reason = "every test uses a part of it")]
 
@@ -41,25 +41,25 @@ use tonic::{
     transport::{Channel, Server},
 };
 
-/// One cluster: what all its hosts share.
+/// One cluster: the state that all its hosts share.
 pub struct World {
     store: Arc<dyn Store>,
     /// `a` or `b`, as number 0 or 1.
     number: usize,
     hosts: AtomicU64,
-    /// Partitions of task queues, if somebody says.
+    /// The number of task queue partitions, if configured.
     pub partitions: Option<u32>,
 }
 
 /// One host.
 pub struct Host {
     pub cluster: Cluster,
-    /// Where it answers clients.
+    /// The address on which it serves clients.
     pub address: String,
     tasks: Background,
 }
 
-/// What runs on a host.
+/// The tasks that run on a host.
 #[derive(Clone, Default)]
 struct Background(Arc<Mutex<Vec<AbortHandle>>>);
 
@@ -85,9 +85,9 @@ impl World {
         Self::on(&sqlite::Location::Memory, number).await
     }
 
-    /// The same with its store at a location.
+    /// Cluster `a` or `b`, with its store at `location`.
     pub async fn on(location: &sqlite::Location, number: usize) -> Self {
-        // `RUST_LOG` shows what the hosts say.
+        // `RUST_LOG` shows the hosts' logs.
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
         let spawner: store::Spawner = Arc::new(|task| drop(tokio::spawn(task)));
@@ -95,7 +95,7 @@ impl World {
         Self { store: Arc::new(store.expect("the store opens")), number, hosts: AtomicU64::new(1), partitions: None }
     }
 
-    /// The same with something before its store.
+    /// Wraps the cluster's store.
     pub fn behind(self, front: impl FnOnce(Arc<dyn Store>) -> Arc<dyn Store>) -> Self {
         Self { store: front(self.store), ..self }
     }
@@ -152,14 +152,14 @@ impl World {
 }
 
 impl Host {
-    /// It dies: everything ends where it is.
+    /// Kills the host: all its tasks are aborted.
     pub fn kill(self) {
         for task in std::mem::take(&mut *self.tasks.0.lock().expect("whole")) {
             task.abort();
         }
     }
 
-    /// It knows of so many hosts.
+    /// Waits until this host's membership view has `count` hosts.
     pub async fn sees(&self, count: usize) {
         let mut views = self.cluster.membership().watch();
         let seen = views.wait_for(|view| view.all().count() == count);
@@ -170,7 +170,7 @@ impl Host {
         cluster::ports::endpoint(&self.address).expect("an address").connect_lazy()
     }
 
-    /// The way for other hosts.
+    /// A channel to the internal address that other hosts use.
     pub fn inside(&self) -> Channel {
         let address = self.cluster.membership().view().me().address.clone();
         cluster::ports::endpoint(&address).expect("an address").connect_lazy()
@@ -181,7 +181,7 @@ impl Host {
     }
 }
 
-/// A caller that repeats what is UNAVAILABLE. Clones share a connection.
+/// A client that retries on UNAVAILABLE. Clones share a connection.
 #[derive(Clone)]
 pub struct Client {
     channel: WorkflowServiceClient<Channel>,
@@ -189,7 +189,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Call until there is an answer.
+    /// Retries the call until it succeeds or fails permanently.
     pub async fn call<T: Clone, A>(
         &self,
         message: T,
@@ -219,7 +219,7 @@ impl Client {
         registered.await.expect("it is registered");
     }
 
-    /// Start a workflow; answers its run.
+    /// Starts a workflow and returns its run id.
     pub async fn begin(&self, id: &str) -> String {
         let request = api::StartWorkflowExecutionRequest {
             namespace: NAMESPACE.into(),
@@ -233,7 +233,7 @@ impl Client {
         started.await.expect("it starts").run_id
     }
 
-    /// What an operator is told of the queue.
+    /// Describes the task queue.
     pub async fn describe(&self) -> api::DescribeTaskQueueResponse {
         let told = self.call(describe(), async |mut client, request| client.describe_task_queue(request).await);
         told.await.expect("it is described")
@@ -258,7 +258,7 @@ impl Client {
         signaled.await.expect("it is signaled");
     }
 
-    /// What a worker says of a workflow.
+    /// Queries a workflow and returns the worker's result.
     pub async fn query(&self, id: &str) -> Result<String, Status> {
         let query = WorkflowQuery { query_type: "state".into(), ..Default::default() };
         let request = api::QueryWorkflowRequest {
@@ -272,12 +272,12 @@ impl Client {
         Ok(String::from_utf8_lossy(&payload.data).into_owned())
     }
 
-    /// The same connection for calls that this cluster answers itself.
+    /// A client on the same connection whose calls are not forwarded to another cluster.
     pub fn here(&self) -> Self {
         Self { is_here: true, ..self.clone() }
     }
 
-    /// Wait until a workflow is over; answers the types of its events, in order.
+    /// Waits until a workflow closes and returns its event types, in order.
     pub async fn finished(&self, id: &str) -> Vec<EventType> {
         let wait = api::GetWorkflowExecutionHistoryRequest {
             namespace: NAMESPACE.into(),
@@ -308,7 +308,7 @@ impl Client {
         history.events.iter().map(proto::temporal::api::history::v1::HistoryEvent::event_type).collect()
     }
 
-    /// Work off workflows of one activity each, for as long as this lives: a worker for workflow tasks and one for
+    /// Runs one-activity workflows until the result is dropped, with one worker for workflow tasks and one for
     /// activities.
     pub fn work(&self) -> tokio::task::JoinSet<()> {
         let mut workers = tokio::task::JoinSet::new();
@@ -419,7 +419,7 @@ impl Client {
     }
 }
 
-/// A second try of what was done, or is over, finds nothing.
+/// Accepts `NotFound`, which a retry gets if its task is already completed or has ended.
 #[track_caller]
 fn accept(error: Option<Status>) {
     if let Some(status) = error {
@@ -427,7 +427,7 @@ fn accept(error: Option<Status>) {
     }
 }
 
-/// What a caller's library repeats.
+/// Whether an SDK would retry this error.
 fn is_passing(status: &Status) -> bool {
     let is_broken = std::error::Error::source(status).is_some();
     is_broken || matches!(status.code(), Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded)
@@ -437,7 +437,7 @@ fn queue() -> Option<TaskQueue> {
     Some(TaskQueue { name: "q".into(), ..Default::default() })
 }
 
-/// Asks for the queue of the workflows.
+/// A request that describes the workflows' task queue.
 pub fn describe() -> api::DescribeTaskQueueRequest {
     api::DescribeTaskQueueRequest {
         namespace: NAMESPACE.into(),
@@ -460,10 +460,10 @@ fn address(listener: &TcpListener) -> String {
     address.to_string()
 }
 
-/// A cluster of 8 shards whose frontend is there.
+/// The configuration of a cluster with 8 shards and its frontend at `address`.
 fn config(address: &str, number: usize) -> config::Config {
     let mut plan = cluster::dev::Plan::new(2, 7233, None, config::Level::Warn).expect("two clusters can be run");
-    // All hosts of it say the same of their cluster.
+    // All hosts of a cluster must have the same cluster configuration.
     let mut config = plan.clusters.remove(number);
     config.persistence.num_history_shards = 8;
     config.frontend.grpc = address.parse().expect("an address");
@@ -472,8 +472,8 @@ fn config(address: &str, number: usize) -> config::Config {
 
 pub const NAMESPACE: &str = "orders";
 
-/// How long a call may take.
+/// The timeout of one call.
 const CALL: Duration = Duration::from_secs(10);
 
-/// What takes longer does not happen at all.
+/// Anything that takes longer is assumed never to happen.
 pub const LONG: Duration = Duration::from_secs(60);

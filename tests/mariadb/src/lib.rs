@@ -1,7 +1,7 @@
-//! A private MariaDB server for tests: a folder of its own, a socket in it, no port, gone with the process that asked for
-//! it.
+//! A private MariaDB server for tests. It has its own folder with a socket in it, opens no port, and exits with the
+//! process that started it.
 //!
-//! [`shared`] is one for all tests of a process. [`Server::start`] is one that a test may kill and start again.
+//! [`shared`] serves all tests of a process. [`Server::start`] starts a server that a test may kill and restart.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,37 +18,37 @@ use scratch_postgres::kept::{self, Kept};
 #[derive(Debug)]
 pub struct Server(Kept);
 
-/// The server of this process, started when first asked for. It is fast, and forgets when the machine loses power.
+/// The server shared by this process, started on first use. It is fast, but not durable across a power loss.
 pub fn shared() -> &'static Server {
     static SHARED: LazyLock<Server> = LazyLock::new(|| Server::start(&["innodb-flush-method=nosync"]));
     &SHARED
 }
 
 impl Server {
-    /// Start one with these settings, as `name=value`.
+    /// Starts a server with these settings, as `name=value`.
     ///
     /// # Panics
     ///
-    /// When MariaDB is not installed, or does not start.
+    /// If MariaDB is not installed, or does not start.
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
         let user = kept::other_user(&["mysql"]);
         Self(Kept::start(KEEPER, kept::folder("mariadb", user), &programs(), user, settings))
     }
 
-    /// The URL of a database of it, which need not exist. There is always one named `mysql`, which is its own.
+    /// The URL of a database on this server, which need not exist. The system database `mysql` always exists.
     #[must_use]
     pub fn url(&self, database: &str) -> String {
         format!("mysql://root@localhost/{database}?socket={}", self.socket().display())
     }
 
-    /// Its socket.
+    /// The server's socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.0.folder().join("socket")
     }
 
-    /// The folder of its socket.
+    /// The folder of the server's socket.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.0.folder()
@@ -60,11 +60,11 @@ impl Server {
         self.url(&self.create())
     }
 
-    /// The name of a fresh database.
+    /// Creates a database and returns its name.
     ///
     /// # Panics
     ///
-    /// When it cannot be made.
+    /// If it cannot be created.
     #[must_use]
     pub fn create(&self) -> String {
         static NEXT: AtomicU32 = AtomicU32::new(1);
@@ -73,11 +73,11 @@ impl Server {
         name
     }
 
-    /// What `mariadb` answers to a query, without headings.
+    /// Returns the output of `mariadb` for a query, without column names.
     ///
     /// # Panics
     ///
-    /// When the query fails.
+    /// If the query fails.
     #[must_use]
     pub fn ask(&self, database: &str, query: &str) -> String {
         let mut command = Command::new(programs().join("mariadb"));
@@ -88,11 +88,11 @@ impl Server {
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
-    /// The statements that make a database again, as `mariadb-dump` writes them.
+    /// Returns the statements that recreate a database, as written by `mariadb-dump`.
     ///
     /// # Panics
     ///
-    /// When there is no such database.
+    /// If there is no such database.
     #[must_use]
     pub fn dump(&self, database: &str) -> String {
         let mut command = Command::new(programs().join("mariadb-dump"));
@@ -104,16 +104,16 @@ impl Server {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Do something in a database.
+    /// Executes a statement in a database.
     ///
     /// # Panics
     ///
-    /// When it fails.
+    /// If it fails.
     pub fn query(&self, database: &str, query: &str) {
         let _ = self.ask(database, query);
     }
 
-    /// End it with `kill -9`.
+    /// Kills the server with `kill -9`.
     pub fn kill(&self) {
         self.0.tell("kill");
     }
@@ -124,7 +124,7 @@ impl Server {
     }
 }
 
-/// The folder of MariaDB's programs, from the search path.
+/// The folder of MariaDB's binaries, from the search path.
 fn programs() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_whole = |folder: &PathBuf| ["mariadb", "mariadb-install-db"].iter().all(|name| folder.join(name).exists());

@@ -1,12 +1,12 @@
-//! Ports that nobody uses. Several test programs run at the same time, and a server takes a moment to begin. So a port that
-//! is free may already be meant for somebody, and every test that starts Meridian has to ask here.
+//! Allocates unused ports. Several test binaries run concurrently, and a server takes a moment to start, so a free port
+//! may already be reserved for another test. Every test that starts Meridian must get its ports here.
 //!
-//! | Ports from | Who takes them |
+//! | Ports from | Used by |
 //! | --- | --- |
 //! | 10,000 | [`free_port`] |
 //! | 30,100 | Cassandra, OpenSearch and S3 (`tests/servers`) |
-//! | 31,000 | The tests of packages (`tests/packaging`) |
-//! | 32,768 | The system, for whoever asks for port 0 |
+//! | 31,000 | The packaging tests (`tests/packaging`) |
+//! | 32,768 | The system, for binds to port 0 |
 
 use std::{
     fs::{self, File},
@@ -16,14 +16,14 @@ use std::{
     sync::{Arc, LazyLock, Mutex, PoisonError, Weak},
 };
 
-/// A cluster has so many ports.
+/// The number of ports in one cluster's block.
 const HUNDRED: u16 = 100;
-/// The hundreds are in so many parts. A process takes one for itself.
+/// The number of parts that the blocks are divided into. Each process takes one part.
 const PARTS: u16 = 4;
 const HUNDREDS: u16 = 200 / PARTS;
 const FIRST: u16 = 10_000;
 
-/// The first port of this process, and the lock by which others know.
+/// The first port of this process, and the file lock that reserves its part.
 static PART: LazyLock<(u16, Option<File>)> = LazyLock::new(|| {
     let taken = (0..PARTS).find_map(|part| {
         let lock = lock_file(&format!("ports-{part}"));
@@ -39,11 +39,12 @@ fn lock_file(name: &str) -> File {
     File::create(folder.join(name)).expect("create a lock")
 }
 
-/// Until this is dropped, no test adds or removes a network interface. A browser aborts its requests when that happens.
+/// Until the result is dropped, no test adds or removes a network interface. A browser aborts its requests when that
+/// happens.
 ///
 /// # Panics
 ///
-/// When the lock cannot be taken.
+/// If the lock cannot be taken.
 #[must_use]
 pub fn keep_interfaces() -> File {
     let lock = lock_file("interfaces");
@@ -51,11 +52,11 @@ pub fn keep_interfaces() -> File {
     lock
 }
 
-/// Until this is dropped, the caller may add and remove network interfaces.
+/// Until the result is dropped, the caller may add and remove network interfaces.
 ///
 /// # Panics
 ///
-/// When the lock cannot be taken.
+/// If the lock cannot be taken.
 #[must_use]
 pub fn change_interfaces() -> File {
     let lock = lock_file("interfaces");
@@ -63,11 +64,12 @@ pub fn change_interfaces() -> File {
     lock
 }
 
-/// The first of `clusters` times a hundred free ports. No other thread gets them while this one lives.
+/// Returns the first port of `clusters` consecutive blocks of 100 free ports. They stay reserved while the calling
+/// thread lives.
 ///
 /// # Panics
 ///
-/// When there are none.
+/// If there are not enough free ports.
 #[must_use]
 pub fn free_port(clusters: u16) -> u16 {
     static HOLDERS: LazyLock<Mutex<Holders>> = LazyLock::new(|| Mutex::new(Holders::new()));
@@ -78,7 +80,7 @@ pub fn free_port(clusters: u16) -> u16 {
     first(place.expect("no free ports"))
 }
 
-/// Who was given each hundred of this process. They are given in turn, round and round.
+/// The holder of each of this process's blocks. Blocks are allocated round-robin.
 struct Holders {
     next: u16,
     all: Vec<Weak<()>>,
@@ -89,7 +91,7 @@ impl Holders {
         Self { next: 0, all: (0..HUNDREDS).map(|_| Weak::new()).collect() }
     }
 
-    /// The place of the first of so many hundreds in a row.
+    /// Allocates `count` consecutive blocks and returns the index of the first.
     fn give(&mut self, count: u16, to: &Arc<()>, is_free: impl Fn(u16) -> bool) -> Option<u16> {
         let is_unheld = |place: u16| self.all[usize::from(place)].upgrade().is_none_or(|it| Arc::ptr_eq(&it, to));
         let fits = |first: &u16| {

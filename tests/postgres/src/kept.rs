@@ -1,5 +1,5 @@
-//! A server program that is held by a keeper: a small shell program that takes commands, a line each, and ends with its
-//! standard input, so that whatever becomes of a test process, nothing of its servers is left.
+//! A server supervised by a keeper: a small shell script that reads one command per line and exits when its standard
+//! input closes. No server outlives its test process, however that process ends.
 
 use std::{
     fs,
@@ -12,7 +12,7 @@ use std::{
     },
 };
 
-/// A server program with a folder of its own.
+/// A server process with its own folder.
 #[derive(Debug)]
 pub struct Kept {
     folder: PathBuf,
@@ -22,17 +22,17 @@ pub struct Kept {
 #[derive(Debug)]
 struct Keeper {
     child: Child,
-    /// Commands go here; `None` when it was told to end.
+    /// The keeper's command pipe; `None` once closed to make it exit.
     input: Option<ChildStdin>,
     output: BufReader<ChildStdout>,
 }
 
 impl Kept {
-    /// Run a keeper: `script FOLDER PROGRAMS USER SETTING...`, and tell it to start.
+    /// Runs a keeper as `script FOLDER PROGRAMS USER SETTING...` and has it start the server.
     ///
     /// # Panics
     ///
-    /// When the server does not start.
+    /// If the server does not start.
     #[must_use]
     pub fn start(script: &str, folder: PathBuf, programs: &Path, user: Option<&str>, settings: &[&str]) -> Self {
         let mut command = Command::new("sh");
@@ -51,11 +51,11 @@ impl Kept {
         &self.folder
     }
 
-    /// Give the keeper a command, and wait until it is carried out.
+    /// Sends the keeper a command and waits for it to complete.
     ///
     /// # Panics
     ///
-    /// When it is not.
+    /// If the command fails.
     pub fn tell(&self, command: &str) {
         let mut keeper = self.keeper.lock().expect("a test that failed is over");
         let input = keeper.input.as_mut().expect("not ended");
@@ -74,7 +74,8 @@ impl Drop for Kept {
     }
 }
 
-/// The user as which a server runs that refuses to be root, when we are: the first of these that there is, or `nobody`.
+/// If this process is root, returns the user for a server that refuses to run as root: the first of `users` that
+/// exists, or `nobody`.
 #[must_use]
 pub fn other_user(users: &[&'static str]) -> Option<&'static str> {
     let id = Command::new("id").arg("-u").output().expect("run id");
@@ -86,12 +87,12 @@ pub fn other_user(users: &[&'static str]) -> Option<&'static str> {
     Some(users.iter().copied().find(|name| exists(name)).unwrap_or("nobody"))
 }
 
-/// A fresh folder that the server's user can use: in the build's own folder, or if that is out of reach or too deep for
-/// the name of a socket, in the system's.
+/// Creates a folder that the server's user can use. It is in the build folder or, if that is inaccessible or too deep
+/// for a socket path, in the system's temporary folder.
 ///
 /// # Panics
 ///
-/// When neither can be used.
+/// If neither can be used.
 #[must_use]
 pub fn folder(kind: &str, user: Option<&str>) -> PathBuf {
     static NEXT: AtomicU32 = AtomicU32::new(1);
@@ -117,5 +118,5 @@ pub fn folder(kind: &str, user: Option<&str>) -> PathBuf {
     panic!("no folder for {kind}: neither the build's folder nor the system's temporary one can be used");
 }
 
-/// The name of a socket has 107 bytes at most.
+/// A socket path has at most 107 bytes.
 const LONGEST_FOLDER: usize = 80;

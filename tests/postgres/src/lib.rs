@@ -1,9 +1,10 @@
-//! A private PostgreSQL server for tests: a folder of its own, a socket in it, no port, gone with the process that asked
-//! for it.
+//! A private PostgreSQL server for tests. It has its own folder with a socket in it, opens no port, and exits with the
+//! process that started it.
 //!
-//! [`shared`] is one for all tests of a process. [`Server::start`] is one that a test may stop, kill and start again. A
-//! keeper, a small shell program, holds the server; it ends when its standard input does, which is when the test process
-//! is gone, however it went. PostgreSQL refuses to run as root: then it runs as the user `postgres` or `nobody`.
+//! [`shared`] serves all tests of a process. [`Server::start`] starts a server that a test may stop, kill and restart.
+//! A keeper, a small shell script, supervises the server. It exits when its standard input closes, which happens
+//! however the test process ends. PostgreSQL refuses to run as root, so under root it runs as the user `postgres` or
+//! `nobody`.
 
 use std::{
     fs,
@@ -26,18 +27,18 @@ pub use crate::tls::{NAME, TlsServer};
 #[derive(Debug)]
 pub struct Server(Kept);
 
-/// The server of this process, started when first asked for. It is fast, and forgets when the machine loses power.
+/// The server shared by this process, started on first use. It is fast, but not durable across a power loss.
 pub fn shared() -> &'static Server {
     static SHARED: LazyLock<Server> = LazyLock::new(|| Server::start(&["fsync=off", "full_page_writes=off"]));
     &SHARED
 }
 
 impl Server {
-    /// Start one with these settings.
+    /// Starts a server with these settings.
     ///
     /// # Panics
     ///
-    /// When PostgreSQL is not installed, or does not start.
+    /// If PostgreSQL is not installed, or does not start.
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
         let user = user();
@@ -48,13 +49,13 @@ impl Server {
         Self(Kept::start(KEEPER, folder, &programs(), user, settings))
     }
 
-    /// The URL of a database of it, which need not exist. There is always one named `postgres`.
+    /// The URL of a database on this server, which need not exist. The database `postgres` always exists.
     #[must_use]
     pub fn url(&self, database: &str) -> String {
         format!("postgres://meridian@localhost/{database}?host={}", self.0.folder().display())
     }
 
-    /// The folder of its socket.
+    /// The folder of the server's socket.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.0.folder()
@@ -66,11 +67,11 @@ impl Server {
         self.url(&self.create())
     }
 
-    /// The name of a fresh database.
+    /// Creates a database and returns its name.
     ///
     /// # Panics
     ///
-    /// When it cannot be made.
+    /// If it cannot be created.
     #[must_use]
     pub fn create(&self) -> String {
         static NEXT: AtomicU32 = AtomicU32::new(1);
@@ -79,11 +80,11 @@ impl Server {
         name
     }
 
-    /// What `psql` answers to a query, without headings.
+    /// Returns the output of `psql` for a query, without column names.
     ///
     /// # Panics
     ///
-    /// When the query fails.
+    /// If the query fails.
     #[must_use]
     pub fn ask(&self, database: &str, query: &str) -> String {
         let mut command = Command::new(programs().join("psql"));
@@ -93,25 +94,25 @@ impl Server {
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
-    /// Do something in a database.
+    /// Executes a statement in a database.
     ///
     /// # Panics
     ///
-    /// When it fails.
+    /// If it fails.
     pub fn query(&self, database: &str, query: &str) {
         let _ = self.ask(database, query);
     }
 
-    /// End every connection at once, as if the power had gone.
+    /// Kills the server and all its connections immediately, as a power loss would.
     pub fn kill(&self) {
         self.0.tell("kill");
     }
 
-    /// A standby that has what this server has now, and receives nothing more.
+    /// Creates a standby that has this server's current data and receives no further changes.
     ///
     /// # Panics
     ///
-    /// When it cannot be made.
+    /// If it cannot be created.
     #[must_use]
     pub fn standby(&self) -> Self {
         let (user, folder) = (user(), kept::folder("postgres", user()));
@@ -132,7 +133,7 @@ impl Server {
     }
 }
 
-/// The folder of PostgreSQL's programs: the newest of Debian's, else that of the search path.
+/// The folder of PostgreSQL's binaries: the newest Debian version, or else from the search path.
 fn programs() -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut found: Vec<(u32, PathBuf)> = versions
@@ -149,7 +150,7 @@ fn programs() -> PathBuf {
     })
 }
 
-/// The user as which it runs, when that cannot be ours.
+/// The user that the server runs as, if it cannot run as the current one.
 fn user() -> Option<&'static str> {
     kept::other_user(&["postgres"])
 }

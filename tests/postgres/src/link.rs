@@ -1,5 +1,5 @@
-//! Somebody between a client and a server of PostgreSQL or MariaDB: a pooler that takes what it knows and no more, says after a
-//! commit that something broke, or a way on which everything is lost from some moment on.
+//! A fault-injecting proxy between a client and a PostgreSQL or MariaDB server. It can act as a pooler that accepts
+//! only what it knows, report an error after a successful commit, or drop all traffic from some point on.
 
 use std::{
     collections::VecDeque,
@@ -20,7 +20,7 @@ mod postgres;
 
 pub use self::{mariadb::DOUBTS as MARIADB_DOUBTS, postgres::DOUBTS as POSTGRES_DOUBTS};
 
-/// A way to a server, at a port of its own.
+/// A proxy to a server, on its own port.
 #[derive(Debug)]
 pub struct Link {
     port: u16,
@@ -29,61 +29,61 @@ pub struct Link {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The socket to which new connections lead.
+    /// The socket that new connections are forwarded to.
     server: Mutex<PathBuf>,
     is_lost: AtomicBool,
-    /// Whether it is to be so from the next commit on.
+    /// Whether to drop all traffic from the next commit on.
     loses_commit: AtomicBool,
     doubts: Mutex<VecDeque<Doubt>>,
-    /// How much later each answer comes, in microseconds.
+    /// The delay of each response, in microseconds.
     late: AtomicU64,
 }
 
-/// What a client is told instead of the success of its commit.
+/// An error that a client receives in place of its commit's success, leaving the outcome unknown.
 #[derive(Clone, Copy, Debug)]
 pub struct Doubt {
-    /// How bad it is, in the words of PostgreSQL. After anything but an `ERROR` the connection is closed.
+    /// The severity, in PostgreSQL's terms. After anything but an `ERROR` the connection is closed.
     pub severity: &'static str,
-    /// The code, for MariaDB with its number in front: `1053 08S01`.
+    /// The SQLSTATE, for MariaDB preceded by the error number: `1053 08S01`.
     pub code: &'static str,
-    /// The text.
+    /// The error message.
     pub text: &'static str,
 }
 
-/// One side of a protocol, for one connection.
+/// The wire protocol state of one connection.
 trait Protocol: Send + 'static {
-    /// Read one message of the client. An error that is to be told to it comes as bytes.
+    /// Reads one client message. The inner error is an encoded error response to send to the client.
     fn read_client(&mut self, from: &mut TcpStream) -> io::Result<Result<Vec<u8>, Vec<u8>>>;
 
-    /// Whether a message asks for a commit.
+    /// Whether a message requests a commit.
     fn is_commit(&mut self, message: &[u8]) -> bool;
 
-    /// Read one message of a server.
+    /// Reads one server message.
     fn read_server(from: &mut UnixStream) -> io::Result<Vec<u8>>;
 
-    /// Whether it is the last of an answer to a commit.
+    /// Whether a message is the last of the response to a commit.
     fn is_last(message: &[u8]) -> bool;
 
-    /// What a client is told instead of an answer with this end.
+    /// Encodes the error that replaces a response whose last message is `end`.
     fn doubt(doubt: Doubt, end: &[u8]) -> Vec<u8>;
 }
 
 impl Link {
-    /// A way to a server of PostgreSQL by the folder of its socket.
+    /// Starts a proxy to the PostgreSQL server whose socket is in `folder`.
     ///
     /// # Panics
     ///
-    /// When there is no free port.
+    /// If there is no free port.
     #[must_use]
     pub fn to_postgres(folder: &Path) -> Self {
         Self::to(folder.join(".s.PGSQL.5432"), postgres::Client::default)
     }
 
-    /// A way to a server of MariaDB by its socket.
+    /// Starts a proxy to the MariaDB server at `socket`.
     ///
     /// # Panics
     ///
-    /// When there is no free port.
+    /// If there is no free port.
     #[must_use]
     pub fn to_mariadb(socket: &Path) -> Self {
         Self::to(socket.to_owned(), || mariadb::Client)
@@ -97,68 +97,68 @@ impl Link {
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let server = passes.server.lock().expect("whole").clone();
-                // Refusing is what a way without a server does.
+                // If the server is unreachable, the client's connection is dropped.
                 let _ = pass(stream, &server, client(), &passes);
             }
         });
         Self { port, state }
     }
 
-    /// New connections lead to the server whose socket is in this folder, as after a change of DNS.
+    /// Forwards new connections to the server whose socket is in `folder`, as after a DNS change.
     ///
     /// # Panics
     ///
-    /// When a thread of the link has.
+    /// If a proxy thread has panicked.
     pub fn lead_to(&self, folder: &Path) {
         let mut server = self.state.server.lock().expect("whole");
         *server = folder.join(server.file_name().expect("a socket"));
     }
 
-    /// Its port on this machine.
+    /// The proxy's local port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// From now on each answer comes so much later.
+    /// Delays every later response by `time`.
     ///
     /// # Panics
     ///
-    /// When that is longer than the age of the world.
+    /// If `time` in microseconds overflows a `u64`.
     pub fn delay(&self, time: Duration) {
         self.state.late.store(time.as_micros().try_into().expect("a short time"), Ordering::SeqCst);
     }
 
-    /// From now on everything is lost, either way, and nobody is told: connections stay.
+    /// Silently drops all later traffic in both directions. Connections stay open.
     pub fn lose_everything(&self) {
         self.state.is_lost.store(true, Ordering::SeqCst);
     }
 
-    /// The same from the next commit on, which is lost as well.
+    /// Drops all traffic from the next commit on, including that commit.
     pub fn lose_the_next_commit(&self) {
         self.state.loses_commit.store(true, Ordering::SeqCst);
     }
 
-    /// Whether everything is lost.
+    /// Whether all traffic is being dropped.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.state.is_lost.load(Ordering::SeqCst)
     }
 
-    /// Answer the next commit with this, after it went through.
+    /// Lets the next commit succeed, but responds to it with this error.
     ///
     /// # Panics
     ///
-    /// Never, unless a thread of it did.
+    /// If a proxy thread has panicked.
     pub fn doubt(&self, doubt: Doubt) {
         self.state.doubts.lock().expect("no panic here").push_back(doubt);
     }
 
-    /// How many doubts nobody was told yet.
+    /// The number of injected errors that have not been sent yet.
     ///
     /// # Panics
     ///
-    /// Never, unless a thread of it did.
+    /// If a proxy thread has panicked.
     #[must_use]
     pub fn doubts(&self) -> usize {
         self.state.doubts.lock().expect("no panic here").len()
@@ -179,7 +179,8 @@ fn pass<P: Protocol>(client: TcpStream, server: &Path, protocol: P, state: &Arc<
     Ok(())
 }
 
-/// Carry messages one way until an end is gone; then both are, unless everything is lost: then nobody hears of it.
+/// Forwards messages in one direction until either end closes, and then closes both. While traffic is being dropped,
+/// neither end sees the close.
 fn until_lost(
     (mut client, mut server): (TcpStream, UnixStream),
     state: &State,
@@ -250,7 +251,7 @@ fn answer<P: Protocol>(
     }
 }
 
-/// Read so many bytes behind those that are there.
+/// Reads `count` more bytes and appends them to `message`.
 fn read_more(from: &mut impl io::Read, message: &mut Vec<u8>, count: usize) -> io::Result<()> {
     let before = message.len();
     message.resize(before + count, 0);

@@ -1,4 +1,4 @@
-//! Certificates for a server that is reached by TLS, made by the program `openssl`, which Debian's PostgreSQL brings along.
+//! Certificates for a TLS server, generated with `openssl`, which Debian's PostgreSQL package pulls in.
 
 use std::{
     net::TcpListener,
@@ -8,16 +8,16 @@ use std::{
 
 use crate::{Server, kept::folder, user};
 
-/// A server that is reached by TLS at [`NAME`], and by no other name.
+/// A TLS server whose certificate is valid only for [`NAME`].
 #[derive(Debug)]
 pub struct TlsServer {
     /// The server.
     pub server: Server,
     /// Its port.
     pub port: u16,
-    /// Who vouches for it, in PEM.
+    /// The CA that signed the server's certificate, in PEM.
     pub authority: PathBuf,
-    /// Who does not, in PEM.
+    /// An unrelated CA, in PEM.
     pub stranger: PathBuf,
 }
 

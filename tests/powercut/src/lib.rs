@@ -1,14 +1,14 @@
-//! This library never fails a call and is no part of the server: preloaded under it (`LD_PRELOAD`), it
-//! keeps beside every database file what a power cut would leave of it.
+//! Simulates power cuts. Preloaded into the server (`LD_PRELOAD`), this library keeps next to every database file a
+//! copy of what would survive a power cut. It never fails a call and is not part of the server.
 //!
-//! Writes to `FILE` (a name that ends with `.db` or `.db-wal`) go through, and are remembered. A sync of it first plays what
-//! was remembered into `FILE.durable`, and then answers. After `kill -9` whoever puts every `FILE.durable` in the place of
-//! its `FILE` has the disk that forgot everything that was not synced. Names of files are durable at once.
+//! Writes to `FILE` (a name that ends with `.db` or `.db-wal`) pass through and are recorded. A sync replays the
+//! recorded writes into `FILE.durable` before it returns. After `kill -9`, replacing every `FILE` with its
+//! `FILE.durable` gives a disk that lost all unsynced data. File names are durable immediately.
 //!
-//! A sync takes as long as on an ordinary disk, so that cuts fall into it.
+//! A sync takes as long as on an ordinary disk, so that cuts can happen during one.
 //!
-//! With `POWERCUT_LIES` set a sync of a `.db-wal` plays nothing: the disk that says it synced and did not. A test that cannot
-//! tell the two apart tests nothing.
+//! With `POWERCUT_LIES` set, a sync of a `.db-wal` replays nothing, like a disk that acknowledges a sync without
+//! performing it. A test must be able to tell the two apart, or it proves nothing.
 
 use std::{
     collections::HashMap,
@@ -28,7 +28,7 @@ use libc::{off_t, size_t, ssize_t};
 /// How long a sync takes.
 const SYNC: Duration = Duration::from_millis(4);
 
-/// What was done to a file and is not synced.
+/// An unsynced change to a file.
 enum Change {
     Write(u64, Vec<u8>),
     Truncate(u64),
@@ -57,11 +57,11 @@ fn remember(path: PathBuf, change: Change) {
     UNSYNCED.lock().unwrap_or_else(PoisonError::into_inner).entry(path).or_default().push(change);
 }
 
-/// Remember the first `written` bytes of a buffer, at `offset`.
+/// Records the first `written` bytes of a buffer as a write at `offset`.
 ///
 /// # Safety
 ///
-/// The buffer has so many bytes.
+/// The buffer must hold at least `written` bytes.
 unsafe fn remember_write(path: Option<PathBuf>, buffer: *const c_void, written: ssize_t, offset: off_t) {
     let (Some(path), Ok(written), Ok(offset)) = (path, usize::try_from(written), u64::try_from(offset)) else { return };
     // SAFETY: the kernel has just read them.
@@ -69,7 +69,7 @@ unsafe fn remember_write(path: Option<PathBuf>, buffer: *const c_void, written: 
     remember(path, Change::Write(offset, bytes.to_vec()));
 }
 
-/// Play what was remembered of a file. Its lock is held, so that two syncs keep their order.
+/// Replays a file's recorded changes. The lock is held throughout, so that two syncs stay in order.
 fn play(path: &Path) {
     if env::var_os("POWERCUT_LIES").is_some() && path.as_os_str().as_bytes().ends_with(b"-wal") {
         return;
@@ -87,15 +87,15 @@ fn play(path: &Path) {
     }
 }
 
-/// Stands in for `write(2)`.
+/// Replaces `write(2)`.
 ///
 /// # Safety
 ///
-/// As there.
+/// Same as `write(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(descriptor: c_int, buffer: *const c_void, length: size_t) -> ssize_t {
     let path = database(descriptor);
-    // SAFETY: passed on as it came; the place of a file is asked for.
+    // SAFETY: the arguments are forwarded unchanged; `lseek` only reads the file offset.
     unsafe {
         let at = path.as_ref().map_or(0, |_| libc::lseek(descriptor, 0, libc::SEEK_CUR));
         let written = libc::syscall(libc::SYS_write, descriptor, buffer, length) as ssize_t;
@@ -104,14 +104,14 @@ pub unsafe extern "C" fn write(descriptor: c_int, buffer: *const c_void, length:
     }
 }
 
-/// Stands in for `pwrite(2)`.
+/// Replaces `pwrite(2)`.
 ///
 /// # Safety
 ///
-/// As there.
+/// Same as `pwrite(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwrite(descriptor: c_int, buffer: *const c_void, length: size_t, at: off_t) -> ssize_t {
-    // SAFETY: passed on as it came.
+    // SAFETY: the arguments are forwarded unchanged.
     unsafe {
         let written = libc::syscall(libc::SYS_pwrite64, descriptor, buffer, length, at) as ssize_t;
         remember_write(database(descriptor), buffer, written, at);
@@ -119,21 +119,21 @@ pub unsafe extern "C" fn pwrite(descriptor: c_int, buffer: *const c_void, length
     }
 }
 
-/// Stands in for the other name of `pwrite(2)`.
+/// Replaces the 64-bit alias of `pwrite(2)`.
 ///
 /// # Safety
 ///
-/// As there.
+/// Same as `pwrite(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwrite64(descriptor: c_int, buffer: *const c_void, length: size_t, at: off_t) -> ssize_t {
     // SAFETY: the same function.
     unsafe { pwrite(descriptor, buffer, length, at) }
 }
 
-/// Stands in for `ftruncate(2)`.
+/// Replaces `ftruncate(2)`.
 #[unsafe(no_mangle)]
 pub extern "C" fn ftruncate(descriptor: c_int, length: off_t) -> c_int {
-    // SAFETY: passed on as it came.
+    // SAFETY: the arguments are forwarded unchanged.
     let outcome = unsafe { libc::syscall(libc::SYS_ftruncate, descriptor, length) } as c_int;
     if let (0, Some(path), Ok(length)) = (outcome, database(descriptor), u64::try_from(length)) {
         remember(path, Change::Truncate(length));
@@ -141,13 +141,13 @@ pub extern "C" fn ftruncate(descriptor: c_int, length: off_t) -> c_int {
     outcome
 }
 
-/// Stands in for the other name of `ftruncate(2)`.
+/// Replaces the 64-bit alias of `ftruncate(2)`.
 #[unsafe(no_mangle)]
 pub extern "C" fn ftruncate64(descriptor: c_int, length: off_t) -> c_int {
     ftruncate(descriptor, length)
 }
 
-/// Stands in for `fsync(2)`.
+/// Replaces `fsync(2)`.
 #[unsafe(no_mangle)]
 pub extern "C" fn fsync(descriptor: c_int) -> c_int {
     match database(descriptor) {
@@ -155,25 +155,25 @@ pub extern "C" fn fsync(descriptor: c_int) -> c_int {
             play(&path);
             0
         }
-        // SAFETY: passed on as it came.
+        // SAFETY: the argument is forwarded unchanged.
         None => unsafe { libc::syscall(libc::SYS_fsync, descriptor) as c_int },
     }
 }
 
-/// Stands in for `fdatasync(2)`.
+/// Replaces `fdatasync(2)`.
 #[unsafe(no_mangle)]
 pub extern "C" fn fdatasync(descriptor: c_int) -> c_int {
     fsync(descriptor)
 }
 
-/// Stands in for `unlink(2)`.
+/// Replaces `unlink(2)`.
 ///
 /// # Safety
 ///
-/// As there.
+/// Same as `unlink(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn unlink(name: *const c_char) -> c_int {
-    // SAFETY: the caller's name ends with a zero; passed on as it came.
+    // SAFETY: the caller's name is NUL-terminated, and is forwarded unchanged.
     let (path, outcome) = unsafe {
         let path = PathBuf::from(OsStr::from_bytes(CStr::from_ptr(name).to_bytes()));
         (path, libc::syscall(libc::SYS_unlinkat, libc::AT_FDCWD, name, 0) as c_int)

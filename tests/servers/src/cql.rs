@@ -1,4 +1,4 @@
-//! A way to Cassandra that counts requests, and loses or delays the batches of shards.
+//! A proxy to Cassandra that counts requests, and drops or delays the batches of shards.
 
 use std::{
     collections::BTreeSet,
@@ -8,19 +8,19 @@ use std::{
     thread,
 };
 
-/// What the way does.
+/// The fault that the proxy injects.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     #[default]
     None,
-    /// A batch that changes a shard is written, and its client hears of a timeout.
+    /// A batch that changes a shard is written, but its client gets a timeout.
     AnswerIsLost,
-    /// Its client hears of a timeout, and it is sent when [`Link::release`] says so.
+    /// The client of such a batch gets a timeout, and the batch is held until [`Link::release`].
     BatchIsLate,
-    /// It is written. From its answer on there is [`Self::NoQuorum`].
+    /// Such a batch is written. Its response is lost, and the fault becomes [`Self::NoQuorum`].
     QuorumGoes,
-    /// Every statement is told that too few replicas are alive.
+    /// Every statement fails because too few replicas are alive.
     NoQuorum,
 }
 
@@ -33,7 +33,7 @@ pub struct Counts {
     pub batches: u32,
 }
 
-/// A way to a node, at a port of its own.
+/// A proxy to a node, on its own port.
 #[derive(Clone, Debug)]
 pub struct Link {
     /// As `host:port`.
@@ -46,12 +46,12 @@ pub struct Link {
 struct State {
     fault: Fault,
     counts: Counts,
-    /// The request that begins a connection.
+    /// The connection's startup request.
     startup: Vec<u8>,
     late: Vec<Vec<u8>>,
 }
 
-/// The side of a client, and the streams whose answers it is not to get.
+/// The client's socket, and the streams whose responses are to be dropped.
 type Client = Mutex<(TcpStream, BTreeSet<[u8; 2]>)>;
 
 const STARTUP: u8 = 0x01;
@@ -64,7 +64,7 @@ const TIMEOUT: &[u8] = b"\0\0\x11\0\0\0\0\x06\0\0\0\x01\0\0\0\x02\0\x03CAS";
 const UNAVAILABLE: &[u8] = b"\0\0\x10\0\0\0\0\x06\0\0\0\x02\0\0\0\x01";
 
 impl Link {
-    /// A way to the node at `host:port`.
+    /// Starts a proxy to the node at `host:port`.
     #[must_use]
     pub fn to(node: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -75,18 +75,18 @@ impl Link {
         link
     }
 
-    /// From now on.
+    /// Sets the fault for all later requests.
     pub fn set(&self, fault: Fault) {
         self.state().fault = fault;
     }
 
-    /// So far.
+    /// The counts so far.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.state().counts
     }
 
-    /// Send the late batches, and wait until the node has decided them. Answers how many they were.
+    /// Sends the delayed batches and waits until the node has decided them. Returns their number.
     pub fn release(&self) -> usize {
         let (mut state, mut node) = (self.state(), TcpStream::connect(&self.node).expect("the node listens"));
         let mut ask = |request: &[u8]| node.write_all(request).and_then(|()| frame(&mut node)).expect("an answer")[4];

@@ -1,5 +1,5 @@
-//! Cassandra, MySQL, OpenSearch and S3 for tests. The scripts beside this package fetch and run them. A server ends with the
-//! process that started it. A test that cannot run has failed, so everything here panics.
+//! Cassandra, MySQL, OpenSearch and S3 for tests. The scripts next to this package fetch and run them. A server exits
+//! with the process that started it. A test that cannot run counts as failed, so everything here panics on error.
 
 use std::{
     fs::{self, File},
@@ -27,14 +27,14 @@ pub struct Server {
 }
 
 impl Server {
-    /// Run the script of this name, with variables as `NAME=value`, and wait until it listens.
+    /// Runs the named script with variables given as `NAME=value`, and waits until the server listens.
     #[must_use]
     pub fn start(script: &str, variables: &[&str]) -> Self {
         let (port, lock) = free_ports(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.provision"));
         Self::start_at(script, variables, Ipv4Addr::LOCALHOST, port, lock)
     }
 
-    /// One more node of this Cassandra, at 127.0.0.`number` and the same port.
+    /// Starts another node of this Cassandra cluster, at 127.0.0.`number` and the same port.
     #[must_use]
     pub fn cassandra_node(&self, number: u8) -> Self {
         let (host, lock) = (Ipv4Addr::new(127, 0, 0, number), self.lock.try_clone().expect("share the lock"));
@@ -58,7 +58,7 @@ impl Server {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// The id of its process.
+    /// The server's process id.
     #[must_use]
     pub fn process(&self) -> u32 {
         self.read("pid").trim().parse().expect("a number")
@@ -69,13 +69,13 @@ impl Server {
         self.kept.tell("kill");
     }
 
-    /// Start it again on its data, with more variables.
+    /// Restarts the server on its existing data, with additional variables.
     pub fn restart(&self, variables: &[String]) {
         self.kept.tell(&format!("start {}", variables.join(" ")));
         self.until_it_listens();
     }
 
-    /// Ask a search engine, or an S3 server. Answers the body of a success.
+    /// Sends an HTTP request to a search engine or an S3 server. Returns the body of a successful response.
     pub fn ask(&self, method: &str, path: &str, json: &str) -> String {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--fail-with-body", "--noproxy", "*", "--request", method]);
@@ -104,7 +104,7 @@ impl Server {
     }
 }
 
-/// The variables with which a client gets into the S3 servers.
+/// The environment variables with the credentials for the S3 servers.
 pub const S3_KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "testtest")];
 
 /// A name for a keyspace, an index or a bucket that this process has not used.
@@ -114,7 +114,7 @@ pub fn fresh_name() -> String {
     format!("case{}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// The first of two ports: above those of Meridian's servers, and below the ephemeral ones.
+/// Reserves two consecutive ports, above those of Meridian's servers and below the ephemeral range. Returns the first.
 fn free_ports(locks: &Path) -> (u16, File) {
     fs::create_dir_all(locks).expect("create tests/.provision");
     let free = (30_100..31_000).step_by(2).find_map(|port| {

@@ -1,4 +1,4 @@
-//! MySQL, with a user who has a password and the server's default login.
+//! MySQL, with a user that has a password and the server's default authentication method.
 
 use std::{env, process::Command};
 
@@ -13,11 +13,12 @@ pub fn start(release: &str) -> Server {
     Server::start("mysql", &[&format!("MYSQL_RELEASE={release}")])
 }
 
-/// The name of a fresh database.
+/// Creates a database and returns its name.
 #[must_use]
 pub fn create(server: &Server) -> String {
     let name = fresh_name();
-    // MariaDB's client speaks to MySQL too. It comes as root, so that the login of `meridian` is not cached for its sake.
+    // MariaDB's client also works with MySQL. It logs in as root, so that it does not cause the login of `meridian` to
+    // be cached.
     let mut client = Command::new("mariadb");
     client
         .args(["--no-defaults", "--user=root", "--skip-ssl", "--socket"])

@@ -1,4 +1,4 @@
-//! Batch jobs whose runs change while they are under way.
+//! Batch jobs whose runs change while the job is in progress.
 
 use serde_json::{Value, json};
 use tests::{
@@ -22,7 +22,7 @@ async fn a_job_treats_each_run_once_although_some_close_meanwhile() {
         "jobId": "job", "reason": "why", "visibilityQuery": query, "deletionOperation": {}, "maxOperationsPerSecond": 50,
     });
     call("StartBatchOperation", job).await.expect("begun");
-    // The oldest are on its second page.
+    // The oldest runs are on the job's second page.
     for number in 0..30 {
         let _ =
             call("TerminateWorkflowExecution", json!({"workflowExecution": {"workflowId": number.to_string()}})).await;

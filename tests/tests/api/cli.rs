@@ -1,4 +1,5 @@
-//! The published CLI against one server: every command of daily life. `TESTS_SERVER=temporal` runs it on the real dev server.
+//! The published CLI against one server, covering every everyday command. `TESTS_SERVER=temporal` runs it on the real
+//! dev server.
 
 use std::sync::LazyLock;
 
@@ -23,7 +24,7 @@ fn temporal(command: &str) -> Outcome {
     cli::temporal(SERVER.address(0), &words(command))
 }
 
-/// Words of a command line; `'...'` is one.
+/// Splits a command line into words; `'...'` is one word.
 fn words(command: &str) -> Vec<&str> {
     let quoted = command.split('\'').enumerate();
     quoted
@@ -97,7 +98,7 @@ fn reset_and_delete() {
         let reset = temporal(&format!("workflow reset --workflow-id again {target} --reason 'bad deploy' -o json"));
         let made = reset.json()["runId"].clone();
         assert!(made != before && made == run("again"), "{target}: {made} after {before}");
-        // The signal came along, and the workflow goes on from it.
+        // The signal was reapplied, and the workflow continues with it.
         wait::until_eq(&json!([3]), || {
             temporal("workflow query --workflow-id again --type total -o json").json()["queryResult"].clone()
         });
@@ -191,7 +192,7 @@ fn search_attributes() {
     let listed = || temporal("operator search-attribute list -o json").json()["customAttributes"].clone();
     assert_eq!(listed()["Colour"], "INDEXED_VALUE_TYPE_KEYWORD");
     let start = "workflow start --type Counter --task-queue cli --workflow-id coloured --search-attribute";
-    // The real server knows of a new attribute after a moment.
+    // The real server takes a moment to learn of a new attribute.
     wait::until("the attribute", || {
         let started = temporal(&format!("{start} 'Colour=\"red\"' --search-attribute Price=1.5"));
         if started.success { Ok(()) } else { Err(started.err) }
@@ -276,7 +277,7 @@ fn activities_without_a_workflow() {
     let executed = temporal(&format!("activity execute --activity-id alone {} -o json", on("cli"))).json();
     assert_eq!(executed["result"], "Hello, Ada!");
 
-    // Nobody works for this queue.
+    // No worker polls this queue.
     for id in ["done", "wrong", "unwanted", "over", "gone"] {
         let _ = temporal(&format!("activity start --activity-id {id} {}", on("nobody"))).ok();
     }

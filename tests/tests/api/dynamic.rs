@@ -100,14 +100,14 @@ limit.maxIDLength: [{value: 40}]",
     assert!(start(elsewhere).await.is_ok(), "other namespaces have the usual limit");
 }
 
-/// At once, so that no look finds half of it.
+/// Replaces the file atomically, so that no poll reads a partial file.
 fn replace(file: &Path, text: &str) {
     let next = file.with_extension("next");
     fs::write(&next, text).expect("write limits");
     fs::rename(&next, file).expect("replace the limits");
 }
 
-/// A server whose dynamic configuration is in a file, and who writes that.
+/// A server and the file that holds its dynamic configuration.
 struct Limited {
     server: Server,
     file: PathBuf,
@@ -144,7 +144,7 @@ impl Limited {
         });
     }
 
-    /// What it counts, beside its port for gRPC as in the example that it is started from.
+    /// The server's metrics, at the same offset from its gRPC port as in the example that it is started from.
     fn metrics(&self) -> Metrics {
         let (host, port) = self.server.address(0).rsplit_once(':').expect("host:port");
         Metrics::read(&format!("{host}:{}", port.parse::<u16>().expect("a port") + 20))
@@ -227,7 +227,7 @@ async fn as_many_workflows_are_in_memory_as_the_file_says() {
         client.call("StartWorkflowExecution", request::start(&number.to_string(), "q")).await.expect("started");
     }
     let of_workflows = [("cache_type", "mutablestate")];
-    // A shard updates the gauge after it has answered.
+    // A shard updates the gauge after it has replied.
     let until_cached = |count: f64| {
         wait::until(&format!("{count} workflows in memory"), || {
             let cached = limited.metrics().sum("cache_entries", &of_workflows);
@@ -245,7 +245,7 @@ async fn as_many_workflows_are_in_memory_as_the_file_says() {
     }
 }
 
-/// Questions wait for the first workflow task of their runs, which nobody takes, until there is no room for more.
+/// Queries wait for their runs' first workflow task, which no worker takes, until the host has no capacity for more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_says_that_too_much_waits() {
     const MOST: usize = 64 << 20;
@@ -270,7 +270,7 @@ async fn a_host_says_that_too_much_waits() {
     assert!(metrics.sum("history_requests_refused", &[]) > 0.0, "{}", metrics.text());
     assert!(metrics.sum("history_requests_waiting_bytes", &[]) <= MOST as f64, "{}", metrics.text());
 
-    // Each of them has room for its end, and makes more.
+    // Every termination is admitted, and frees capacity.
     for id in &runs {
         let end = json!({"namespace": "default", "workflowExecution": {"workflowId": id}, "identity": "client"});
         client.call("TerminateWorkflowExecution", end).await.expect("terminated");
@@ -366,7 +366,7 @@ frontend.keepAliveMaxConnectionAge: [{value: 500ms}]
 frontend.shutdownDrainDuration: [{value: 1h}]";
     let (mut limited, client) = Limited::start("dynamic-balancers", text).await;
     let address = limited.server.address(0).to_owned();
-    // The poll outlives its connection's age, and ends long before its deadline.
+    // The poll outlasts its connection's maximum age, and returns long before its deadline.
     let poll = json!({"namespace": "default", "taskQueue": {"name": "empty"}});
     let patient = client.with_deadline(Duration::from_secs(3600));
     assert_eq!(patient.call("PollWorkflowTaskQueue", poll).await, Ok(json!({})));

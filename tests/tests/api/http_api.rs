@@ -1,5 +1,5 @@
-//! The API over HTTP: what its page says, and who may call it. Answers are compared with the real server's in
-//! `differential/http_api.rs`.
+//! The HTTP API: the examples in its documentation, and who may call it. Responses are compared with the real server's
+//! in `differential/http_api.rs`.
 
 use std::{fs, path::Path, process::Command};
 
@@ -13,7 +13,7 @@ use tests::{
     tokens::Issuer,
 };
 
-/// In the page, an answer follows its command. `"..."` stands for whatever there is.
+/// In the documentation, each command is followed by its response. `"..."` matches anything.
 #[test]
 fn commands_of_the_page_are_answered_as_it_says() {
     let server = Server::meridian("http-api-page", 1, &[]);

@@ -1,4 +1,4 @@
-//! Versions of workers with whole servers: real SDKs while the namespace moves, and the published CLI.
+//! Worker versioning with whole servers: real SDKs during a failover, and the published CLI.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ fn temporal(address: &str, command: &str) -> Outcome {
     cli::temporal(address, &command.split(' ').collect::<Vec<_>>())
 }
 
-/// A command about one build of the deployment.
+/// Runs a command on one build of the deployment.
 fn on_build(address: &str, build: &str, command: &str) -> Outcome {
     temporal(address, &format!("worker deployment {command} --deployment-name shop --build-id {build}"))
 }
@@ -29,7 +29,7 @@ fn get(address: &str, path: &str) -> Value {
     serde_json::from_str(&body).expect("JSON")
 }
 
-/// Start a worker, and wait until the cluster at `active` knows both its queues.
+/// Starts a worker, and waits until the cluster at `active` has registered both its queues.
 fn deploy(sdk: &Sdk, build: &str, address: &str, active: &str) {
     sdk.ask("deploy", json!({"name": build, "address": address, "queue": "shop"})).expect("start a worker");
     wait::until("the version to poll", || {
@@ -47,7 +47,7 @@ fn builds_of(address: &str, run: &Run<'_>) -> Vec<String> {
     page["history"]["events"].as_array().into_iter().flatten().filter_map(build).collect()
 }
 
-/// Wait until a run waits for its signal. Answers on which build it began.
+/// Waits until a run is waiting for its signal. Returns the build on which it started.
 fn settled(address: &str, run: &Run<'_>) -> String {
     wait::until("the first activity", || match builds_of(address, run) {
         builds if 2 <= builds.len() => Ok(builds[0].clone()),
@@ -67,7 +67,7 @@ fn a_rollout_goes_on_in_the_other_cluster(language: Language) {
     deploy(&sdk, "new", b, a);
     let _ = on_build(a, "old", "set-current-version --yes").ok();
     let mut pinned = Vec::new();
-    // Ids decide who is in a ramp, so these numbers are the same every time.
+    // Workflow ids determine which runs are in a ramp, so these numbers are deterministic.
     let mut on_new = |stage: &str| {
         let runs: Vec<_> = (0..20).map(|n| sdk.run(a, "shop", &format!("{stage}-{n}"), "Stays", json!([]))).collect();
         pinned.extend(runs.into_iter().map(|run| (settled(a, &run), run)));

@@ -1,4 +1,4 @@
-//! Workflow rules, and build-id rules and sets: with the published CLI, a real SDK, and a failover half-way.
+//! Workflow rules, and build id rules and sets: with the published CLI, a real SDK, and a failover halfway.
 
 use std::fs;
 
@@ -105,7 +105,8 @@ fn rule(predicate: &str) -> Value {
     json!({"namespace": "default", "spec": spec, "requestId": predicate})
 }
 
-/// Start a workflow whose worker wants the activities `a`, `b` and `c` for itself. Answers those that it gets.
+/// Starts a workflow whose worker requests eager execution of the activities `a`, `b` and `c`. Returns those that it
+/// gets.
 async fn started(client: &Client, id: &str) -> String {
     call(client, "StartWorkflowExecution", request::start(id, "shop")).await;
     let task = call(client, "PollWorkflowTaskQueue", json!({"taskQueue": {"name": "shop"}})).await;

@@ -1,6 +1,6 @@
-//! What applications do, with the published SDKs: each scenario is written once and run with Python, TypeScript and Go.
+//! Application scenarios with the published SDKs. Each is written once and run with Python, TypeScript and Go.
 //!
-//! All of them share one server and a worker per SDK. `TESTS_SERVER=temporal` runs them against the real dev server.
+//! All of them share one server and one worker per SDK. `TESTS_SERVER=temporal` runs them against the real dev server.
 
 use std::sync::{
     LazyLock,
@@ -32,7 +32,7 @@ impl Scene {
         Self { sdk, queue }
     }
 
-    /// A workflow id that nobody else uses.
+    /// A unique workflow id.
     fn id(&self, workflow: &str) -> String {
         static USED: AtomicU32 = AtomicU32::new(0);
         format!("{workflow}-{}-{}", self.queue, USED.fetch_add(1, Ordering::Relaxed))
@@ -89,7 +89,7 @@ fn failure(told: &str) -> Value {
 }
 
 scenarios! {
-    /// The first thing anybody runs.
+    /// The hello-world workflow.
     fn hello(scene) {
         check(&scene.run("Greeting", json!(["Ada"])), json!("Hello, Ada!"));
     }
@@ -327,7 +327,7 @@ scenarios! {
         scene.sdk.ask("terminate", json!({"address": SERVER.address(0), "id": id})).expect("terminate");
     }
 
-    /// The answer to the start brings the first task to the worker of the same process.
+    /// Eager start: the start response carries the first task to the worker in the same process.
     fn own_worker_takes_the_first_task(scene) {
         let id = scene.id("Journey");
         scene.start(&id, "Journey", json!({"args": ["Ada"], "eager": true})).expect("start");

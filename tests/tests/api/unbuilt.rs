@@ -1,4 +1,4 @@
-//! What is not built is refused by its name, never ignored: every RPC, every field of a start, every command.
+//! Unimplemented features are rejected by name, never ignored: every RPC, every start field, every command.
 
 use std::sync::LazyLock;
 
@@ -13,7 +13,7 @@ use tonic::Code;
 
 static SERVER: LazyLock<Server> = LazyLock::new(|| Server::meridian("server", 1, &[]));
 
-/// RPCs that are not built.
+/// Unimplemented RPCs.
 const UNBUILT: &[&str] = &[
     "DescribeDeployment",
     "FetchWorkerConfig",
@@ -26,7 +26,7 @@ const UNBUILT: &[&str] = &[
     "UpdateWorkerConfig",
 ];
 
-/// Fields of a start that are built.
+/// Implemented fields of a start request.
 const FIELDS: &[&str] = &[
     "completion_callbacks",
     "continued_failure",
@@ -58,7 +58,7 @@ const FIELDS: &[&str] = &[
     "workflow_type",
 ];
 
-/// Commands that are built.
+/// Implemented commands.
 const COMMANDS: &[&str] = &[
     "CANCEL_TIMER",
     "CANCEL_WORKFLOW_EXECUTION",
@@ -109,7 +109,7 @@ async fn fields_of_a_start() {
     }
 }
 
-/// A value of the field's type that says something.
+/// A non-default value of the field's type.
 fn something(field: &FieldDescriptor) -> Value {
     let one = match field.kind() {
         Kind::Bool => json!(true),

@@ -1,10 +1,10 @@
-//! What is counted while a cluster works, under the names and labels that dashboards for Temporal look for.
+//! The metrics of a working cluster, under the names and labels that Temporal dashboards expect.
 
 use serde_json::json;
 use tests::{apart::Apart, load::Stubborn, raw::Client, request};
 use tonic::Code;
 
-/// Each service counts what it does: the frontend that was asked, and the one that answered.
+/// Each service counts its own work: the frontend that received a call, and the service that handled it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_load_is_counted_by_the_services_that_it_passes() {
     const STARTS: u32 = 3;

@@ -1,5 +1,5 @@
-//! Temporal's published Web UI in front of Meridian, in a headless browser: a person sees namespaces, workflows and what is
-//! in them.
+//! Temporal's published Web UI in front of Meridian, in a headless browser: it shows namespaces, workflows and their
+//! details.
 
 use serde_json::{Value, json};
 use tests::{

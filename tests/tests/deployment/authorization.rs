@@ -1,4 +1,4 @@
-//! Callers show tokens, and may do what these allow; clusters show certificates.
+//! Callers present tokens and may do what these allow; clusters present certificates.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ fn callers_may_do_what_their_tokens_allow() {
     let (nobody, admin) = (a.environment(), bearer(&["temporal-system:admin"]));
     let (writer, reader) = (bearer(&["default:write"]), bearer(&["default:read"]));
 
-    // The clusters know each other by their certificates, and need no token.
+    // The clusters authenticate each other by certificate, and need no token.
     secured::join(&a, &b, &admin);
     secured::register(&a, &b, &admin);
 
@@ -93,7 +93,7 @@ fn certificates_have_permissions_in_every_cluster_and_the_audit_log_says_who_did
     secured::join(&a, &b, &ops);
     secured::register(&a, &b, &ops);
 
-    // The second call goes through the standby cluster, which tells whose certificate it saw.
+    // The second call goes through the standby cluster, which forwards the identity from the caller's certificate.
     for (server, id) in [(&a, "one"), (&b, "two")] {
         let start = format!("workflow start --type T --task-queue q --workflow-id {id}");
         let _ = ask(server, &billing, &start).ok();
@@ -130,7 +130,7 @@ fn clusters_without_certificates_know_each_other_by_secrets() {
     secured::join(&a, &b, &admin);
     secured::register(&a, &b, &admin);
 
-    // A workflow gets to b and on there, and b passes on a call to a.
+    // A workflow is replicated to b and continues there, and b forwards a call to a.
     let start = |id: &str| format!("workflow start --type T --task-queue q --workflow-id {id}");
     let _ = ask(&a, &writer, &start("one")).ok();
     let _ = ask(&b, &writer, &start("two")).ok();
@@ -138,7 +138,7 @@ fn clusters_without_certificates_know_each_other_by_secrets() {
     let _ = cli::meridian_with(&admin, &move_to_b).ok();
     let _ = ask(&b, &writer, "workflow signal --workflow-id one --name n").ok();
 
-    // A new secret counts beside the old one until both clusters have it.
+    // A new secret is valid alongside the old one until both clusters have it.
     fs::write(&file, "the-next-secret-of-both-clusters\nthe-secret-of-both-clusters\n").expect("write secrets");
     [&a, &b].iter().for_each(|server| server.says("new secrets of the cluster are used"));
     let _ = cli::meridian_with(&admin, &["failover", "default", "--to=a", "--address", a.address()]).ok();
@@ -150,7 +150,8 @@ fn a_cluster_with_another_secret_is_refused() {
     for name in ["a", "b"] {
         fs::write(folder.join(name), format!("what-only-{name}-believes\n")).expect("write secrets");
     }
-    // Each finds its own file under both names: the one that it shows is not the one that the other one has.
+    // The two names point at different files, so the secret that one cluster presents is not the one that the other
+    // expects.
     let more = format!("clusterTokens: {{a: '{0}/a', b: '{0}/b'}}\n  {1}", folder.display(), issuer.configuration());
     let [a, b] = secured::pair_without_tls("wrong-token", &more);
     let plain = Environment::default().and("TEMPORAL_TLS", "false");
@@ -159,7 +160,7 @@ fn a_cluster_with_another_secret_is_refused() {
     a.says("the caller shows a secret that this cluster shares with no connected cluster of that name");
 }
 
-/// Rules as Open Policy Agent answers them: nobody may terminate anything.
+/// Responds like Open Policy Agent, with a policy that forbids all terminations.
 fn decide(question: &str) -> String {
     let question: Value = serde_json::from_str(question).expect("JSON");
     let input = &question["input"];
@@ -211,7 +212,7 @@ fn workers_go_on_with_renewed_tokens() {
     }
     greet("first");
 
-    // The identity provider changes its key, as it does from time to time. Both keys count until everybody has new tokens.
+    // The identity provider rotates its key. Both keys are valid until all clients have new tokens.
     let next = issuer.successor();
     let token = next.token(&["default:write"]);
     wait::until("the new key", || match ask(&a, &a.environment().and("TEMPORAL_API_KEY", &token), "workflow list") {
@@ -234,7 +235,7 @@ fn workers_go_on_with_renewed_tokens() {
     });
     greet("second");
 
-    // Who is not to come any more has no key, and is refused soon.
+    // Once their key is revoked, clients are soon refused.
     next.publish(&[]);
     for (language, sdk) in &sdks {
         wait::until("a refusal", || {

@@ -1,12 +1,12 @@
-//! `kill -9` under load, again and again: what was acknowledged is there afterwards, nothing is there twice.
+//! Repeated `kill -9` under load: everything that was acknowledged is there afterwards, exactly once.
 //!
-//! Clients send a request until it is acknowledged, with the same request id, as SDKs do. `TESTS_KILLS` says how often the
-//! server is killed, 20 times unless it is set. `TESTS_SERVER=temporal` kills the real dev server.
+//! Clients retry a request with the same request id until it is acknowledged, as SDKs do. `TESTS_KILLS` sets how often
+//! the server is killed, 8 times by default. `TESTS_SERVER=temporal` kills the real dev server.
 //!
-//! On PostgreSQL and on MariaDB the server is killed, in another test the database, and in a third one commits go through and
-//! are answered by errors.
+//! On PostgreSQL and on MariaDB, one test kills the server, another kills the database, and in a third commits succeed
+//! but return errors.
 //!
-//! A power cut is a kill after which the disk has forgotten everything that was not synced: see the package `powercut`.
+//! A power cut is a kill after which the disk has lost all unsynced data: see the package `powercut`.
 
 use std::{
     env, fs,
@@ -61,7 +61,7 @@ async fn mariadb_is_killed_under_load() {
     .await;
 }
 
-/// The server lives on, says that it cannot write now, and goes on by itself.
+/// The server stays up, reports that it cannot write, and recovers by itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_database_is_killed_under_load() {
     let database = scratch_postgres::Server::start(&[]);
@@ -73,7 +73,7 @@ async fn the_database_is_killed_under_load() {
     .await;
 }
 
-/// A commit goes through and is answered by an error, as servers and poolers do when a session breaks off.
+/// A commit succeeds but returns an error, as happens with servers and poolers when a session breaks.
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_are_doubted_under_load() {
     let database = scratch_postgres::shared();
@@ -92,13 +92,13 @@ async fn commits_are_doubted_under_load_on_mariadb() {
     assert_eq!(link.doubts(), 0);
 }
 
-/// Each of these in turn.
+/// Returns a fault that injects each of these errors in turn.
 fn doubts(link: &Link, doubts: &[Doubt]) -> impl Fn(&mut Server) {
     let next = AtomicUsize::new(0);
     move |_| link.doubt(doubts[next.fetch_add(1, Ordering::Relaxed) % doubts.len()])
 }
 
-/// One cluster on a database of its own, with the namespace of the load.
+/// One cluster on its own PostgreSQL database, with the load's namespace.
 async fn on_postgres(name: &str, database: &scratch_postgres::Server) -> Server {
     with_namespace(pair::on_postgres(name, "a", database, &database.create())).await
 }
@@ -128,7 +128,7 @@ async fn power_cuts_under_load() {
     .await;
 }
 
-/// The library to preload. It is of no use to a test binary, so it is built by name.
+/// The library to preload. No test binary depends on it, so it is built explicitly.
 fn powercut() -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--locked", "--package", "powercut", "--message-format", "json"]);
@@ -140,7 +140,7 @@ fn powercut() -> PathBuf {
     name.expect("cargo says what it built")
 }
 
-/// Of every database file in `folder` only what was synced is left.
+/// Discards the unsynced data of every database file in `folder`.
 #[expect(clippy::print_stdout, reason = "says whether the cut fell into a sync")]
 fn forget_unsynced(folder: &Path) {
     let files = fs::read_dir(folder).expect("the folder of the databases").map(|file| file.expect("a file").path());
@@ -162,12 +162,12 @@ fn forget_unsynced(folder: &Path) {
     println!("power cut: {kept} files kept, {lost} of all lost something");
 }
 
-/// Put a server under load, do it harm again and again, and look.
+/// Puts a server under load, injects a fault repeatedly, and checks the result.
 async fn survive(mut server: Server, harm: impl Fn(&mut Server)) {
     let kills = env::var("TESTS_KILLS").map_or(8, |kills| kills.parse().expect("TESTS_KILLS is a number"));
     let load = Load::on(&server.addresses()[..1]);
     for kill in 0..kills {
-        // After ever different numbers of acknowledgements, so that it happens in the middle of ever different things.
+        // Vary the number of acknowledgements, so that the fault hits different operations.
         load.more(20 + kill * 7 % 13).await;
         harm(&mut server);
     }

@@ -1,5 +1,5 @@
-//! A cluster of several processes over PostgreSQL, under load: they are killed, stopped for a while, and restarted one after
-//! the other. What was acknowledged is there afterwards, once, and every workflow finishes.
+//! A multi-process cluster on PostgreSQL, under load. Its hosts are killed, suspended and restarted one after another.
+//! Everything that was acknowledged is there afterwards exactly once, and every workflow finishes.
 
 use std::{collections::BTreeSet, process::Command, time::Duration};
 
@@ -16,10 +16,10 @@ use tests::{
 };
 use tokio::task::JoinSet;
 
-/// As operators run a small cluster.
+/// A typical small cluster.
 const EIGHT: [&str; 8] = ["frontend", "frontend", "history", "history", "history", "matching", "matching", "worker"];
 
-/// So much happens between two things that are done to hosts.
+/// The number of acknowledgements between two actions on hosts.
 const A_WHILE: usize = 16;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,8 +51,9 @@ async fn every_host_is_drained_and_restarted_under_load() {
     end(load, &cluster).await;
 }
 
-/// A host does not run for a while, and what it had goes to others. When it runs again it writes nothing under what it knew:
-/// the database says who wrote each row, and whose the shard was then. And it tries, for calls lay in its socket meanwhile.
+/// A host is suspended and loses its shards to others. When it resumes, it writes nothing under its stale ownership:
+/// the database records who wrote each row, and who owned the shard at the time. The host does try, because calls
+/// queued up in its socket.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_that_was_stopped_writes_nothing_that_others_did_not_expect() {
     let database = scratch_postgres::shared();
@@ -91,7 +92,7 @@ fn check(written: &Written, cluster: &Apart) {
     }
 }
 
-/// An operator has hosts give away what they have, with nobody noticing, and take it back.
+/// An operator drains and resumes hosts, without affecting clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_are_drained_and_resumed_by_an_operator_under_load() {
     let database = scratch_postgres::shared();
@@ -108,7 +109,7 @@ async fn hosts_are_drained_and_resumed_by_an_operator_under_load() {
         let owned = || written::owned(&cluster, database, &cluster.user(host));
         let drained = order("drain");
         assert_eq!((&drained["draining"], &drained["shards"]), (&json!(true), &json!([])), "{drained}");
-        // The others have been asked to take them; the last of them may not have done so yet.
+        // The other hosts have been asked to acquire the shards; the last of them may not have done so yet.
         wait::until_eq(&BTreeSet::new(), owned);
         load.more(2 * A_WHILE).await;
         assert_eq!(owned(), BTreeSet::new(), "it is given nothing");
@@ -122,7 +123,7 @@ async fn hosts_are_drained_and_resumed_by_an_operator_under_load() {
     check(&Written::read(&cluster, database, &addresses[0]).await, &cluster);
 }
 
-/// A frontend that an operator drains stays, and polls wait there for what comes later.
+/// A frontend that an operator drains keeps serving, and polls still wait there for later tasks.
 #[tokio::test(flavor = "multi_thread")]
 async fn polls_wait_at_a_frontend_that_an_operator_drains() {
     let cluster =
@@ -134,15 +135,15 @@ async fn polls_wait_at_a_frontend_that_an_operator_drains() {
     let poll = json!({"namespace": "default", "taskQueue": {"name": "rare"}, "identity": "patient"});
     let waiting = client.clone();
     let polled = tokio::spawn(async move { waiting.call("PollWorkflowTaskQueue", poll).await });
-    // Long enough for the others to have heard of the drain.
+    // Long enough for the other hosts to learn of the drain.
     tokio::time::sleep(Duration::from_secs(1)).await;
     client.call("StartWorkflowExecution", request::start("rare", "rare")).await.expect("started");
     let task = polled.await.expect("no panic").expect("an answer");
     assert_eq!(task["workflowExecution"]["workflowId"], "rare", "{task}");
 }
 
-/// The connections of a frontend that is gone without a word, as when its machine loses power, stay for long. What polls wait
-/// behind them is given nothing once it is known to be gone, so that no task waits until its time is up.
+/// The connections of a frontend that disappears silently, as on a power loss, stay open for a long time. Once the
+/// frontend is known to be gone, its pending polls get no tasks, so that no task has to wait for its timeout.
 #[tokio::test(flavor = "multi_thread")]
 async fn polls_of_a_frontend_that_is_gone_are_given_nothing() {
     let services = ["frontend", "frontend", "history", "matching"];
@@ -165,7 +166,7 @@ async fn polls_of_a_frontend_that_is_gone_are_given_nothing() {
     assert_eq!((&task["workflowExecution"]["workflowId"], &task["attempt"]), (&json!("rare"), &json!(1)), "{task}");
 }
 
-/// Start workflows that nobody works on, in most shards.
+/// Starts workflows that no worker serves, in most shards.
 async fn start_idle(addresses: &[String]) -> Vec<String> {
     let mut client = Stubborn::new(addresses.to_vec());
     let ids: Vec<_> = (0..60).map(|number| format!("idle-{number}")).collect();
@@ -176,7 +177,7 @@ async fn start_idle(addresses: &[String]) -> Vec<String> {
     ids
 }
 
-/// What it answers does not matter: it may have the shard again, or not.
+/// The response does not matter: the host may or may not own the shard again.
 async fn ask(host: Client, signal: Value) {
     let _ = host.call("SignalWorkflowExecution", signal).await;
 }

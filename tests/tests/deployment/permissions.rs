@@ -1,6 +1,6 @@
-//! Every method of every service, by every role, in its own, another and a missing namespace, by gRPC and by HTTP: who may
-//! call what. The expectation is written down here by the classes of access that Temporal documents, and knows nothing of
-//! the server's own table.
+//! Authorization of every method of every service, for every role, in its own, another and a missing namespace, over
+//! gRPC and HTTP. The expectations follow the access classes that Temporal documents, and are independent of the
+//! server's own table.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -14,7 +14,7 @@ use tests::{
 };
 use tonic::Code;
 
-/// What a caller has to have.
+/// The role that a caller needs.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Role {
     Nothing,
@@ -23,14 +23,14 @@ enum Role {
     Admin,
 }
 
-/// In the whole cluster, or in the namespace that is named.
+/// Whether the role applies to the whole cluster or to the named namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Scope {
     Cluster,
     Namespace,
 }
 
-/// What a method takes.
+/// The scope and role that a method requires.
 fn needed(service: &str, method: &str) -> (Scope, Role) {
     use Role::{Admin, Nothing, Read, Write};
     use Scope::{Cluster, Namespace};
@@ -52,7 +52,7 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
         (OPERATOR, "ListSearchAttributes") => (Namespace, Read),
         (OPERATOR, "AddSearchAttributes" | "RemoveSearchAttributes" | "DeleteNamespace") => (Namespace, Admin),
         (OPERATOR | ADMIN, _) => (Cluster, Admin),
-        // Ours: what looks takes the role read, and what changes a cluster or moves a namespace takes admin.
+        // Meridian's own services: reads require the role read, and cluster changes and failovers require admin.
         ("meridian.failover.v1.FailoverService", "PlanFailover" | "GetReadiness") => (Namespace, Read),
         ("meridian.failover.v1.FailoverService", _) => (Namespace, Admin),
         ("meridian.divergence.v1.DivergenceService" | "meridian.verification.v1.VerificationService", _) => {
@@ -64,7 +64,7 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
     }
 }
 
-/// What a token has: its role in the namespace `own`, and in the whole cluster.
+/// Each token's permission, its role in the namespace `own`, and its role in the whole cluster.
 const TOKENS: [(&str, Role, Role); 8] = [
     ("other:admin", Role::Nothing, Role::Nothing),
     ("own:worker", Role::Nothing, Role::Nothing),
@@ -133,7 +133,7 @@ fn bearer(client: &Client, issuer: &Issuer, permission: &str) -> Client {
     client.with_metadata("authorization", format!("Bearer {}", issuer.token(&[permission])).leak())
 }
 
-/// Whether the HTTP API refuses the caller; `None`: the method has no path there.
+/// Whether the HTTP API denies the caller; `None` if the method has no HTTP path.
 fn by_http(grpc: &str, method: &MethodDescriptor, token: &str, namespace: &str) -> Option<bool> {
     let (verb, path) = raw::http_path(method)?;
     let parts = path.split('/').map(|part| match part {
@@ -150,7 +150,7 @@ fn by_http(grpc: &str, method: &MethodDescriptor, token: &str, namespace: &str) 
     Some(code == 403 && !text.contains(SWITCHED_OFF))
 }
 
-/// Some methods answer this, with the code of a refusal, to those who may call them.
+/// Some methods return this message, with the code for a denied permission, to authorized callers.
 const SWITCHED_OFF: &str = "are disabled. Use worker deployments";
 
 const WORKFLOW: &str = "temporal.api.workflowservice.v1.WorkflowService";

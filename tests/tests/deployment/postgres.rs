@@ -1,4 +1,5 @@
-//! PostgreSQL as an operator meets it: prepared by a command, refused when it is not, and never with its password.
+//! PostgreSQL from an operator's view: a command sets up the schema, a database without one is refused, and the
+//! password is never printed.
 
 use serde_json::json;
 use tests::{
@@ -59,7 +60,7 @@ fn a_server_refuses_a_database_that_is_not_prepared() {
     );
     let lines = example.lines().map(|line| if line.trim_start().starts_with("sql:") { sql.as_str() } else { line });
     let text = lines.collect::<Vec<_>>().join("\n");
-    // Any ports: it refuses before it listens to anybody.
+    // Any ports will do: the server refuses the database before it serves anything.
     let base = scratch_ports::free_port(1);
     let text = text.replace(": 7233", &format!(": {base}")).replace(": 7243", &format!(": {}", base + 10));
     let text = text.replace("\"127.0.0.1:7253\"", &format!("\"127.0.0.1:{}\"", base + 20));

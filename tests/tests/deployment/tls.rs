@@ -1,5 +1,5 @@
-//! Clusters that are reached by TLS alone: by the SDKs, the published CLI, our own and each other. Whoever is not who it
-//! should be is refused, and the log says why. Certificates are replaced while all of it runs.
+//! TLS-only clusters, accessed by the SDKs, the published CLI, our CLI and each other. A party with the wrong identity
+//! is refused, and the log says why. Certificates are rotated while everything runs.
 
 use std::{fs, net::UdpSocket};
 
@@ -14,7 +14,7 @@ use tests::{
     secured, wait,
 };
 
-/// As `deploy/tls` says it, with the certificates that its own program makes.
+/// The example in `deploy/tls`, with the certificates that its script generates.
 #[test]
 fn the_example_starts_as_it_stands() {
     let [a, b] = secured::pair("tls-example", None);
@@ -38,7 +38,7 @@ fn whoever_is_not_who_it_should_be_is_refused() {
         [ours, theirs]
     };
     let _ = look(&ca.environment(Some("known"), None)).map(cli::Outcome::ok);
-    // What our command says, and what the server's log says.
+    // Checks our command's error and the server's log.
     let check = |authority: &Authority, shows, expects, said: &str, told: &str| {
         let [ours, _theirs] = look(&authority.environment(shows, expects)).map(cli::Outcome::refused);
         assert_eq!(ours.trim_end(), format!("meridian: {} {said}", a.address()));
@@ -90,7 +90,7 @@ fn sdks_work_by_tls() {
         sdk.work("main", a.address(), queue);
         let run = sdk.run(a.address(), queue, queue, "Greeting", json!(["Ada"]));
         assert_eq!(run.result(), json!("Hello, Ada!"));
-        // What one cluster has the other one has as well.
+        // The workflow is replicated to the other cluster.
         let copy = run.at(b.address());
         wait::until("the workflow on the other cluster", || match copy.ask("status", json!({})) {
             Ok(status) if status == json!("COMPLETED") => Ok(()),
@@ -99,7 +99,7 @@ fn sdks_work_by_tls() {
     }
 }
 
-/// A cluster that is called `b`, and whose certificate says `x`.
+/// A cluster named `b` whose certificate is for `x`.
 #[test]
 fn a_peer_is_the_cluster_that_its_certificate_names() {
     let ca = Authority::new("impostor");
@@ -127,14 +127,14 @@ fn a_certificate_that_ended_is_said_loudly_and_a_bad_one_changes_nothing() {
     ca.vouch_formerly("b", "b");
     b.restart();
     b.says("a certificate has expired, or is about to");
-    // Of the port, and of calls to the other cluster.
+    // One for the listener, and one for calls to the other cluster.
     wait::until_eq(&2.0, || b.metric("certificates_expired"));
     let _ = cli::meridian_with(&client, &["status", "--address", b.address()]).refused();
     b.says("it does not accept the certificate that it is shown (expired)");
 }
 
-/// All certificates are replaced by those of somebody else while workflows run on one cluster and are told to the other.
-/// Nobody notices.
+/// All certificates are replaced by those of another CA while workflows run on one cluster and replicate to the other.
+/// Nothing is disrupted.
 #[test]
 fn every_certificate_is_replaced_under_load() {
     let ca = Authority::new("replaced");
@@ -155,7 +155,7 @@ fn every_certificate_is_replaced_under_load() {
     work();
     let connections = || [&a, &b].map(|server| server.metric("tls_connections"));
     let before = connections();
-    // Both are believed for a while, or whoever is first would be refused.
+    // Trust both CAs for a while, or the first server to switch would be refused.
     let next = Authority::in_folder(ca.folder(), "next");
     let (old, new) = (ca.pem(), next.pem());
     secured::replace([&a, &b], || ca.is_replaced_by(&[&old, &new]));
@@ -168,14 +168,14 @@ fn every_certificate_is_replaced_under_load() {
     for server in [&a, &b] {
         assert_eq!(server.metric("tls_handshakes_refused"), 0.0);
     }
-    // Those of before are not believed any more, and those of now are.
+    // The old certificates are rejected, and the new ones are accepted.
     let look = |client| cli::temporal_with(client, &["operator", "namespace", "list", "--address", a.address()]);
     let _ = look(&client).refused();
     next.vouch("client", "client.example");
     let _ = look(&client).ok();
 }
 
-/// The processes of one cluster, all of whose certificates are replaced while they work, and each of which is restarted then.
+/// The hosts of one cluster have all their certificates replaced under load, and are then restarted one by one.
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_reach_each_other_by_tls_alone() {
     let ca = Authority::new("hosts");
@@ -189,7 +189,7 @@ async fn hosts_reach_each_other_by_tls_alone() {
     load.more(A_WHILE).await;
     let log = |server: &tests::server::Server| fs::read_to_string(server.folder().join("log")).unwrap_or_default();
 
-    // Somebody else's gossip is not heard, and his calls are not answered.
+    // An outsider's gossip is ignored, and its calls are refused.
     let port: u16 = addresses[0].rsplit_once(':').expect("a port").1.parse().expect("a number");
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.send_to(b"I am a host", ("127.0.0.1", port + 20)).expect("sent");
@@ -217,7 +217,7 @@ async fn hosts_reach_each_other_by_tls_alone() {
             _ => ca.is_replaced_by(&[&new]),
         }
         for (_, server) in &cluster.hosts {
-            // Each is a server and a client.
+            // Each host is both a server and a client.
             wait::until("new certificates", || match log(server).matches("new certificates are used").count() {
                 count if count == 2 * (change + 1) => Ok(()),
                 count => Err(count),
@@ -234,8 +234,9 @@ async fn hosts_reach_each_other_by_tls_alone() {
     ledger.check(&Client::connect(&addresses[0]).await.expect("connect")).await;
 }
 
-/// Two clusters of several processes each reach each other as their processes do: by TLS alone, and know who calls. A namespace
-/// goes to and fro while all certificates are replaced. A worker and callers of one of them notice nothing.
+/// Two multi-process clusters connect to each other as their hosts do: only over TLS, with mutual authentication. A
+/// namespace fails over back and forth while all certificates are replaced. A worker and the callers of one cluster are
+/// unaffected.
 #[test]
 fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
     let ca = Authority::new("regions");
@@ -287,7 +288,7 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
             _ => ca.is_replaced_by(&[&new]),
         }
         for (_, server) in clusters.iter().flat_map(|cluster| &cluster.hosts) {
-            // For hosts as a server and a client, for callers, and for the other cluster.
+            // One each as server and as client of other hosts, one for callers, and one for the other cluster.
             wait::until("new certificates", || match log(server).matches("new certificates are used").count() {
                 count if count == 4 * (change + 1) => Ok(()),
                 count => Err(count),
@@ -305,5 +306,5 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
     }
 }
 
-/// So much happens between two things that are done to certificates.
+/// The number of acknowledgements between two certificate changes.
 const A_WHILE: usize = 16;

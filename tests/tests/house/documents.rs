@@ -1,4 +1,4 @@
-//! What documents name exists: files, pages and their headings, commands.
+//! Checks that the files, pages, headings and commands that documents mention exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,10 +7,10 @@ use std::{
 
 use super::{files, none, root, text};
 
-/// Ends by which a file or a folder is known among other names.
+/// The suffixes that mark a quoted name as a file or folder.
 const ENDS: &[&str] = &["/", ".rs", ".proto", ".sh", ".toml", ".txt", ".md", ".yaml", ".yml"];
 
-/// Programs whose commands are looked up, and where these are declared.
+/// The binaries whose commands are checked, and where those commands are declared.
 const PROGRAMS: &[(&str, &[&str])] =
     &[("meridian", &["cluster/src/commands", "cluster/cli/src"]), ("simulate", &["simulations/cli/src/args.rs"])];
 
@@ -30,7 +30,7 @@ fn documents_name_files_that_exist() {
     none(&findings);
 }
 
-/// Whoever changes the number says what is new.
+/// A version bump needs release notes.
 #[test]
 fn the_release_has_notes() {
     let manifest = text(&root().join("Cargo.toml"));
@@ -83,7 +83,7 @@ fn documents_name_commands_that_exist() {
                 for word in line.iter().take_while(|word| word.chars().all(|c| c.is_ascii_lowercase() || c == '-')) {
                     let Some(known) = group.as_ref().map(|group| commands(&source, group)) else { break };
                     if word == "help" {
-                        // Every program has it from its parser. What follows is a command once more.
+                        // The parser gives every binary this command. What follows it is a command again.
                         continue;
                     }
                     let Some(below) = known.get(word) else {
@@ -103,9 +103,10 @@ fn documents() -> Vec<PathBuf> {
     files().into_iter().filter(|file| file.extension().is_some_and(|end| end == "md")).collect()
 }
 
-/// Whether a document names a file or folder: from the root of the repository, from the document's own folder, or by its end.
+/// Whether a file or folder that a document mentions exists: relative to the repository root or the document's folder,
+/// or as a path suffix.
 fn is_there(files: &[PathBuf], document: &Path, named: &str) -> bool {
-    // `/a/b.rs` and `/a/`, so that a path and its end are told from a part of a name.
+    // `/a/b.rs` and `/a/`, so that a suffix matches only whole path components.
     let end = format!("/{}", named.trim_start_matches('/'));
     let is_end = |file: &PathBuf| {
         let file = format!("/{}", file.display());
@@ -114,7 +115,7 @@ fn is_there(files: &[PathBuf], document: &Path, named: &str) -> bool {
     root().join(beside(document, named)).exists() || files.iter().any(is_end)
 }
 
-/// A path that is relative to a document, from the root of the repository.
+/// Resolves a path that is relative to a document into one relative to the repository root.
 fn beside(document: &Path, path: &str) -> PathBuf {
     let mut from_root = document.parent().expect("a document lies in a folder").to_owned();
     for part in Path::new(path).components() {
@@ -127,7 +128,7 @@ fn beside(document: &Path, path: &str) -> PathBuf {
     from_root
 }
 
-/// The lines of a document with whether they are in a block of code.
+/// The lines of a document, each with whether it is in a code block.
 fn lines(text: &str) -> impl Iterator<Item = (bool, &str)> {
     let mut is_code = false;
     text.lines().filter_map(move |line| {
@@ -137,13 +138,13 @@ fn lines(text: &str) -> impl Iterator<Item = (bool, &str)> {
     })
 }
 
-/// What stands between two backticks.
+/// The inline code spans of a document.
 fn quoted(text: &str) -> impl Iterator<Item = &str> {
     let prose = lines(text).filter(|(is_code, _)| !is_code);
     prose.flat_map(|(_, line)| line.split('`').skip(1).step_by(2))
 }
 
-/// Where the links of a document lead, but for those to other sites.
+/// The link targets of a document, except those on other sites.
 fn links(text: &str) -> Vec<String> {
     let prose: Vec<&str> = lines(text).filter(|(is_code, _)| !is_code).map(|(_, line)| line).collect();
     let prose = prose.join("\n");
@@ -151,7 +152,7 @@ fn links(text: &str) -> Vec<String> {
     links.filter(|link| !link.contains("://")).collect()
 }
 
-/// The names by which links find the headings of a document.
+/// The anchors of a document's headings.
 fn headings(text: &str) -> BTreeSet<String> {
     let headings = lines(text).filter(|(is_code, line)| !is_code && line.starts_with('#'));
     let name = |heading: &str| {
@@ -162,7 +163,7 @@ fn headings(text: &str) -> BTreeSet<String> {
     headings.map(|(_, heading)| name(heading)).collect()
 }
 
-/// What a document gives to a program: the words after its name, or after `--` where cargo runs it.
+/// The arguments that a document passes to a binary: the words after its name, or after `--` where cargo runs it.
 fn command_lines(text: &str, program: &str) -> Vec<Vec<String>> {
     let examples = lines(text).filter(|(is_code, _)| *is_code).map(|(_, line)| line);
     let lines = examples.chain(quoted(text)).map(|line| line.split('#').next().unwrap_or_default());
@@ -176,7 +177,7 @@ fn command_lines(text: &str, program: &str) -> Vec<Vec<String>> {
     after.collect()
 }
 
-/// The commands of an enum that clap derives, and for each the enum of those below it.
+/// The commands of a clap-derived enum, each with the enum of its subcommands.
 fn commands(source: &str, group: &str) -> BTreeMap<String, Option<String>> {
     let Some((_, rest)) = source.split_once(&format!("enum {group} {{\n")) else { return BTreeMap::new() };
     let body = rest.split("\n}").next().unwrap_or_default();

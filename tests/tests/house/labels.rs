@@ -1,11 +1,11 @@
-//! Numbers of rules, sections and tables mean nothing to whoever does not have the text that they number.
+//! Forbids references to numbered rules, sections and tables, which mean nothing without the text that they refer to.
 
 use super::{files, none, root, text};
 
-/// What stands before the number of a place in a text.
+/// Words that precede the number of a place in a text.
 const PLACES: &[&str] = &["api", "section", "Section", "table", "Table"];
 
-/// Names that only look like labels: curves of keys.
+/// Names that only look like labels: elliptic curves.
 const NAMES: &[&str] = &["P-256", "P-384"];
 
 #[test]

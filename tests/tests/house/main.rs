@@ -1,4 +1,4 @@
-//! House rules: what holds everywhere and no compiler checks. Each says why, and what to do about a finding.
+//! House rules: repository-wide rules that no compiler checks. Each says why, and what to do about a finding.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ mod labels;
 mod order;
 mod structure;
 
-/// Which packages of ours a package may depend on, for whatever purpose. ARCHITECTURE.md says why.
+/// The workspace packages that each package may depend on, for any purpose. ARCHITECTURE.md says why.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("replicator-types", &["proto"]),
@@ -89,13 +89,13 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         ],
     ),
     ("simulations", &["proto", "quorum", "replicator"]),
-    // Whole servers in a false world.
+    // Whole servers in a simulated world.
     ("servers", &["chance", "cluster", "config", "membership", "proto", "replicator", "simulations", "store"]),
     ("chance", &[]),
     ("mutants", &[]),
     ("conversations", &["proto", "replicator", "simulations"]),
     ("simulate", &["conversations", "mutants", "servers", "simulations"]),
-    // Tests drive real processes, so they need nothing of what they test but the wire.
+    // Tests drive real processes, so they need only the wire protocol of what they test.
     ("scratch-ports", &[]),
     ("scratch-postgres", &[]),
     ("scratch-mariadb", &["scratch-postgres"]),
@@ -103,7 +103,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("tests", &["proto", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers"]),
     ("bench", &["proto", "scratch-mariadb", "scratch-postgres", "scratch-servers", "tests"]),
     ("powercut", &[]),
-    // Everything that parses what comes from outside.
+    // Everything that parses external input.
     (
         "fuzz-targets",
         &["authorization", "config", "frontend", "http_api", "membership", "proto", "replicator", "store"],
@@ -113,10 +113,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
 /// Everything that the core links. None of it has a clock, a thread, a socket or a runtime.
 const CORE_LINKS: &[&str] = &["bytes", "jiff", "prost", "prost-types", "proto", "replicator-types", "uuid"];
 
-/// Everything that messages link.
+/// Everything that the generated messages link.
 const MESSAGES_LINK: &[&str] = &["bytes", "prost", "prost-types"];
 
-/// Lines of a file of Rust. A longer one is several things; find the seam.
+/// The maximum number of lines in a Rust file. A longer file does several things and should be split.
 const LONGEST_FILE: usize = 900;
 
 #[test]
@@ -131,7 +131,7 @@ fn packages_depend_only_on_those_below_them() {
                 .push(format!("package {name} is new: say in MAY_DEPEND_ON and in ARCHITECTURE.md where it stands"));
             continue;
         };
-        // A package that depends on itself turns on a feature for its own tests.
+        // A package depends on itself to enable a feature for its own tests.
         let used = dependencies.iter().map(|dependency| dependency.name.as_str()).filter(|used| used != name);
         for used in used.filter(|used| ours.contains(used) && !allowed.contains(used)) {
             findings.push(format!("{name} depends on {used}, which does not stand below it"));
@@ -201,7 +201,7 @@ fn files_are_short_enough_to_read() {
     none(&findings.collect::<Vec<String>>());
 }
 
-/// Tests beside the code they test are told by their names.
+/// Test files next to the code they test are exempt: their names say what they are.
 #[test]
 fn files_begin_with_what_they_are() {
     let of_tests = |file: &PathBuf| file.to_string_lossy().ends_with("tests.rs");
@@ -224,7 +224,7 @@ fn nothing_points_outside_the_repository() {
     none(&findings);
 }
 
-/// Known defects are planted for `simulate power` alone: no ordinary build has them.
+/// Known defects are planted only for `simulate power`: no ordinary build has them.
 #[test]
 fn no_ordinary_build_has_planted_defects() {
     const FEATURE: &str = "defects";
@@ -255,11 +255,11 @@ fn no_ordinary_build_has_planted_defects() {
     none(&findings);
 }
 
-/// A line under `[dependencies]` or one of its kin.
+/// An entry of `[dependencies]` or a related table.
 #[derive(Clone)]
 struct Dependency {
     name: String,
-    /// Part of the program, and not only of its tests or of its build.
+    /// Linked into the binary, and not only into its tests or build script.
     is_linked: bool,
     is_optional: bool,
     default_features: bool,
@@ -282,7 +282,7 @@ fn packages() -> BTreeMap<String, Vec<Dependency>> {
     packages.iter().map(|package| (name(package), dependencies(package))).collect()
 }
 
-/// What cargo says of the workspace.
+/// The output of `cargo metadata` for the workspace.
 fn metadata() -> Value {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["metadata", "--no-deps", "--offline", "--format-version", "1"]).current_dir(root());
@@ -295,12 +295,12 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package lies in the repository")
 }
 
-/// The repository's files of Rust, by their paths from its root.
+/// The repository's Rust files, relative to its root.
 fn rust() -> Vec<PathBuf> {
     files().into_iter().filter(|file| file.extension().is_some_and(|extension| extension == "rs")).collect()
 }
 
-/// The repository's files, by their paths from its root. What is built, provisioned or hidden is none of them.
+/// The repository's files, relative to its root, without built, provisioned or hidden ones.
 fn files() -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut folders = vec![root().to_owned()];
@@ -336,7 +336,7 @@ fn none(findings: &[String]) {
     assert!(findings.is_empty(), "\n{}\n", findings.join("\n"));
 }
 
-/// Cargo only warns when it passes a patch over. sqlx would then trust every public authority beside a `caFile`.
+/// Cargo only warns when it skips a patch. sqlx would then trust every public CA in addition to a `caFile`.
 #[test]
 fn the_list_of_authorities_that_sqlx_bundles_is_the_empty_one() {
     let lock = include_str!("../../../Cargo.lock");

@@ -1,10 +1,10 @@
-//! Crates whose modules are in reading order: whoever reads from the top never needs what comes later.
+//! Checks the crates whose modules are in reading order: no module depends on a later one.
 
 use std::{collections::BTreeSet, path::Path};
 
 use super::{none, root, rust, text};
 
-/// What such a crate says of itself.
+/// The sentence by which such a crate declares itself.
 const PROMISE: &str = "The modules are in reading order: each depends on those above it.";
 
 #[test]
@@ -29,7 +29,7 @@ fn modules_depend_only_on_those_above_them() {
     none(&findings);
 }
 
-/// The comment of a file without its line breaks.
+/// The module comment of a file, without its line breaks.
 fn one_line(file: &Path) -> String {
     let text = text(&root().join(file));
     text.lines().map_while(|line| line.strip_prefix("//!")).map(str::trim).collect::<Vec<_>>().join(" ")
@@ -46,7 +46,7 @@ fn module(line: &str) -> Option<&str> {
     line.strip_prefix("mod ")?.strip_suffix(';')
 }
 
-/// The modules of its own crate that a file names, but for its tests and comments.
+/// The modules of its own crate that a file uses, outside its tests and comments.
 fn used(text: &str) -> BTreeSet<String> {
     let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
     let code: String = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
@@ -60,7 +60,7 @@ fn used(text: &str) -> BTreeSet<String> {
     used
 }
 
-/// What each entry of a list in braces begins with.
+/// The first word of each entry of a braced list.
 fn first_words(list: &str) -> Vec<String> {
     let (mut depth, mut begins, mut words) = (0, true, Vec::new());
     for (index, character) in list.char_indices() {

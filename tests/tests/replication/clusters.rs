@@ -1,4 +1,4 @@
-//! Two clusters from the example files, as an operator joins them; and what the command line of ours says of them.
+//! Two clusters from the example files, joined as an operator would, and what our CLI reports about them.
 
 use std::fs;
 
@@ -65,7 +65,7 @@ fn example_files_make_two_clusters_that_join_and_part() {
     let _ = unknown.refused();
 }
 
-/// The name is free at once, and no cluster keeps any of the runs.
+/// The name is free immediately, and no cluster keeps any of the runs.
 #[tokio::test]
 async fn a_deleted_namespace_is_gone_from_every_cluster() {
     let servers = pair::start("deleted", Keep::OnDisk);
@@ -81,7 +81,7 @@ async fn a_deleted_namespace_is_gone_from_every_cluster() {
         wait::until_async(count, async || {
             let counted = client.call("CountWorkflowExecutions", json!({"namespace": "orders"})).await;
             let counted = counted.map_err(|refusal| refusal.to_string())?;
-            // JSON leaves out a zero.
+            // JSON omits a zero.
             if counted["count"].as_str().unwrap_or("0") == count { Ok(()) } else { Err(counted.to_string()) }
         })
         .await;
@@ -106,13 +106,13 @@ async fn a_deleted_namespace_is_gone_from_every_cluster() {
         })
         .await;
     }
-    // Another one of that name has nothing to do with it.
+    // A new namespace with the same name is unrelated.
     wait::until_async("the name", async || a.call("RegisterNamespace", register.clone()).await).await;
     until_counted(&b, "0").await;
 }
 
-/// A workflow in a namespace that is active in one cluster has a child in a namespace that is active in the other one. Then both
-/// change places, and the child ends.
+/// A workflow in a namespace that is active in one cluster has a child in a namespace that is active in the other. Then
+/// both namespaces fail over, and the child completes.
 #[tokio::test]
 async fn a_child_in_a_namespace_that_is_active_in_the_other_cluster() {
     let file = provision::scratch("abroad-settings").join("settings.yaml");
@@ -151,14 +151,14 @@ async fn a_child_in_a_namespace_that_is_active_in_the_other_cluster() {
     clients[0].call_patiently("StartWorkflowExecution", start).await.expect("the parent starts");
     let child = request::command::child("child", "q", json!({"namespace": "bills"}));
     work(&clients[0], "orders", json!([child])).await;
-    // The parent hears that it has started.
+    // The parent learns that the child has started.
     work(&clients[0], "orders", json!([])).await;
 
     for (name, to) in [("orders", "b"), ("bills", "a")] {
         let _ = cli::meridian(&["failover", name, "--to", to, "--address", servers[0].address(0)]).ok();
     }
     work(&clients[0], "bills", json!([request::command::complete()])).await;
-    // And that it has ended.
+    // The parent learns that the child has completed.
     work(&clients[1], "orders", json!([request::command::complete()])).await;
     let history = json!({"namespace": "orders", "execution": {"workflowId": "parent"}});
     for client in &clients {
@@ -175,7 +175,7 @@ async fn a_child_in_a_namespace_that_is_active_in_the_other_cluster() {
     }
 }
 
-/// Both have a namespace `default` before they meet, as clusters often do.
+/// Both clusters have a namespace `default` before they are joined, which is common.
 #[test]
 fn a_name_of_two_namespaces_is_not_shared() {
     let [a, mut b] = pair::start("same-name", Keep::OnDisk);
@@ -193,7 +193,7 @@ fn a_name_of_two_namespaces_is_not_shared() {
     let check = |refusal: &str| assert!(ids.iter().all(|id| refusal.contains(id)), "{ids:?} are named: {refusal}");
     check(&on(&a, &share).refused());
 
-    // While the other cluster is away nobody can know.
+    // While the other cluster is down, the collision cannot be detected.
     b.kill();
     let _ = on(&a, &share).ok();
     b.restart();
@@ -215,7 +215,7 @@ fn a_name_of_two_namespaces_is_not_shared() {
     check(&asked);
     let _ = on(&a, &["update", "--active-cluster", "b"]).refused();
 
-    // What the refusals say to do.
+    // The remedy that the errors recommend.
     let _ = on(&a, &["update", "--cluster", "a"]).ok();
     for server in [&a, &b] {
         wait::until_eq(&Vec::new(), || collisions(server));
@@ -224,7 +224,7 @@ fn a_name_of_two_namespaces_is_not_shared() {
     let _ = cli::temporal(a.address(0), &elsewhere).ok();
 }
 
-/// A cluster's version is the smallest that is its own and not below the old one.
+/// A failover picks the smallest version that belongs to the target cluster and is not below the old one.
 #[tokio::test(flavor = "multi_thread")]
 async fn versions_of_namespaces() {
     let server = Server::meridian("versions", 2, &[]);
@@ -248,7 +248,7 @@ async fn failover(client: &Client, namespace: &str, cluster: &str) {
     client.call("UpdateNamespace", request).await.unwrap_or_else(|refusal| panic!("fail over {namespace}: {refusal}"));
 }
 
-/// Both clusters come to these versions.
+/// Waits until both clusters have these versions.
 async fn check_versions(server: &Server, alpha: &str, beta: &str) {
     for cluster in 0..2 {
         let client = Client::connect(server.address(cluster)).await.expect("connect");
@@ -264,7 +264,7 @@ async fn check_versions(server: &Server, alpha: &str, beta: &str) {
     }
 }
 
-/// Three events of version 1, then one and another of version 2.
+/// Three events of version 1, then two of version 2, one at a time.
 #[tokio::test(flavor = "multi_thread")]
 async fn tree_shows_version_histories() {
     let server = Server::meridian("tree", 2, &[]);
@@ -285,7 +285,7 @@ async fn tree_shows_version_histories() {
     check_tree(&server, "[3@1 5@2]");
 }
 
-/// Both clusters come to show this version history.
+/// Waits until both clusters show this version history.
 fn check_tree(server: &Server, expected: &str) {
     for cluster in 0..2 {
         let show = ["workflow", "tree", "-n", "default", "-w", "run", "--address", server.address(cluster)];

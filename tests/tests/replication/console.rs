@@ -1,4 +1,5 @@
-//! The console in a headless browser: an operator moves a namespace, is refused, and looks after a task in quarantine.
+//! The console in a headless browser: an operator fails a namespace over, is refused a failover, and handles a
+//! quarantined task.
 
 use std::{process::Command, thread};
 
@@ -35,7 +36,7 @@ fn an_operator_moves_namespaces_and_looks_after_quarantine() {
     browser.click_id("to-b");
     browser.reads(&["Nothing stands in the way", "b has everything"]);
     browser.click("Move without losing anything");
-    // The page follows by itself.
+    // The page refreshes by itself.
     browser.reads(&["shop moves to b", "It is active in b. Writes paused for"]);
     browser.click_id("back");
     browser.reads(&["Active in b at failover version 2."]);
@@ -46,7 +47,7 @@ fn an_operator_moves_namespaces_and_looks_after_quarantine() {
     browser.open(&format!("{at_a}/namespaces/shop/diverged"));
     browser.reads(&["No two clusters wrote"]);
 
-    // A row that a bad disk changed: what comes for that run goes into quarantine.
+    // Corrupt a row, as a bad disk would: replication tasks for that run are then quarantined.
     let _ = cli::meridian(&["failover", "shop", "--to", "a", "--address", a.address(0)]).ok();
     let _ = b.stop();
     let script = "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); \
@@ -60,7 +61,7 @@ fn an_operator_moves_namespaces_and_looks_after_quarantine() {
     browser.open(&format!("{at_b}/quarantine"));
     browser.reads(&["order-1", "Try again", "Skip"]);
 
-    // A failover that would lose something is refused.
+    // A failover that would lose data is refused.
     browser.open(&format!("{at_a}/namespaces/shop/plan?to=b"));
     browser.reads(&["This stands in the way"]);
     browser.click("Move without losing anything");

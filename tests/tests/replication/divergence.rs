@@ -1,7 +1,7 @@
 //! The link between two clusters is cut, both write to the same runs, and the link heals.
 //!
-//! Afterwards both hold the same bytes, every signal is there once, every workflow goes on, what lost is listed, and the SDKs
-//! accept every history that is left.
+//! Afterwards both hold the same bytes, every signal is there exactly once, every workflow continues, the losing
+//! branches are reported, and the SDKs can replay every remaining history.
 
 use serde_json::{Value, json};
 use tests::{
@@ -15,10 +15,10 @@ use tests::{
     wait,
 };
 
-/// Workflows of each scenario.
+/// The number of workflows per scenario.
 const WORKFLOWS: usize = 8;
 
-/// Two servers with files of their own, the links between them, and an SDK with a worker on each.
+/// Two servers on disk, the links between them, and an SDK with a worker on each.
 struct World {
     a: Server,
     b: Server,
@@ -57,7 +57,7 @@ impl World {
         self.sdk.known(self.b.address(0), id)
     }
 
-    /// Counters that have counted to 1 on both sides.
+    /// Starts counter workflows that have counted to 1 in both clusters.
     fn counters(&self, count: usize) -> Vec<String> {
         let ids: Vec<_> = (0..count).map(|number| format!("counter-{number:02}")).collect();
         for id in &ids {
@@ -71,7 +71,7 @@ impl World {
         ids
     }
 
-    /// Cut the link, and write to every run on both sides, the new one forced to be active.
+    /// Cuts the link, forces a failover to `b`, and writes to every run in both clusters.
     fn diverge(&self, ids: &[String]) {
         self.links.iter().for_each(Proxy::cut);
         let active = ["operator", "namespace", "update", "--namespace=default", "--active-cluster=b"];
@@ -90,7 +90,7 @@ impl World {
         self.links.iter().for_each(Proxy::heal);
     }
 
-    /// Every run goes on from both sides, to the end.
+    /// Drives every run to completion, from both clusters.
     fn finish(&self, ids: &[String]) {
         for id in ids {
             self.there(id).until("total", &json!(111));
@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    /// Both clusters hold the same, each signal once, and the SDK accepts it.
+    /// Checks that both clusters hold the same history, with each signal once, and that the SDK can replay it.
     fn check(&self, ids: &[String]) {
         self.verify();
         for id in ids {
@@ -115,7 +115,7 @@ impl World {
         }
     }
 
-    /// What lost is listed on both sides, completely and alike.
+    /// Checks that both clusters report the losing branches, completely and identically.
     fn check_reports(&self, ids: &[String]) {
         for id in ids {
             let reports = [&self.a, &self.b].map(|server| {
@@ -144,7 +144,7 @@ impl World {
         assert!(["└─", "What lost to version 2", "given to the winner"].iter().all(|part| run.contains(part)), "{run}");
     }
 
-    /// `meridian replication verify` finds no difference; the two may still be talking.
+    /// Waits until `meridian replication verify` finds no difference; replication may still be in progress.
     fn verify(&self) {
         wait::until("both to hold the same", || {
             let command = ["replication", "verify", "default", "-o", "json", "--address", self.a.address(0)];
@@ -155,7 +155,8 @@ impl World {
     }
 }
 
-/// A branch that a signal was on: that is put into the winner, and everything behind the fork is listed.
+/// Checks the report of a losing branch with one signal: the signal is reapplied to the winner, and every event after
+/// the fork is listed.
 fn check_report(report: &Value) {
     assert_eq!((&report["winning_version"], &report["reapplied"]), (&json!(2), &json!(1)), "{report}");
     assert_eq!((&report["pending"], &report["known"]), (&json!(0), &json!(0)), "{report}");
@@ -185,7 +186,7 @@ fn diverged(report: &Value) -> Vec<String> {
     runs.map(|run| run["workflow_id"].as_str().unwrap_or_default().to_owned()).collect()
 }
 
-/// The history in the store behind `address`, as bytes and as events.
+/// The history stored in the cluster at `address`, as bytes and as events.
 async fn stored(address: &str, id: &str) -> (bytes::Bytes, Vec<Value>) {
     let client = Client::connect(address).await.expect("connect").without_redirection();
     let (rpc, request) =
@@ -207,7 +208,7 @@ fn signals(events: &[Value]) -> Vec<String> {
     signals.filter_map(told).collect()
 }
 
-/// Each scenario as two tests.
+/// Generates two tests per scenario.
 macro_rules! scenarios {
     ($($(#[$doc:meta])* fn $name:ident($world:ident) $body:block)*) => {
         mod scenario {
@@ -230,7 +231,7 @@ macro_rules! scenarios {
 }
 
 scenarios! {
-    /// Cut, force, heal.
+    /// Cut the link, force a failover, heal the link.
     fn both_sides_write(world) {
         let ids = world.counters(WORKFLOWS);
         world.diverge(&ids);
@@ -260,12 +261,12 @@ scenarios! {
     }
 }
 
-/// While one side does not hear the other, the run that is behind is named, and said to be on its way.
+/// While one cluster receives nothing from the other, `verify` names the run that lags and reports it as in flight.
 #[test]
 fn what_is_behind_is_named() {
     let world = World::new("behind", Language::Python);
     let ids = world.counters(2);
-    // `b` does not hear `a`, but answers it.
+    // `b` receives no replication from `a`, but still responds to its calls.
     world.links[0].cut();
     world.here(&ids[1]).signal("add", json!([10]));
     let command = ["replication", "verify", "default", "--patience=0", "-o", "json", "--address", world.a.address(0)];

@@ -1,4 +1,4 @@
-//! Drills of operators: failovers there and back, what they leave, and who is told.
+//! Operator drills: failovers and failbacks, the evidence that they leave, and notifications.
 
 use std::{
     fs,
@@ -86,7 +86,7 @@ fn a_drill_that_is_aborted_leaves_everything_where_it_was() {
     let again = ask(&b, &format!("drill abort {}", id())).refused();
     assert!(again.contains("is over"), "{again}");
 
-    // Whoever carries it out is gone: the command that aborts it does the rest.
+    // The process that runs the drill is gone, so the abort command finishes the job.
     let mut killed = begin("killed-drill-log");
     wait::until_eq(&json!("b"), || active(&b, "shop"));
     killed.kill();
@@ -98,7 +98,7 @@ fn a_drill_that_is_aborted_leaves_everything_where_it_was() {
 fn people_are_told_of_failovers_and_of_drills_that_fail() {
     let posted: Arc<Mutex<Vec<Posted>>> = Arc::default();
     let taken = posted.clone();
-    // The first message is not taken.
+    // The webhook rejects the first message.
     let address = hook::start(move |message| {
         let mut taken = taken.lock().expect("no panic here");
         taken.push(message);

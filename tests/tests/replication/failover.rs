@@ -1,4 +1,5 @@
-//! A namespace moves while an SDK's workflow runs: it goes on at the other side, and both stores hold the same bytes.
+//! A namespace fails over while an SDK's workflow runs: the workflow continues in the other cluster, and both stores
+//! hold the same bytes.
 
 use std::time::Duration;
 
@@ -41,12 +42,12 @@ impl World {
         self.sdk.run(self.a(), "queue", workflow, workflow, args)
     }
 
-    /// `meridian failover default --to CLUSTER`, asked of one of the clusters.
+    /// Runs `meridian failover default --to CLUSTER` against one of the clusters.
     fn failover(&self, cluster: &str, asked: &str) {
         let _ = cli::meridian(&["failover", "default", "--to", cluster, "--address", asked]).ok();
     }
 
-    /// The history in the stores of both, which must be the same; answers its versions, each once.
+    /// Checks that both stores hold the same history, and returns its distinct versions.
     fn versions(&self, run: &Run<'_>, last: &str) -> Vec<Value> {
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let stored = [self.a(), self.b()].map(|address| runtime.block_on(stored(address, &run.id, last)));
@@ -57,14 +58,14 @@ impl World {
     }
 }
 
-/// The history in the store behind `address`, as bytes and as events, once it ends with an event of a type.
+/// The history stored in the cluster at `address`, as bytes and as events, once its last event has the type `last`.
 async fn stored(address: &str, id: &str, last: &str) -> (bytes::Bytes, Vec<Value>) {
     let client = Client::connect(address).await.expect("connect").without_redirection();
     let request = json!({"namespace": "default", "execution": {"workflowId": id}});
     wait::until_async(&format!("{last} of {id} at {address}"), async || {
         let (rpc, request) = ("GetWorkflowExecutionHistory", request.clone());
         let page = client.call(rpc, request.clone()).await.map_err(|refusal| refusal.to_string())?;
-        // Read after the events: between the two calls a standby may hear of more of them.
+        // Read the bytes after the events: a standby may receive more events between the two calls.
         let bytes = client.call_for_bytes(rpc, request).await.map_err(|refusal| refusal.to_string())?;
         let events = page["history"]["events"].as_array().cloned().unwrap_or_default();
         let seen = events.last().map(|event| event["eventType"].clone());
@@ -73,7 +74,7 @@ async fn stored(address: &str, id: &str, last: &str) -> (bytes::Bytes, Vec<Value
     .await
 }
 
-/// Ids of the workflows that the store behind `address` itself finds.
+/// The ids of the workflows that the cluster at `address` finds in its own store.
 fn found_in(address: &str, query: &str) -> Value {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let answer = runtime.block_on(async {
@@ -85,7 +86,8 @@ fn found_in(address: &str, query: &str) -> Value {
     executions.into_iter().map(|execution| execution["execution"]["workflowId"].clone()).collect()
 }
 
-/// `a` stands still with its connections open. A call that `b` has passed on to it ends when the namespace moves.
+/// `a` is unresponsive, with its connections open. A call that `b` has forwarded to it ends when the namespace fails
+/// over.
 #[tokio::test]
 async fn a_call_to_a_cluster_that_stands_still_ends_with_the_failover() {
     let [a, b] = pair::start("stands-still", Keep::OnDisk);
@@ -97,7 +99,7 @@ async fn a_call_to_a_cluster_that_stands_still_ends_with_the_failover() {
 
     links.iter().for_each(Proxy::clog);
     let failover = async {
-        // The call is passed on meanwhile.
+        // The call is forwarded in the meantime.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let to_b = json!({"namespace": "default", "replicationConfig": {"activeClusterName": "b"}});
         client.call("UpdateNamespace", to_b).await.expect("a forced failover");
@@ -108,7 +110,7 @@ async fn a_call_to_a_cluster_that_stands_still_ends_with_the_failover() {
     start("meanwhile").await.expect("b answers itself");
 }
 
-/// Each scenario as a test for each SDK.
+/// Generates one test per scenario and SDK.
 macro_rules! scenarios {
     ($($(#[$doc:meta])* fn $name:ident($world:ident) $body:block)*) => {
         mod scenario {
@@ -137,7 +139,7 @@ macro_rules! scenarios {
 }
 
 scenarios! {
-    /// Two activities, one of them retrying, a timer, a signal and a query, begun on `a` and ended on `b`.
+    /// Two activities, one of them retrying, a timer, a signal and a query, started on `a` and finished on `b`.
     fn workflow_finishes_on_the_other_side(world) {
         let run = world.start("Journey", json!(["Ada"]));
         run.until("place", &json!("platform"));
@@ -150,7 +152,7 @@ scenarios! {
         assert_eq!(world.versions(&run, "WORKFLOW_EXECUTION_COMPLETED"), [json!("1"), json!("2")]);
     }
 
-    /// There and back: 1, 2, 11. The command works from either side.
+    /// A failover and a failback give the versions 1, 2, 11. The command works against either cluster.
     fn workflow_comes_back(world) {
         let run = world.start("Counter", json!([]));
         run.signal("add", json!([1]));
@@ -166,7 +168,7 @@ scenarios! {
         assert_eq!(world.versions(&run, "WORKFLOW_EXECUTION_COMPLETED"), [json!("1"), json!("2"), json!("11")]);
     }
 
-    /// Updates go on while the namespace moves there and back. Each counts once.
+    /// Updates continue while the namespace fails over and back. Each is applied once.
     fn updates_go_on_meanwhile(world) {
         let run = world.start("Account", json!([]));
         assert_eq!(run.update("deposit", json!([1])), json!(1));
@@ -176,7 +178,7 @@ scenarios! {
                 move || (0..10).for_each(|number| {
                     let at = if number % 2 == 0 { world.a() } else { world.b() };
                     let deposit = json!({"name": "deposit", "args": [1], "update": format!("{payer}-{number}")});
-                    // A caller that gets no answer asks again under the same id.
+                    // A caller that gets no response retries with the same id.
                     wait::until("an answer", || run.at(at).ask("update", deposit.clone()).map(|_| ()));
                 })
             })).collect();
@@ -189,7 +191,7 @@ scenarios! {
         world.versions(&run, "WORKFLOW_EXECUTION_COMPLETED");
     }
 
-    /// An activity is with a worker when the namespace moves; it ends once.
+    /// An activity is running on a worker during the failover; it completes once.
     fn activity_runs_meanwhile(world) {
         let run = world.start("Gated", json!(["gate"]));
         run.until_activity_runs();
@@ -199,7 +201,8 @@ scenarios! {
         assert_eq!(world.versions(&run, "WORKFLOW_EXECUTION_COMPLETED"), [json!("1"), json!("2")]);
     }
 
-    /// Registered once, given at the start, changed by the workflow, and found on both sides before and after the move.
+    /// Search attributes are registered once, set at the start, changed by the workflow, and found in both clusters
+    /// before and after the failover.
     fn search_attributes_come_along(world) {
         for (name, kind) in [("Shop", "Keyword"), ("Size", "Int"), ("Tags", "KeywordList"), ("Stage", "Keyword")] {
             let create = ["operator", "search-attribute", "create", "--name", name, "--type", kind];
@@ -236,7 +239,7 @@ scenarios! {
         assert_eq!(world.versions(&run, "WORKFLOW_EXECUTION_COMPLETED"), [json!("1"), json!("2")]);
     }
 
-    /// A parent and its children move together, with what they want of each other.
+    /// A parent and its children fail over together, with their pending external requests.
     fn family_moves(world) {
         let run = world.start("Family", json!([true]));
         world.failover("b", world.a());
@@ -246,7 +249,7 @@ scenarios! {
         assert_eq!(world.versions(&run, "WORKFLOW_EXECUTION_COMPLETED").last(), Some(&json!("2")));
     }
 
-    /// A workflow with a schedule goes on elsewhere. So do clients that start workflows in every way there is.
+    /// A cron workflow continues in the other cluster. So do clients that use every kind of start.
     fn starts_and_schedules_go_on_elsewhere(world) {
         let start = |at: &str, id: &str, workflow: &str, options: Value| {
             let mut request = json!({"address": at, "queue": "queue", "id": id, "workflow": workflow, "args": []});
@@ -278,7 +281,7 @@ scenarios! {
         assert_eq!(world.versions(&account, "WORKFLOW_EXECUTION_COMPLETED").last(), Some(&json!("11")));
     }
 
-    /// A timer falls due after the move.
+    /// A timer fires after the failover.
     fn timer_falls_due_meanwhile(world) {
         let run = world.start("Sleeper", json!([1_500]));
         wait::until("the timer", || {

@@ -1,5 +1,5 @@
-//! A namespace is handed over between two processes while clients and workers go on: nothing that was acknowledged is lost,
-//! nothing comes twice, and no client sees an error that its library does not repeat.
+//! A namespace is handed over between two processes while clients and workers keep running: nothing that was
+//! acknowledged is lost, nothing is duplicated, and no client sees an error that its SDK does not retry.
 
 use std::{
     sync::{
@@ -24,13 +24,13 @@ use tonic::Code;
 
 const NAMESPACE: &str = "shop";
 
-/// Runs that are signalled all the time.
+/// The number of runs that are signalled continuously.
 const RUNS: usize = 4;
 
-/// Two clusters with a namespace of both, active in `a`.
+/// Two clusters that share a namespace, active in `a`.
 struct World {
     servers: [Server; 2],
-    /// The ways to `a` and to `b`.
+    /// The links to `a` and to `b`.
     links: [Proxy; 2],
 }
 
@@ -53,18 +53,18 @@ impl World {
         self.servers[cluster].address(0)
     }
 
-    /// `meridian failover shop ...`, asked of one of the clusters.
+    /// Runs `meridian failover shop ...` against one of the clusters.
     fn failover(&self, asked: usize, arguments: &[&str]) -> Outcome {
         failover(self.address(asked), arguments)
     }
 
-    /// The same, while other things happen.
+    /// Runs the same command in the background.
     fn begin_failover(&self, asked: usize, arguments: &'static [&str]) -> JoinHandle<Outcome> {
         let address = self.address(asked).to_owned();
         thread::spawn(move || failover(&address, arguments))
     }
 
-    /// Wait until nothing stands in the way of a handover, and the other side has everything.
+    /// Waits until nothing blocks a handover and the target cluster has caught up.
     fn until_safe(&self, asked: usize, to: &str) {
         wait::until("nothing in the way", || {
             let plan = self.failover(asked, &["--to", to, "--plan"]);
@@ -104,8 +104,8 @@ async fn stored(client: &Client, id: &str) -> (Vec<String>, bytes::Bytes) {
     (events.iter().filter_map(name).collect(), bytes)
 }
 
-/// Signal a run as fast as it goes, at one cluster and then at the other. Answers the names that were acknowledged, and the
-/// errors that no library repeats.
+/// Signals a run as fast as possible, alternating between the clusters. Returns the names that were acknowledged, and
+/// the errors that no SDK retries.
 async fn signal_all_the_time(clients: [Client; 2], id: String, over: Arc<AtomicBool>) -> (Vec<String>, Vec<String>) {
     let (mut acknowledged, mut fatal) = (Vec::new(), Vec::new());
     for number in 0.. {
@@ -128,7 +128,7 @@ async fn signal_all_the_time(clients: [Client; 2], id: String, over: Arc<AtomicB
     (acknowledged, fatal)
 }
 
-/// Take workflow tasks at one cluster, and complete them with nothing.
+/// Takes workflow tasks at one cluster, and completes them without commands.
 async fn work(client: Client, over: Arc<AtomicBool>) {
     let client = client.with_deadline(Duration::from_secs(3));
     while !over.load(Ordering::Relaxed) {
@@ -136,7 +136,7 @@ async fn work(client: Client, over: Arc<AtomicBool>) {
         let Ok(task) = client.call("PollWorkflowTaskQueue", poll).await else { continue };
         if !task["taskToken"].is_null() {
             let answer = json!({"namespace": NAMESPACE, "taskToken": task["taskToken"], "commands": []});
-            // A task that moved with its namespace is gone, and comes again.
+            // A task that was in flight during the failover is lost, and is dispatched again.
             let _ = client.call("RespondWorkflowTaskCompleted", answer).await;
         }
     }
@@ -186,14 +186,14 @@ async fn namespace_goes_to_and_fro_under_load() {
     }
 }
 
-/// The other side does not answer: writes wait, and go on where they were when somebody gives up.
+/// The target cluster does not respond: writes are held, and resume in the same cluster when the handover is aborted.
 #[tokio::test(flavor = "multi_thread")]
 async fn handover_is_given_up_while_writes_wait() {
     let world = World::new("handover-abort", Keep::InMemory);
     let client = connect(world.address(0)).await;
     start(&client, "run").await;
     world.until_safe(0, "b");
-    // `b` says that it is ready, for it can be asked. It has to be told, and does not hear it.
+    // `b` reports that it is ready, because it still serves calls, but it receives no replication.
     world.links[0].clog();
     signal(&client, "run", "before").await.expect("taken");
     let handover = world.begin_failover(0, &["--to", "b", "--max-pause", "60s"]);
@@ -222,7 +222,7 @@ async fn handover_is_given_up_while_writes_wait() {
     assert_eq!(found, ["before", "meanwhile", "after"]);
 }
 
-/// The active cluster dies while writes wait. When it is back it serves, at once and without anybody's help.
+/// The active cluster dies while writes are held. After its restart it serves immediately, without operator action.
 #[tokio::test(flavor = "multi_thread")]
 async fn active_cluster_dies_meanwhile() {
     let mut world = World::new("handover-crash", Keep::OnDisk);
@@ -256,8 +256,8 @@ async fn active_cluster_dies_meanwhile() {
     world.links[0].heal();
 }
 
-/// Whoever hands a namespace over as soon as there is one need not know that the other side has not heard of it yet, or is still
-/// to be told that it has no earlier runs.
+/// A namespace can be handed over right after its creation, even if the target cluster has not received it yet, or has
+/// yet to learn that it has no earlier runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn namespaces_move_as_soon_as_they_are_there() {
     let world = World::new("handover-young", Keep::InMemory);
@@ -276,8 +276,8 @@ async fn namespaces_move_as_soon_as_they_are_there() {
     }
 }
 
-/// Before somebody pushes the button: what is said while all is well, while the other side is away, and when the active one
-/// is dead.
+/// The plan that is shown before a failover: while all is well, while the target cluster is down, and when the active
+/// one is dead.
 #[tokio::test(flavor = "multi_thread")]
 async fn plan_says_what_would_be_lost() {
     let mut world = World::new("handover-plan", Keep::OnDisk);

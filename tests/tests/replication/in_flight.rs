@@ -1,4 +1,5 @@
-//! What is in flight when a namespace moves, one thing at a time, with raw requests so that each is held where it is wanted.
+//! Each kind of work that can be in flight during a failover, one at a time. Raw requests hold each at the desired
+//! point.
 
 use serde_json::{Value, json};
 use tests::{
@@ -29,7 +30,7 @@ impl World {
         let _ = cli::meridian(&["failover", "default", "--to", cluster, "--address", self.server.address(0)]).ok();
     }
 
-    /// Both stores come to hold the same history, ending with an event of a type.
+    /// Waits until both stores hold the same history, whose last event has the type `last`.
     async fn converged(&self, last: &str) -> Vec<Value> {
         wait::until_async(&format!("{last} in both stores"), async || {
             let [a, b] = [stored(&self.a).await, stored(&self.b).await];
@@ -112,7 +113,7 @@ async fn signals_are_buffered() {
     }
     world.failover("b");
     let _ = answer(&world.a, &task, json!([])).await;
-    // Acknowledged is acknowledged: they are in the history of the new side, each once, and its worker sees them.
+    // The signals were acknowledged, so each is in the new active cluster's history once, and its worker sees them.
     loop {
         let task = workflow_task(&world.b).await;
         let seen =
@@ -139,7 +140,7 @@ async fn timer_is_due() {
     assert_eq!(count(&events, "TIMER_FIRED"), 1, "{}", types(&events));
 }
 
-/// The worker does not know that the namespace moved, and answers where it got the task.
+/// The worker does not know of the failover, and responds to the cluster where it got the task.
 #[tokio::test(flavor = "multi_thread")]
 async fn completion_goes_to_the_demoted_side() {
     let world = World::new("completion").await;
@@ -162,13 +163,13 @@ async fn completion_goes_to_the_demoted_side() {
     assert_eq!(count(&events, "ACTIVITY_TASK_COMPLETED"), 1, "{}", types(&events));
 }
 
-/// The client never saw the answers, and asks the other side again with the same request ids.
+/// The client never saw the responses, and retries at the other cluster with the same request ids.
 #[tokio::test(flavor = "multi_thread")]
 async fn start_and_signal_are_sent_again() {
     let world = World::new("again").await;
     let first = start(&world.a).await;
     accepted(&world.a, "SignalWorkflowExecution", signal("lost")).await;
-    // Forced: what the other side has not yet heard of it cannot know.
+    // Wait for replication: after a forced failover, the other cluster cannot know what it has not received.
     world.converged("WORKFLOW_EXECUTION_SIGNALED").await;
     world.failover("b");
     let second = start(&world.b).await;
@@ -179,7 +180,7 @@ async fn start_and_signal_are_sent_again() {
     assert_eq!(count(&events, "WORKFLOW_EXECUTION_SIGNALED"), 2, "{}", types(&events));
 }
 
-/// Without any move: what reaches the standby is done by the active side, once.
+/// Without a failover: a request that reaches the standby is executed by the active cluster, once.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_to_the_standby_are_redirected() {
     let world = World::new("redirected").await;
@@ -189,7 +190,7 @@ async fn requests_to_the_standby_are_redirected() {
     assert_eq!(count(&events, "WORKFLOW_EXECUTION_STARTED"), 1);
     assert_eq!(count(&events, "WORKFLOW_EXECUTION_SIGNALED"), 1);
     assert!(events.iter().all(|event| event["version"] == "1"), "{}", types(&events));
-    // Said not to redirect, the standby refuses to write.
+    // With forwarding disabled, the standby refuses to write.
     let refusal = world.b.without_redirection().call("SignalWorkflowExecution", signal("two")).await;
     let refusal = refusal.expect_err("the standby may not write");
     assert_eq!(refusal.code, Code::FailedPrecondition, "{refusal}");
@@ -197,7 +198,7 @@ async fn requests_to_the_standby_are_redirected() {
     assert_eq!([&refusal.details[0]["currentCluster"], &refusal.details[0]["activeCluster"]], ["b", "a"]);
 }
 
-/// Send an update that waits for its outcome in cluster a, which is told not to forward it.
+/// Sends an update that waits for its outcome in cluster a, with forwarding disabled.
 fn update(world: &World, id: &str) -> tokio::task::JoinHandle<Result<Value, Refusal>> {
     let request = json!({
         "namespace": "default", "workflowExecution": {"workflowId": "run"},

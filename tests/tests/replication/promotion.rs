@@ -67,7 +67,7 @@ fn a_standby_is_never_read_from() {
     assert_eq!(signals(&a), [("first".to_owned(), 1), ("after".to_owned(), 1)], "no restore was counted");
 }
 
-/// Join the clusters, and have a workflow with one signal in both.
+/// Joins the clusters, and starts a workflow with one signal that both have.
 fn begin(a: &Server, b: &Server) {
     pair::join(a, b);
     pair::register(a, "shop");
@@ -75,7 +75,7 @@ fn begin(a: &Server, b: &Server) {
     signal(a, b, "first");
 }
 
-/// Signal at `a` until `b` has it.
+/// Sends a signal to `a` and waits until `b` has it.
 fn signal(a: &Server, b: &Server, name: &str) {
     wait::until("the signal to be taken", || {
         let taken = cli::temporal(a.address(0), &["workflow", "signal", "-n", "shop", "-w", "w", "--name", name]);
@@ -92,7 +92,7 @@ fn check_nothing_is_lost(a: &Server, b: &Server) {
     wait::until("both to hold the same", || cli::meridian(&verify).success.then_some(()).ok_or("they differ"));
 }
 
-/// The names and versions of the signals that a cluster has itself.
+/// The names and versions of the signals in a cluster's own store.
 fn signals(server: &Server) -> Vec<(String, i64)> {
     let words = ["workflow", "show", "-n", "shop", "-w", "w", "-o", "json", "--grpc-meta", "xdc-redirection=false"];
     let shown = cli::temporal(server.address(0), &words);

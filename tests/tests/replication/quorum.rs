@@ -1,4 +1,4 @@
-//! Two clusters and a witness decide by themselves where a namespace is.
+//! Two clusters and a witness decide automatically where a namespace is active.
 
 use std::{fs, time::Duration};
 
@@ -35,7 +35,7 @@ fn a_cluster_that_dies_is_replaced_and_comes_back_as_the_standby() {
     assert_eq!([what, from, to, who], ["shop", "a", "b", "the quorum"], "{moved}");
 
     quorum.a.restart();
-    // It passes on what is not its own any more.
+    // The former active cluster forwards the call.
     wait::until("a to pass on", || start(quorum.a.address(0), "through-a").success.then_some(()).ok_or("refused"));
     let refused = quorum.at_a(&["failover", "shop", "--to", "b"]);
     assert!(refused.success, "it is there already: {refused:?}");
@@ -78,7 +78,7 @@ fn another_cluster_has_every_write_as_long_as_one_confirms_it() {
     let found = ["workflow", "describe", "-n", "shop", "-w", "confirmed"];
     let _ = cli::temporal(quorum.b.address(0), &found).ok();
 
-    // Nobody is left to confirm anything, so it goes on alone.
+    // No synchronous replica is left, so the cluster continues alone.
     wait::until("b to answer", || start(quorum.b.address(0), "alone").success.then_some(()).ok_or("refused"));
     quorum.a.restart();
     wait::until_eq(&json!("a"), || confirmed_by(&quorum.b));
@@ -101,7 +101,7 @@ fn without_a_majority_a_namespace_moves_only_when_that_is_said() {
     let _ = quorum.at_b(&[&force[..], &["--without-quorum"]].concat()).ok();
     let _ = start(quorum.b.address(0), "forced").ok();
 
-    // The quorum takes note when it is back.
+    // The quorum records the failover once it has a majority again.
     quorum.witness.restart();
     wait::until("the journal to say it", || {
         let journal = quorum.at_b(&["quorum", "journal", "-o", "json"]).json();
@@ -216,7 +216,7 @@ fn a_witness_that_wants_a_secret_joins_those_who_share_one_with_it() {
     wait::until_eq(&json!(1), || quorum(&["status", "-o", "json"]).json()["spare"].clone());
 }
 
-/// The witness follows many entries at once when it is back.
+/// When the witness is back, it applies many log entries in one batch.
 #[test]
 fn every_move_is_in_the_log_of_every_member() {
     let mut quorum = Quorum::start("quorum-logs");

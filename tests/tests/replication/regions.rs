@@ -1,5 +1,5 @@
-//! Two clusters of several processes each, over PostgreSQL, under load: a namespace is handed over from one to the other and
-//! back while hosts are killed. What was acknowledged is there afterwards, once, on both sides alike, and every workflow
+//! Two multi-process clusters on PostgreSQL, under load: a namespace is handed over and back while hosts are killed.
+//! Everything that was acknowledged is there afterwards exactly once, identically in both clusters, and every workflow
 //! finishes.
 
 use serde_json::json;
@@ -11,24 +11,24 @@ use tests::{
     wait,
 };
 
-/// As operators run a small cluster.
+/// A typical small cluster.
 const EIGHT: [&str; 8] = ["frontend", "frontend", "history", "history", "history", "matching", "matching", "worker"];
 
-/// So much happens between two things that are done to hosts.
+/// The number of acknowledgements between two actions on hosts.
 const A_WHILE: usize = 12;
 
 /// When a host is killed.
 #[derive(Clone, Copy, Debug)]
 enum When {
-    /// As the command begins.
+    /// As the handover command starts.
     AtOnce,
-    /// While everything is served, and the new side cannot be asked.
+    /// While requests are still served, and the target cluster is unreachable.
     CatchingUp,
-    /// While writes wait, and the new side does not hear what was written.
+    /// While writes are held, and the target cluster receives no replication.
     WritesWait,
 }
 
-/// Hosts of each service are killed, some while their cluster gives the namespace away, some while it gets it back.
+/// Hosts of each service are killed, some in the source cluster of a handover and some in the target cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_namespace_goes_to_and_fro_while_hosts_are_killed() {
     let mut regions = Regions::start("killed-regions", scratch_postgres::shared(), &EIGHT).await;
@@ -60,8 +60,8 @@ async fn hand_over(
         When::AtOnce => None,
         When::CatchingUp => Some(new),
         When::WritesWait => {
-            // A host that began a moment ago may still be about to take shards over. Those hear nothing through a clogged
-            // link, and writes would never come to wait.
+            // A host that has just started may still be about to acquire shards. Those would receive nothing through a
+            // clogged link, and the handover would never reach the point of holding writes.
             tokio::task::block_in_place(|| regions.until_ready(to));
             Some(old)
         }
@@ -92,7 +92,7 @@ async fn until_writes_wait(regions: &Regions, cluster: usize) {
     .await;
 }
 
-/// Both stores have what was acknowledged, and the clusters say so themselves.
+/// Checks that both stores have everything that was acknowledged, and that `replication verify` agrees.
 async fn end(load: Running, regions: &Regions) {
     let ledger = load.end().await;
     let mut clients = Vec::new();

@@ -1,4 +1,4 @@
-//! A workflow is reset and deleted while clusters follow each other: the same bytes on both sides, which the SDK replays.
+//! A workflow is reset and deleted while the clusters replicate: both hold the same bytes, which the SDK can replay.
 
 use serde_json::{Value, json};
 use tests::{
@@ -24,7 +24,7 @@ impl World {
         world
     }
 
-    /// What a cluster itself has of a workflow's current run, or nothing.
+    /// The history of a workflow's current run in a cluster's own store, if any.
     fn stored(&self, cluster: usize, id: &str) -> Option<(bytes::Bytes, Vec<Value>)> {
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         runtime.block_on(async {
@@ -36,7 +36,7 @@ impl World {
         })
     }
 
-    /// Both clusters come to hold the same history, with so many events of a type; its versions, each once.
+    /// Waits until both clusters hold the same history, with `count` events of a type. Returns its distinct versions.
     fn same(&self, id: &str, kind: &str, count: usize) -> Vec<Value> {
         let kind = format!("EVENT_TYPE_{kind}");
         wait::until(&format!("{count} {kind} of {id} on both sides"), || {
@@ -71,7 +71,7 @@ fn a_run_made_by_a_reset_goes_on_in_the_other_cluster() {
     run.signal("add", json!([10]));
     run.until("total", &json!(11));
 
-    // Asked of the cluster that is not active; it passes the call on.
+    // Sent to the standby cluster, which forwards the call.
     let made = run.at(b).ask("reset", json!({"event": 4})).expect("reset");
     run.until("total", &json!(11));
     world.same("counter", "WORKFLOW_EXECUTION_SIGNALED", 2);
@@ -85,7 +85,7 @@ fn a_run_made_by_a_reset_goes_on_in_the_other_cluster() {
     assert_eq!(world.same("counter", "WORKFLOW_EXECUTION_COMPLETED", 1), [json!("1"), json!("2")]);
     world.replays("counter");
 
-    // A run that is over runs again from its last workflow task, in the cluster that is active now.
+    // A closed run runs again from its last workflow task, in the new active cluster.
     let again = run.ask("reset", json!({"event": 4})).expect("reset");
     assert_ne!(made, again);
     assert_eq!(run.result(), json!(111));

@@ -1,5 +1,5 @@
-//! A cluster loses its database, and a copy that is older takes its place. It asks the other cluster what it lacks, decides
-//! nothing until then, and names nothing that it writes like something that it forgot.
+//! A cluster loses its database and is restored from an older copy. It requests what it lacks from the other cluster,
+//! decides nothing until then, and never reuses the id and version of a lost event.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ use tests::{
 
 const WORKFLOWS: usize = 10;
 
-/// `a` is active, writes after the copy was made, and is brought back. It goes on with all that it wrote.
+/// `a` is active, writes after the copy was made, and is restored. It continues with everything that it wrote.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_active_cluster_goes_on_with_what_it_forgot() {
     let [mut a, b] = start("restored-active");
@@ -35,7 +35,8 @@ async fn an_active_cluster_goes_on_with_what_it_forgot() {
     assert_eq!(active(&b), "a");
 }
 
-/// The same, but `b` was made active before. That stands, and `a` stands by with all that there is.
+/// As above, but `b` became active before the restore. The failover stands, and `a` becomes a standby with all the
+/// data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_was_failed_over_from_stands_by() {
     let [mut a, b] = start("restored-standby");
@@ -91,7 +92,7 @@ async fn signal(server: &Server, name: &str) {
     }
 }
 
-/// A copy of a database and its log, made while nobody uses them.
+/// Copies a database and its log while the server is stopped.
 fn copy(server: &mut Server) -> PathBuf {
     assert!(server.stop().success(), "{}", server.process().last_words());
     let copy = server.folder().join("backup");
@@ -101,7 +102,7 @@ fn copy(server: &mut Server) -> PathBuf {
     copy
 }
 
-/// The database is gone with all that lies beside it, and the copy takes its place.
+/// Deletes the database and its auxiliary files, and restores the copy.
 fn bring_back(server: &mut Server, copy: &Path) {
     server.kill();
     for file in [DATABASE, LOG, SHARED] {
@@ -118,7 +119,7 @@ fn put(from: &Path, to: &Path) {
     }
 }
 
-/// Both hold the same; the two may still be talking.
+/// Waits until both clusters hold the same data; replication may still be in progress.
 fn verify(server: &Server) {
     wait::until("both to hold the same", || {
         let command = ["replication", "verify", "default", "-o", "json", "--address", server.address(0)];
@@ -163,8 +164,8 @@ fn ids() -> impl Iterator<Item = String> {
     (0..WORKFLOWS).map(|number| format!("w{number}"))
 }
 
-/// As the example calls it.
+/// The database's file name in the example.
 const DATABASE: &str = "cluster-a.db";
-/// What SQLite puts beside it.
+/// SQLite's auxiliary files.
 const LOG: &str = "cluster-a.db-wal";
 const SHARED: &str = "cluster-a.db-shm";

@@ -1,4 +1,4 @@
-//! A member of the quorum loses its database, and a backup takes its place. What the quorum has decided stands.
+//! A member of the quorum loses its database and is restored from a backup. The quorum's decisions stand.
 
 use std::{
     collections::BTreeSet,
@@ -59,7 +59,7 @@ fn a_namespace_that_stays_gets_its_new_version_from_the_quorum_and_no_move_is_to
     wait::until("a start", || begin(&quorum.a, "order"));
     until_taken_back(&quorum);
     wait::until_eq(&("a".to_owned(), true), || (place(&quorum.b).0, 10_000 < place(&quorum.b).1));
-    // A restart looks for moves that nobody was told of. The next one shows that there were none.
+    // A restart checks for failovers that were never notified. The next failover shows that there were none.
     quorum.a.kill();
     quorum.a.restart();
     for to in ["b", "a"] {
@@ -70,10 +70,11 @@ fn a_namespace_that_stays_gets_its_new_version_from_the_quorum_and_no_move_is_to
     wait::until_eq(&moves(&quorum), || told.lock().expect("whole").clone());
 }
 
-/// Where to, and under which failover version.
+/// Failovers, each as its target cluster and failover version.
 type Moves = BTreeSet<(String, i64)>;
 
-/// A quorum with the namespace `shop` in mode automatic, a backup of `a`, and the moves that a webhook was told of.
+/// Starts a quorum with the namespace `shop` in automatic mode and a backup of `a`. Also returns the failovers that a
+/// webhook was notified of.
 fn start(name: &str, backup: Backup) -> (Quorum, Arc<Mutex<Moves>>) {
     let told = Arc::new(Mutex::new(Moves::new()));
     let receiver = hook::start({
@@ -124,7 +125,7 @@ fn until_taken_back(quorum: &Quorum) {
     });
 }
 
-/// Start a workflow, unless a run of it is open. Answers the id of the run.
+/// Starts a workflow, unless it has an open run. Returns the run id.
 fn begin(server: &Server, id: &str) -> Result<Value, String> {
     let words = ["workflow", "start", "-n", "shop", "--type=T", "-t", "q", "-w", id, "-o", "json"];
     let started = cli::temporal(server.address(0), &words);

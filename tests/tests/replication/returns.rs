@@ -1,5 +1,5 @@
-//! Clusters that were away for longer than runs are kept. What was over or deleted meanwhile stays so, whoever comes back with an
-//! old copy of it.
+//! Clusters that were down for longer than the retention period. Workflows that closed or were deleted in the meantime
+//! stay so, even if a cluster returns with an old copy of them.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use tests::{
     wait,
 };
 
-/// Runs are kept for a day after their end.
+/// The number of days to skip. Runs are retained for one day after they close.
 const LONG_AFTER: u32 = 3;
 
-/// `a` dies, `b` takes over by force and finishes an order. When `a` is back, that order has been removed.
+/// `a` dies, and `b` takes over by force and finishes an order. By the time `a` is back, that order has been removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_order_that_another_cluster_finished_is_not_worked_on_again() {
     let [mut a, mut b] = pair::start("returns-active", Keep::OnDisk);
@@ -32,14 +32,14 @@ async fn an_order_that_another_cluster_finished_is_not_worked_on_again() {
     restart_later(&mut b);
     lists(&[&b], &["other"]);
     a.restart_after(LONG_AFTER);
-    // A worker that has waited for `a` polls at once.
+    // A worker that has been waiting for `a` polls immediately.
     assert!(!is_given(&a, "order").await);
     lists(&[&a, &b], &["other"]);
     assert!(!is_given(&b, "order").await && is_given(&b, "other").await);
 }
 
-/// `c` stands by and is away while an order is finished, another one goes on in a second and a third run, and a third one is
-/// deleted. Then it is back, and takes over.
+/// The standby `c` is down while one order is finished, another continues as new twice, and a third is deleted. Then
+/// `c` returns and takes over.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_was_away_takes_over_what_is_open_and_no_more() {
     let [mut a, mut b] = pair::start("returns-standby", Keep::OnDisk);
@@ -90,8 +90,8 @@ async fn a_cluster_that_joins_again_brings_nothing_back() {
     assert!(!is_given(&a, "order").await && !is_given(&a, "deleted").await && is_given(&a, "other").await);
 }
 
-/// An order that no worker took for days looks like one that came back under an earlier release. An operator finds it in `b`, and
-/// `b` has it closed where the namespace is active.
+/// An order that no worker took for days looks like one that was resurrected under an earlier release. An operator
+/// finds it in `b`, and `b` has it closed in the active cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_finds_and_closes_what_came_back() {
     let [mut a, mut b] = pair::start("returns-found", Keep::OnDisk);
@@ -128,7 +128,7 @@ fn restart_later(server: &mut Server) {
     server.restart_after(LONG_AFTER);
 }
 
-/// A namespace of these clusters; all of them have heard of it.
+/// Creates a namespace of these clusters, and waits until all servers know it.
 fn create(at: &Server, servers: &[&Server], clusters: &[&str]) {
     let clusters: Vec<String> = clusters.iter().map(|cluster| format!("--cluster={cluster}")).collect();
     let create = ["operator", "namespace", "create", "--namespace=default", "--global", "--active-cluster=a"];
@@ -156,7 +156,7 @@ async fn begin(server: &Server, ids: &[&str]) {
     }
 }
 
-/// A worker takes the workflow's task and answers it with a command.
+/// Takes the workflow's task and completes it with a command.
 async fn work(server: &Server, id: &str, command: Value) {
     let client = Client::connect(server.address(0)).await.expect("connect");
     let task = poll(&client, id).await.expect("a task waits");
@@ -164,7 +164,7 @@ async fn work(server: &Server, id: &str, command: Value) {
     let _ = client.call("RespondWorkflowTaskCompleted", done).await.expect("the completion is taken");
 }
 
-/// Whether a worker is given a task of the workflow.
+/// Whether a poll gets a task of the workflow.
 async fn is_given(server: &Server, id: &str) -> bool {
     poll(&Client::connect(server.address(0)).await.expect("connect"), id).await.is_some()
 }
@@ -176,7 +176,7 @@ async fn poll(client: &Client, id: &str) -> Option<Value> {
     answer["taskToken"].is_string().then_some(answer)
 }
 
-/// In the end these servers have these workflows open, and no others.
+/// Waits until exactly these workflows are open on these servers.
 fn lists(servers: &[&Server], expected: &[&str]) {
     for server in servers {
         let list = ["workflow", "list", "--query", "ExecutionStatus = 'Running'", "-o", "json"];

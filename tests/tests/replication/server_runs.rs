@@ -1,4 +1,4 @@
-//! What the server itself does over a long time, schedules and batch jobs, goes on wherever the namespace is.
+//! The server's own long-running work, schedules and batch jobs, continues wherever the namespace is active.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ async fn a_schedule_acts_once_at_each_of_its_times_through_failovers() {
     }
 }
 
-/// The second of the day at which a run was wanted, as its id says: `tick-2026-12-21T16:24:35Z`.
+/// The second of the day for which a run was scheduled, from its id: `tick-2026-12-21T16:24:35Z`.
 fn second(run: &Value) -> i64 {
     let id = run["execution"]["workflowId"].as_str().expect("an id");
     let time = id.split_once('T').expect("a time").1.trim_end_matches('Z');

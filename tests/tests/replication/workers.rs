@@ -1,4 +1,4 @@
-//! Workers that stay at one cluster while their namespace moves.
+//! Workers that stay connected to one cluster while their namespace fails over.
 
 use serde_json::json;
 use tests::{
@@ -29,7 +29,7 @@ fn a_drill_moves_nothing_to_where_no_worker_would_be() {
     assert_eq!(ask("status -o json").json()["namespaces"][0]["failover_version"], 1);
 }
 
-/// A worker of the task queue `orders` at `a`, which has finished a workflow.
+/// Starts a worker for the task queue `orders` at `a`, and has it finish a workflow.
 fn work_at(a: &Server, b: &Server) -> Sdk {
     pair::join(a, b);
     pair::register(a, "default");

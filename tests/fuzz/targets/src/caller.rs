@@ -1,4 +1,5 @@
-//! What callers show: tokens, and what is said of them by those whom the operator trusts.
+//! Caller credentials: tokens, and the responses of the key sources and authorization services that the operator
+//! trusts.
 
 use std::{sync::LazyLock, time::Duration};
 
@@ -9,11 +10,12 @@ use config::Authorization;
 
 use crate::chunks::Chunks;
 
-/// Signs tokens, as somebody does whom the guard believes. Chance would not find a signature.
+/// Signs tokens as an issuer that the guard trusts. Random mutation would not find a valid signature.
 static SIGNER: LazyLock<Ed25519KeyPair> =
     LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[7; 32]).expect("any seed is one"));
 
-/// In chunks: 0 a header, 1 the body of a token that is signed, 2 keys of a source, 3 the answer of a service that decides.
+/// Chunks by tag: 0 a header, 1 a token body to be signed, 2 the keys of a key source, 3 the response of an
+/// authorization service.
 pub fn caller(data: &[u8]) {
     let guard = guard();
     for (tag, chunk) in Chunks(data) {

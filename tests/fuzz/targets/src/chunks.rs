@@ -1,10 +1,10 @@
-//! Several things in one input, so that a fuzzer can add, drop and swap them.
+//! Splits one input into several chunks, so that a fuzzer can add, drop and swap them.
 //!
 //! ```text
 //!   ┌─────┬────────┬───────┐
 //!   │ tag │ length │ bytes │ ...
 //!   └─────┴────────┴───────┘
-//!   1 byte 2 bytes           the last one may be cut short
+//!   1 byte 2 bytes           the last one may be truncated
 //! ```
 
 use bytes::Bytes;
@@ -25,11 +25,11 @@ impl Iterator for Chunks<'_> {
     }
 }
 
-/// Add a chunk to an input.
+/// Appends a chunk to an input.
 ///
 /// # Panics
 ///
-/// When it is longer than a length can say.
+/// If the chunk's length does not fit the length field.
 pub fn add(input: &mut Vec<u8>, tag: u8, chunk: &[u8]) {
     input.push(tag);
     input.extend(u16::try_from(chunk.len()).expect("a short chunk").to_be_bytes());

@@ -1,4 +1,4 @@
-//! What peers send: replication tasks, whole conversations on a stream, and messages about namespaces.
+//! Input from peers: replication tasks, whole exchanges on a stream, and namespace messages.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub fn frame(data: &[u8]) {
     }
 }
 
-/// What a chunk of [`shard`] is; its tag, modulo their number.
+/// The meaning of a chunk of [`shard`], selected by its tag modulo the number of steps.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Step {
     /// A frame of tasks from the first peer.
@@ -48,9 +48,9 @@ pub enum Step {
     Ack,
     /// Every stream closes and opens.
     Reconnect,
-    /// So many seconds pass.
+    /// Time advances by the given number of seconds.
     Later,
-    /// The answer of a peer that is asked for missing events.
+    /// A peer's response to a request for missing events.
     PeerHistory,
     /// A message about a namespace.
     Namespace,
@@ -58,16 +58,16 @@ pub enum Step {
     Promote,
     /// Every namespace fails over to the first peer.
     Demote,
-    /// The process ends and another one takes the shard.
+    /// The process exits and another one acquires the shard.
     Restart,
-    /// Workers take what was dispatched.
+    /// Workers take the dispatched tasks.
     Work,
-    /// Somebody looks at every run.
+    /// Every run is viewed, described and queried.
     Look,
 }
 
 impl Step {
-    /// All, by their tags.
+    /// All steps, indexed by tag.
     pub const ALL: [Self; 12] = [
         Self::Tasks,
         Self::OtherTasks,
@@ -84,7 +84,7 @@ impl Step {
     ];
 }
 
-/// What peers send to a shard, and what else happens to it meanwhile: chunks that are [`Step`]s.
+/// Input from peers to a shard, interleaved with other events: each chunk is a [`Step`].
 pub fn shard(data: &[u8]) {
     let mut world = World::new();
     for (tag, chunk) in Chunks(data).take(64) {
@@ -135,7 +135,7 @@ fn look(world: &mut World) {
     }
 }
 
-/// The answer of a peer that was asked for news of namespaces.
+/// A peer's response to a poll for namespace replication messages.
 pub fn namespace_task(data: &[u8]) {
     let Ok(answer) = admin::GetNamespaceReplicationMessagesResponse::decode(data) else { return };
     let mut known = BTreeMap::new();
@@ -153,7 +153,7 @@ pub fn namespace_task(data: &[u8]) {
     }
 }
 
-/// What becomes of a namespace by a message, if it changes.
+/// Returns the namespace that results from a message, if the message changes it.
 fn hear(known: &BTreeMap<NamespaceId, Namespace>, task: &NamespaceTaskAttributes) -> Option<Namespace> {
     let name = task.info.as_ref().map(|info| info.name.as_str());
     let known = Known {

@@ -1,4 +1,4 @@
-//! Gossip of other hosts, and of whoever else reaches the port.
+//! Gossip from other hosts, and from anyone else who can reach the port.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use crate::chunks::Chunks;
 
-/// Datagrams as they arrive, and the same as somebody sends them who has the key and is a member, because no mutation finds a
-/// signature or the id of a cluster.
+/// Feeds datagrams both raw and as sent by a member that has the key, because no mutation finds a signature or a
+/// cluster id.
 pub fn gossip(data: &[u8]) {
     let keys = GossipKeys::parse("a key that is long enough to be one").expect("it is");
     let (mut here, mut there) = (Seals::new(keys.clone(), at(1), 1), Seals::new(keys, at(2), 2));
@@ -36,7 +36,7 @@ fn at(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// The cluster whose gossip it is.
+/// The id of the gossiping cluster.
 pub const CLUSTER: Uuid = Uuid::from_u128(7);
 
 /// One of its hosts.

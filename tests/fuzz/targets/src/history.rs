@@ -1,4 +1,4 @@
-//! Histories that another cluster wrote: batches of events, and what a run becomes by them.
+//! Histories written by another cluster: event batches, and the run state that results from them.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use replicator::{
 
 use crate::{chunks::Chunks, world};
 
-/// The batches of a run, oldest first. Whatever a run becomes can be stored, and is read as it was stored.
+/// The batches of a run, oldest first. Every resulting state must round-trip through its stored form.
 pub fn history(data: &[u8]) {
     let mut batches = Chunks(data).map_while(|(_, bytes)| HistoryBatch::received(bytes).ok());
     let Some(first) = batches.next() else { return };

@@ -21,7 +21,7 @@ pub fn http(data: &[u8]) {
     let Some((verb, path)) = str::from_utf8(line).ok().and_then(|line| line.split_once(' ')) else { return };
     let request = Request::builder().method(verb).uri(path).body(Full::new(Bytes::copy_from_slice(body)));
     let Ok(request) = request else { return };
-    // Whatever reaches a method is refused there: methods are another way in.
+    // Requests that reach a method are refused there: the methods are a separate entry point.
     let services = tower::service_fn(async |_: Request<Body>| -> Result<Response<Body>, Infallible> {
         Ok(Status::unimplemented("nothing is here").into_http())
     });
@@ -29,6 +29,6 @@ pub fn http(data: &[u8]) {
         Policy { version: "1.32.0", headers: Vec::new(), origins: Vec::new(), allows_host: Box::new(|_| true) };
     let api = HttpApi::new(services, policy);
     let mut answer = pin!(api.answer(request));
-    // Nothing here waits for anything.
+    // Nothing here blocks.
     while answer.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {}
 }

@@ -1,14 +1,15 @@
-//! This crate mutates nothing, measures nothing and knows no fuzzer: it holds the ways in from outside, each as a function
-//! of the bytes that arrive. Whatever they are, the function returns; what it panics about is a finding.
+//! The entry points for untrusted input, each as a function of the received bytes. This crate does not mutate or
+//! measure, and depends on no fuzzer. A target must return for any input; a panic is a finding.
 //!
-//! - [`caller`]: who callers say they are, and what others say of them.
-//! - [`token`], [`filter`], [`http`], [`config`]: what callers and operators write.
-//! - [`gossip`]: what other hosts send, and whoever else reaches their port.
-//! - [`frame`], [`shard`], [`namespace_task`]: what peers send, the second with the [`world`] around it.
-//! - [`history`], [`branch`]: what peers send and the store keeps.
-//! - [`run_row`], [`task_row`], [`namespace_row`]: what only the store keeps.
+//! - [`caller`]: caller credentials, and the responses of key sources and authorization services.
+//! - [`token`], [`filter`], [`http`], [`config`]: input from callers and operators.
+//! - [`gossip`]: input from other hosts, and from anyone else who can reach their port.
+//! - [`frame`], [`shard`], [`namespace_task`]: input from peers, the second within a [`world`].
+//! - [`history`], [`branch`]: data that peers send and the store keeps.
+//! - [`run_row`], [`task_row`], [`namespace_row`]: data that only the store keeps.
 //!
-//! `tests/corpora.rs` gives them every file of `tests/fuzz/corpus`; the fuzzers of `tests/fuzz` go on from there.
+//! `tests/corpora.rs` runs them on every file of `tests/fuzz/corpus`; the fuzzers of `tests/fuzz` start from those
+//! files.
 
 pub mod chunks;
 pub mod world;
@@ -33,10 +34,10 @@ pub use self::{
     token::token,
 };
 
-/// A target: takes any bytes.
+/// A fuzz target, which accepts any bytes.
 pub type Target = fn(&[u8]);
 
-/// Every target by its name, which is that of its fuzzer and of its folder of `tests/fuzz/corpus`.
+/// All targets by name. A target's fuzzer and its folder in `tests/fuzz/corpus` have the same name.
 pub const TARGETS: [(&str, Target); 14] = [
     ("branch", branch),
     ("caller", caller),

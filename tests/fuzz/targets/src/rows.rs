@@ -1,4 +1,4 @@
-//! What the store keeps of runs, tasks and namespaces, and gives back after a release, a crash or a bad disk.
+//! Stored runs, tasks and namespaces, as the store may return them after an upgrade, a crash or disk corruption.
 
 use bytes::Bytes;
 use replicator::{
@@ -13,7 +13,7 @@ use replicator::{
 
 use crate::{chunks::Chunks, world};
 
-/// The kinds of a run's items; a chunk's tag counts them from 0.
+/// The kinds of a run's items, indexed by a chunk's tag.
 pub const KINDS: [ItemKind; 6] = [
     ItemKind::Start,
     ItemKind::Activity,
@@ -23,7 +23,7 @@ pub const KINDS: [ItemKind; 6] = [
     ItemKind::Fate,
 ];
 
-/// A run: its record, then items, tagged with their kind, the length of their key before key and value.
+/// A run: its record, then its items. An item's tag is its kind; its bytes are the key length, the key and the value.
 pub fn run_row(data: &[u8]) {
     let mut chunks = Chunks(data);
     let Some((_, state)) = chunks.next() else { return };

@@ -1,4 +1,4 @@
-//! What people write: configurations, list filters.
+//! Text written by people: configurations and list filters.
 
 use replicator::search::Names;
 use store::visibility::{filter, token};
@@ -11,7 +11,7 @@ pub fn config(data: &[u8]) {
     }
 }
 
-/// A list filter; after a zero byte the page token that came with it.
+/// A list filter, followed by a zero byte and its page token.
 pub fn filter(data: &[u8]) {
     let (query, page) = match data.iter().position(|byte| *byte == 0) {
         Some(end) => (&data[..end], &data[end + 1..]),

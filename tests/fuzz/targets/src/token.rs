@@ -1,4 +1,4 @@
-//! What workers and readers carry for us: task, query and history tokens.
+//! Tokens that workers and history readers pass back to the server: task, query and history tokens.
 
 use frontend::tokens::{Direction, HistoryToken, QueryToken, TaskToken, namespace_of};
 use replicator::history::Branch;
@@ -6,8 +6,8 @@ use replicator::history::Branch;
 /// First byte of every token.
 const FORMAT: u8 = 1;
 
-/// A token, as it arrived; and once for every kind of token what the same bytes are inside a sealed one, because no
-/// mutation finds a checksum.
+/// Decodes the bytes as a raw token, and then as the body of a sealed token of each kind, because no mutation finds a
+/// valid checksum.
 pub fn token(data: &[u8]) {
     open(data);
     for kind in *b"TQHR" {
@@ -28,7 +28,7 @@ fn open(token: &[u8]) {
         if let Ok(history) = HistoryToken::decode(direction, token) {
             let again = HistoryToken::decode(direction, &history.encode(direction));
             assert_eq!(again.as_ref(), Ok(&history), "a history token is read as it is written");
-            // What the handler does with it before it asks the store.
+            // What the handler does with the token before it reads from the store.
             if let Ok(branch) = Branch::from_token(&history.branch) {
                 let _ = branch.ranges(history.first, history.end).count();
             }

@@ -1,4 +1,4 @@
-//! A shard with the world that it needs: a store that keeps what it is told, peers that answer, workers that poll.
+//! A shard and its environment: an in-memory store, peers that respond, and workers that poll.
 
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
@@ -31,32 +31,32 @@ pub const HERE: &str = "y";
 /// The first peer.
 pub const THERE: &str = "x";
 
-/// Its peers. Both may be active for a namespace.
+/// The shard's peers. Either may be the active cluster of a namespace.
 pub const PEERS: [ClusterId; 2] = [ClusterId(1), ClusterId(3)];
 
-/// When everything begins.
+/// The start time.
 pub const NOW: Timestamp = Timestamp::from_millis(1_763_862_000_000);
 
-/// What follows one input; more is a shard that never rests.
+/// The maximum number of outputs after one input. A shard that exceeds it never becomes idle.
 const MOST_OUTPUTS: usize = 100_000;
 
 /// The clusters as they are named in the captured messages.
 const CLUSTERS: [(&str, i32); 3] = [(THERE, 1), (HERE, 2), ("z", 3)];
 
-/// A run, where no input names one.
+/// The default run, for inputs that name none.
 #[must_use]
 pub fn run() -> RunKey {
     let workflow = WorkflowKey { namespace: namespace().id, workflow: "workflow".into() };
     RunKey { workflow, run: RunId::from_bytes([7; 16]) }
 }
 
-/// A namespace, where no input names one.
+/// The default namespace, for inputs that name none.
 #[must_use]
 pub fn namespace() -> Namespace {
     global(NamespaceId::from_bytes([5; 16]))
 }
 
-/// A namespace that the first peer is active for.
+/// A namespace that is active in the first peer.
 fn global(id: NamespaceId) -> Namespace {
     let clusters = CLUSTERS.map(|(name, _)| name.into()).into();
     Namespace::global(id, id.to_string(), clusters, FailoverVersion(1), Duration::from_secs(24 * 3600))
@@ -70,19 +70,19 @@ fn topology() -> Topology {
     topology
 }
 
-/// The stream on which the shard hears a peer.
+/// The stream on which the shard receives from a peer.
 #[must_use]
 pub fn hearing(cluster: ClusterId) -> StreamKey {
     StreamKey { cluster, shard: ShardId(1), role: StreamRole::Target }
 }
 
-/// The stream on which the shard tells a peer.
+/// The stream on which the shard sends to a peer.
 #[must_use]
 pub fn telling(cluster: ClusterId) -> StreamKey {
     StreamKey { cluster, shard: ShardId(1), role: StreamRole::Source }
 }
 
-/// What the store keeps.
+/// The contents of the store.
 #[derive(Debug, Default)]
 struct Stored {
     range: i64,
@@ -90,7 +90,7 @@ struct Stored {
     current: BTreeMap<WorkflowKey, RunId>,
     runs: BTreeMap<RunKey, (RecordVersion, Bytes, BTreeMap<ItemKey, Bytes>)>,
     tasks: BTreeMap<(Category, TaskKey), HistoryTask>,
-    /// Batches by branch and first event: of two at one place the later one counts.
+    /// Batches by branch and first event id. A later batch replaces an earlier one with the same key.
     batches: BTreeMap<(BranchId, EventId), (EventId, Bytes)>,
 }
 
@@ -103,14 +103,14 @@ pub struct World {
     namespaces: BTreeMap<NamespaceId, Namespace>,
     dispatched: VecDeque<Dispatch>,
     requests: u64,
-    /// Answers of peers that will be asked for missing events.
+    /// The peers' responses to future requests for missing events.
     pub peer_history: VecDeque<GetWorkflowExecutionRawHistoryV2Response>,
-    /// Everything that was written, if the maker of a corpus wants it.
+    /// All committed transactions, if recording is enabled to generate a corpus.
     pub written: Option<Vec<Transaction>>,
 }
 
 impl World {
-    /// A shard that owns nothing yet but itself, with its streams open.
+    /// An acquired, empty shard with its streams open.
     #[must_use]
     #[expect(clippy::new_without_default, reason = "an empty world would be another one")]
     pub fn new() -> Self {
@@ -128,7 +128,7 @@ impl World {
         world
     }
 
-    /// The process ends; another one begins with what is stored.
+    /// Simulates a process restart from the stored state.
     pub fn restart(&mut self) {
         self.shard = Shard::new(ShardId(1), topology(), 1);
         self.begin();
@@ -146,7 +146,7 @@ impl World {
         self.settle();
     }
 
-    /// Something happens to a stream.
+    /// Delivers a stream event.
     pub fn stream(&mut self, key: StreamKey, event: StreamEvent) {
         self.shard.handle_stream(self.now, key, event);
         self.settle();
@@ -161,10 +161,11 @@ impl World {
         }
     }
 
-    /// Time passes, and what is due happens.
+    /// Advances time and fires the timeouts that are due.
     pub fn later(&mut self, seconds: u64) {
         self.now = self.now + Duration::from_secs(seconds);
-        // What goes on for ever, like a workflow task that nobody takes, goes on later.
+        // Bounded, because some timeouts recur forever, like that of a workflow task that no worker takes. They
+        // continue later.
         for _ in 0..100 {
             if self.shard.poll_timeout().is_none_or(|due| due > self.now) {
                 return;
@@ -174,7 +175,7 @@ impl World {
         }
     }
 
-    /// What time it is.
+    /// The current time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.now
@@ -186,7 +187,7 @@ impl World {
         &self.namespaces
     }
 
-    /// A namespace is new or has changed.
+    /// Adds or updates a namespace.
     pub fn namespace(&mut self, namespace: Option<Namespace>) {
         if let Some(namespace) = namespace {
             self.namespaces.insert(namespace.id, namespace.clone());
@@ -206,7 +207,7 @@ impl World {
         }
     }
 
-    /// Workers take what was dispatched.
+    /// Starts the dispatched tasks, as workers would.
     pub fn work(&mut self) {
         for Dispatch { run, scheduled, attempt, queue, .. } in std::mem::take(&mut self.dispatched) {
             let request_id = "poll".to_owned();
@@ -227,12 +228,12 @@ impl World {
         }
     }
 
-    /// Somebody wants something of a run.
+    /// Sends a request to a run.
     pub fn call(&mut self, run: &RunKey, call: Call) {
         self.request(Request { workflow: run.workflow.clone(), run: Some(run.run), call });
     }
 
-    /// Somebody wants something of the current run of a workflow.
+    /// Sends a request to the current run of a workflow.
     pub fn call_current(&mut self, workflow: &WorkflowKey, call: Call) {
         self.request(Request { workflow: workflow.clone(), run: None, call });
     }
@@ -256,7 +257,7 @@ impl World {
         Some(StoredRun { run: run.clone(), record, state, items: items.into_iter().collect() })
     }
 
-    /// Do what the shard wants until it wants nothing more.
+    /// Processes the shard's outputs until there are none left.
     fn settle(&mut self) {
         for _ in 0..MOST_OUTPUTS {
             let Some(output) = self.shard.poll_output() else { return };
@@ -314,7 +315,7 @@ impl World {
             Load::Backlog { after, limit } => {
                 let told = |category: Category, key: &TaskKey| category == Category::Replication && key.id > after;
                 let tasks = self.stored.tasks.iter().filter(|((category, key), _)| told(*category, key));
-                // Their events are gone, as those of a run that was deleted.
+                // The tasks' events are missing, as for a deleted run.
                 let row =
                     |task: &HistoryTask| BacklogTask { task: task.clone(), events: Vec::new(), new_run_events: None };
                 Loaded::Backlog(tasks.take(limit).map(|(_, task)| row(task)).collect())
@@ -346,7 +347,7 @@ impl World {
         self.shard.handle_loaded(self.now, id, loaded);
     }
 
-    /// Write, after looking that what is written builds on what is there.
+    /// Applies a transaction, asserting that its conditions match the stored state.
     fn commit(&mut self, transaction: Transaction) {
         self.written.iter_mut().for_each(|written| written.push(transaction.clone()));
         let stored = &mut self.stored;

@@ -1,4 +1,4 @@
-//! Every file of every corpus through its target, and mutations of them.
+//! Runs every corpus file, and mutations of them, through its target.
 //!
 //! `tests/fuzz/README.md` says where the files come from.
 
@@ -23,7 +23,7 @@ fn every_file_of_every_corpus_is_taken() {
     }
 }
 
-/// `FUZZ_SECONDS` for each target (60), `FUZZ_SEED` for all (1), `FUZZ_TARGET` for one alone.
+/// `FUZZ_SECONDS` is the time per target (60), `FUZZ_SEED` the seed (1), and `FUZZ_TARGET` selects a single target.
 #[test]
 #[ignore = "takes a minute for each target"]
 #[expect(clippy::print_stderr, reason = "says how to repeat it")]
@@ -44,7 +44,7 @@ fn mutations_of_every_corpus_are_taken() {
     }
 }
 
-/// Run a target, and say what it was given if it panics.
+/// Runs a target, and prints its input if it panics.
 #[expect(clippy::print_stderr, reason = "a panic with its input is what this is for")]
 fn check(what: &str, target: Target, data: &[u8]) {
     if let Err(panic) = panic::catch_unwind(AssertUnwindSafe(|| target(data))) {
@@ -53,7 +53,7 @@ fn check(what: &str, target: Target, data: &[u8]) {
     }
 }
 
-/// A file with some bytes changed, moved, or taken from another one.
+/// Returns a corpus file with some bytes changed, moved, or copied from another file.
 fn mutated(corpus: &[Vec<u8>], entropy: &mut Entropy) -> Vec<u8> {
     let mut data = corpus[below(entropy, corpus.len())].clone();
     for _ in 0..1 + below(entropy, 6) {

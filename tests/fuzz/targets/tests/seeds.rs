@@ -1,7 +1,8 @@
-//! Writes what the fuzzers begin with: what a real cluster told, what our code writes, what people write.
+//! Writes the fuzzers' seed inputs: messages captured from a real cluster, output of our code, and text that people
+//! write.
 //!
-//! `cargo test -p fuzz-targets --test seeds -- --ignored` writes the files `seed-*` of every corpus again. Ids are drawn
-//! from fixed seeds, so files change when formats do.
+//! `cargo test -p fuzz-targets --test seeds -- --ignored` regenerates the `seed-*` files of every corpus. Ids are
+//! generated from fixed seeds, so the files change only when formats do.
 
 use std::{
     collections::BTreeMap,
@@ -49,7 +50,7 @@ use replicator::{
     version::{FailoverVersion, VersionHistory, VersionHistoryItem},
 };
 
-/// Corpora, and in them names and contents.
+/// File contents by corpus and file name.
 type Seeds = BTreeMap<(&'static str, String), Vec<u8>>;
 
 #[test]
@@ -71,7 +72,7 @@ fn write() {
     }
 }
 
-/// What a host hears of another one that comes.
+/// The datagrams that a host receives from a joining host.
 fn gossip(seeds: &mut Seeds) {
     let second = std::time::Duration::from_secs(1);
     let [mut here, mut there] = [1, 2].map(|number| {
@@ -142,7 +143,7 @@ fn written_by_people(seeds: &mut Seeds) {
     seeds.extend(requests.map(|(number, text)| (("http", number.to_string()), text.as_bytes().to_vec())));
 }
 
-/// Tokens, and what others say of them.
+/// Tokens, key sets and authorization decisions.
 fn callers(seeds: &mut Seeds) {
     let body =
         r#"{"sub":"somebody","aud":["x"],"exp":1800003600,"nbf":1799999999.5,"permissions":["orders:write","x"]}"#;
@@ -160,7 +161,7 @@ fn callers(seeds: &mut Seeds) {
     }
 }
 
-/// As they travel, and what is inside.
+/// Encoded tokens, and their bodies.
 fn tokens(seeds: &mut Seeds) {
     let RunKey { workflow, run } = world::run();
     let claim = TaskClaim {
@@ -206,7 +207,7 @@ fn tokens(seeds: &mut Seeds) {
     }
 }
 
-/// What a real cluster told.
+/// Messages captured from a real cluster.
 fn told(seeds: &mut Seeds) {
     let golden = repository().join("tests/golden");
     let names = fs::read_dir(golden).expect("the captured messages").map(|file| file.expect("a file").path());
@@ -258,7 +259,7 @@ fn stream(seeds: &mut Seeds, name: &str, data: &[u8]) {
     }
 }
 
-/// Numbers where arithmetic ends, which mutations seldom find.
+/// Numbers at the limits of arithmetic, which mutations seldom find.
 fn extremes(seeds: &mut Seeds) {
     for (name, number) in [("max", i64::MAX), ("min", i64::MIN)] {
         let told = WorkflowReplicationMessages {
@@ -302,7 +303,7 @@ fn extremes(seeds: &mut Seeds) {
     }
 }
 
-/// A peer that lost what we did not hear of, and one that wants to hear all from us.
+/// A peer that reports a gap in its stream, and a peer that requests a resync from us.
 fn told_anew(seeds: &mut Seeds) {
     let namespace_id = world::namespace().id.to_string();
     let tell = |watermark, extension| {
@@ -355,7 +356,7 @@ fn tag(step: Step) -> u8 {
     u8::try_from(at).expect("few steps")
 }
 
-/// A run that lives here, and what is written of it on the way.
+/// Executes a local run and records the rows written along the way.
 fn lived(seeds: &mut Seeds) {
     let namespace = world::namespace();
     seeds.insert(("namespace_row", "global".into()), stored::encode(&namespace));
@@ -364,7 +365,7 @@ fn lived(seeds: &mut Seeds) {
 
     let mut world = World::new();
     world.fail_over(world::HERE);
-    // Nobody says that it settled.
+    // No peer reports that the namespace has quiesced.
     world.later(60);
     world.written = Some(Vec::new());
     let run = world::run();

@@ -1,10 +1,10 @@
-//! As much of MariaDB's protocol as it takes to know a commit.
+//! Just enough of MariaDB's protocol to recognize a commit.
 
 use std::{io, net::TcpStream, os::unix::net::UnixStream};
 
 use super::{Doubt, Protocol, read_more};
 
-/// What servers and proxies say when a session breaks off, whatever became of its commit.
+/// Errors that servers and proxies report when a session breaks, whether or not its commit succeeded.
 pub const DOUBTS: [Doubt; 7] = [
     Doubt { severity: "FATAL", code: "1053 08S01", text: "Server shutdown in progress" },
     Doubt { severity: "FATAL", code: "1927 70100", text: "Connection was killed" },
@@ -19,7 +19,7 @@ pub const DOUBTS: [Doubt; 7] = [
     },
 ];
 
-/// Nothing has to be remembered.
+/// This protocol needs no state.
 pub(super) struct Client;
 
 impl Protocol for Client {
@@ -35,7 +35,7 @@ impl Protocol for Client {
         read_packet(from)
     }
 
-    /// A commit is answered by one packet.
+    /// The response to a commit is a single packet.
     fn is_last(_: &[u8]) -> bool {
         true
     }

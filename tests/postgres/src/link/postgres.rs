@@ -1,10 +1,10 @@
-//! As much of PostgreSQL's protocol as it takes to know a commit, and to refuse what PgBouncer refuses.
+//! Just enough of PostgreSQL's protocol to recognize a commit, and to reject what PgBouncer rejects.
 
 use std::{collections::BTreeSet, io, net::TcpStream, os::unix::net::UnixStream};
 
 use super::{Doubt, Protocol, read_more};
 
-/// What a client said so far.
+/// The state of a client connection.
 #[derive(Default)]
 pub(super) struct Client {
     has_begun: bool,
@@ -12,7 +12,7 @@ pub(super) struct Client {
     writes: BTreeSet<Vec<u8>>,
 }
 
-/// What servers and poolers say when a session breaks off, whatever became of its commit.
+/// Errors that servers and poolers report when a session breaks, whether or not its commit succeeded.
 pub const DOUBTS: [Doubt; 8] = [
     Doubt { severity: "PANIC", code: "58030", text: "could not fsync file: Input/output error" },
     Doubt { severity: "FATAL", code: "57P01", text: "terminating connection due to administrator command" },
@@ -28,11 +28,11 @@ pub const DOUBTS: [Doubt; 8] = [
     Doubt { severity: "ERROR", code: "XX000", text: "unable to read data from the backend" },
 ];
 
-/// What may be named in the request for a connection.
+/// The accepted startup parameters.
 const KNOWN: [&str; 7] =
     ["user", "database", "client_encoding", "datestyle", "timezone", "standard_conforming_strings", "application_name"];
 
-/// How the one statement begins that writes what a group of transactions comes to.
+/// The prefix of the single statement that writes a group of transactions.
 const WRITE: &[u8] = b"WITH owned";
 
 impl Protocol for Client {

@@ -36,7 +36,7 @@ fn result() -> Value {
     json!({"result": payloads(&[json!("result")])})
 }
 
-/// Let the workflow end, and compare what it says.
+/// Completes the workflow and compares its history.
 async fn finish(side: &mut Side, name: &str) {
     let task = side.workflow_task().await;
     side.complete(&task, json!([complete()])).await;

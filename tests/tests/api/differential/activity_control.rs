@@ -1,4 +1,4 @@
-//! What operators do to pending activities: pause, unpause, reset, other options.
+//! Operator actions on pending activities: pause, unpause, reset, update options.
 
 use serde_json::{Value, json};
 use tests::{
@@ -11,7 +11,7 @@ use tests::{
 
 use super::{compare::compare, side::Side};
 
-/// Ask something of pending activities, as a step.
+/// Calls an RPC on pending activities, as a step.
 async fn operate(side: &mut Side, name: &str, rpc: &str, of: &str, fields: Value) {
     let request = json!({"namespace": "default", "execution": {"workflowId": side.id(of)}, "identity": "operator"});
     side.step(&format!("{rpc}: {name}"), rpc, merged(request, fields)).await;
@@ -29,7 +29,7 @@ fn failure() -> Value {
     json!({"failure": {"message": "failed", "source": "test", "applicationFailureInfo": {"type": "Type"}}})
 }
 
-/// Activities `a` and `b` of one type, with so long between attempts.
+/// Schedules the activities `a` and `b` of one type, with the given retry interval.
 async fn scheduled(side: &mut Side, name: &str, interval: &str) {
     let fields = json!({"retryPolicy": {"initialInterval": interval, "maximumAttempts": 5}, "heartbeatTimeout": "60s"});
     let commands = ["a", "b"].map(|id| activity(id, &side.script, fields.clone()));
@@ -61,7 +61,7 @@ fn paused_while_a_worker_has_it() {
         let fields = json!({"retryPolicy": {"initialInterval": "3600s"}, "heartbeatTimeout": "60s"});
         side.started_with("held", json!([activity("a", &side.script, fields)])).await;
         let task = side.activity_task().await;
-        // Of a later attempt, the real server forgets who has it.
+        // For a later attempt, the real server forgets which worker has it.
         operate(side, "first attempt", "ResetActivity", "held", json!({"id": "a"})).await;
         side.call("RecordActivityTaskHeartbeat", of_token(&task, progress())).await;
         operate(side, "running", "PauseActivity", "held", json!({"id": "a", "reason": "stop"})).await;
@@ -153,7 +153,7 @@ fn bad_requests() {
     });
 }
 
-/// The same by the methods that the command line calls.
+/// The same operations, through the methods that the CLI calls.
 #[test]
 fn one_activity() {
     compare("control of one activity", async |side| {

@@ -1,4 +1,4 @@
-//! Malformed requests, a table per RPC: every row is a good request with something changed.
+//! Malformed requests, in one table per RPC. Every row is a valid request with one change.
 
 use serde_json::{Value, json};
 use tests::raw::payloads;
@@ -18,7 +18,7 @@ fn too_large() -> Value {
     payloads(&[json!("x".repeat((2 << 20) + 1))])
 }
 
-/// Send the rows, then look at what they may not have touched.
+/// Sends the request of every row, and then bytes that are not a message.
 async fn check(side: &mut Side, rpc: &str, good: Value, rows: &[(&str, Value)]) {
     for (what, change) in rows {
         side.step(&format!("{rpc}: {what}"), rpc, merged(good.clone(), change.clone())).await;
@@ -26,7 +26,7 @@ async fn check(side: &mut Side, rpc: &str, good: Value, rows: &[(&str, Value)]) 
     side.step_with_bytes(&format!("{rpc}: no message"), rpc, b"\xff\xff\xff").await;
 }
 
-/// An open workflow with an activity at a worker, whose workflow task and activity task are the answer.
+/// Creates an open workflow with a started activity. Returns its workflow task and its activity task.
 async fn fixture(side: &mut Side) -> (Value, Value) {
     let scheduled = json!([command::activity("a", &side.script, json!({}))]);
     side.started_with("fixture", scheduled).await;

@@ -1,4 +1,4 @@
-//! Batch jobs: the same is done to many workflows.
+//! Batch jobs, which apply one operation to many workflows.
 
 use serde_json::{Value, json};
 use tests::{request::merged, wait};
@@ -11,7 +11,7 @@ fn job(side: &Side, name: &str, fields: Value) -> Value {
     merged(json!({"namespace": "default", "jobId": side.id(name), "reason": "why"}), fields)
 }
 
-/// Begin a job as soon as no other script has one: a namespace has one at a time.
+/// Starts a job as soon as no other script has one: a namespace runs one job at a time.
 async fn begin(side: &mut Side, name: &str, fields: Value) {
     let request = job(side, name, fields);
     let outcome = wait::until_async("the end of other jobs", async || {
@@ -26,7 +26,7 @@ async fn begin(side: &mut Side, name: &str, fields: Value) {
     side.outcome(&format!("start {name}"), outcome);
 }
 
-/// Begin a job, and wait until it is over.
+/// Starts a job and waits for it to finish.
 async fn done(side: &mut Side, name: &str, fields: Value) {
     begin(side, name, fields).await;
     let about = json!({"namespace": "default", "jobId": side.id(name)});

@@ -1,4 +1,5 @@
-//! Build-id rules and sets. Of runs only the workers are compared that get their tasks: the real server names builds in more events.
+//! Build id rules and sets. For runs, only the workers that get their tasks are compared, because the real server
+//! records builds in more events.
 
 use serde_json::{Value, json};
 use tests::request::{

@@ -1,4 +1,4 @@
-//! Workflows that start others, signal them and ask them to cancel themselves.
+//! Workflows that start, signal and request cancellation of other workflows.
 
 use serde_json::{Value, json};
 
@@ -6,19 +6,19 @@ use tests::request::command::{cancel, cancel_external, child, complete, continue
 
 use super::{compare::compare, side::Side};
 
-/// The queue of a script's children, so that their tasks do not meet those of their parents.
+/// The queue of a script's children, which keeps their tasks apart from those of their parents.
 fn kids(side: &Side) -> String {
     format!("{} kids", side.script)
 }
 
-/// Take a child's workflow task and answer it.
+/// Takes a child's workflow task and completes it.
 async fn complete_child(side: &mut Side, commands: Value) {
     let poll = json!({"namespace": "default", "taskQueue": {"name": kids(side)}, "identity": "worker"});
     let task = side.step("task of a child", "PollWorkflowTaskQueue", poll).await;
     side.complete(&task, commands).await;
 }
 
-/// Each way in which a child ends, and what its parent reads of it.
+/// Each way in which a child can close, and the event that its parent gets.
 #[test]
 fn how_children_end() {
     compare("ends of children", async |side| {
@@ -32,7 +32,7 @@ fn how_children_end() {
             side.started_with(name, json!([child(&id, &queue, json!({"workflowTaskTimeout": "5s"}))])).await;
             side.until_last_event(name, "WORKFLOW_TASK_SCHEDULED").await;
             side.describe(name).await;
-            // The parent has a task, and reads in it what happened meanwhile.
+            // The parent has a started task, and sees afterwards what happened in the meantime.
             let task = side.workflow_task().await;
             complete_child(side, json!([end])).await;
             side.history(&format!("{name} child")).await;
@@ -55,7 +55,7 @@ fn a_child_that_continues_as_new_is_one_child() {
         let task = side.workflow_task().await;
         side.complete(&task, json!([])).await;
         complete_child(side, json!([continue_as_new(json!({}))])).await;
-        // How long the next run waits depends on how long this one took.
+        // The next run's backoff depends on how long this run took.
         let poll = json!({"namespace": "default", "taskQueue": {"name": queue}, "identity": "worker"});
         let last = side.quietly("PollWorkflowTaskQueue", poll).await;
         side.complete(&last, json!([complete()])).await;
@@ -65,7 +65,7 @@ fn a_child_that_continues_as_new_is_one_child() {
     });
 }
 
-/// Signals and cancel requests get there, or the workflow reads why they do not.
+/// Signals and cancellation requests are delivered, or the sender's history records why they were not.
 #[test]
 fn calls_on_other_workflows() {
     compare("calls on other workflows", async |side| {

@@ -1,4 +1,4 @@
-//! Every command that is built, accepted and refused.
+//! Every implemented command, accepted and rejected.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ fn long(length: usize) -> String {
     "x".repeat(length)
 }
 
-/// Each list of commands is the answer to the first task of a workflow of its own.
+/// Each list of commands completes the first task of its own workflow.
 fn check(script: &str, cases: impl Fn(&Side) -> Vec<(&'static str, Value)>) {
     compare(script, async |side| {
         for (name, commands) in cases(side) {
@@ -22,7 +22,7 @@ fn check(script: &str, cases: impl Fn(&Side) -> Vec<(&'static str, Value)>) {
             side.history(name).await;
             side.describe(name).await;
             let execution = json!({"workflowId": side.id(name)});
-            // Off the queue, if it is still there, for the next case.
+            // Terminate the workflow if it is still open, to clear the queue for the next case.
             let end = json!({"namespace": "default", "workflowExecution": execution, "identity": "client"});
             side.call("TerminateWorkflowExecution", end).await;
         }
@@ -150,7 +150,7 @@ fn timer_that_fired_meanwhile_is_cancelled() {
         side.started_with("ticking", json!([timer("t", "0.5s")])).await;
         side.call("SignalWorkflowExecution", tests::request::signal(&side.id("ticking"))).await;
         let task = side.workflow_task().await;
-        // Buffered, so that only a describe shows it: until the timer is no longer due, nothing else does.
+        // The fired timer is buffered and absent from the history, so sleep until it is past due.
         tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;
         side.complete(&task, json!([cancel_timer("t"), complete()])).await;
         side.history("ticking").await;

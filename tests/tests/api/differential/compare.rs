@@ -1,4 +1,4 @@
-//! Runs a script on both servers and compares what was seen.
+//! Runs a script on both servers and compares the results.
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +17,7 @@ use super::{
     side::{Side, Step},
 };
 
-/// How much of a line is shown: some scripts send megabytes.
+/// The maximum displayed length of a line: some scripts send megabytes.
 const WIDTH: usize = 300;
 
 /// The servers, started by the first script that needs them.
@@ -27,7 +27,7 @@ static SERVERS: LazyLock<Servers> = LazyLock::new(|| Servers {
     prepare: |_| {},
 });
 
-/// Meridian and the real server, and what it takes to start another real one like it.
+/// Meridian and the real server, and the settings needed to start another real server like it.
 pub(crate) struct Servers {
     both: [Server; 2],
     settings: Vec<(&'static str, String)>,
@@ -35,7 +35,7 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Two with these dynamic settings. Each is prepared before its first script.
+    /// Starts both servers with these dynamic settings. `prepare` runs on each before its first script.
     pub(crate) fn start(name: &str, settings: &[(&'static str, impl ToString)], prepare: fn(&Server)) -> Self {
         let settings: Vec<_> = settings.iter().map(|(key, value)| (*key, value.to_string())).collect();
         let both = Server::both_with_settings(name, &settings);
@@ -50,23 +50,23 @@ impl Servers {
     }
 }
 
-/// Names of the scripts so far: they name queues and workflows.
+/// The names of the scripts so far. They must be unique, because they name queues and workflows.
 static SCRIPTS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Run the script on both and compare all its steps.
+/// Runs the script on both servers and compares all its steps.
 ///
-/// On a busy machine the real server can be too slow for a script's timeouts. So if the script fails there, or after a
-/// difference, a new one gets the script once more. Meridian has no second try.
+/// On a busy machine the real server can be too slow for a script's timeouts. So if the script fails there, or the
+/// results differ, the script is retried once on a new real server. It is never retried on Meridian.
 ///
 /// # Panics
 ///
-/// When a step differs that is not known to, or does not differ although it is known to.
+/// When a step differs and is not a known difference, or is a known difference and does not differ.
 #[track_caller]
 pub(crate) fn compare(script: &str, run: impl AsyncFn(&mut Side)) {
     compare_on(&SERVERS, script, run);
 }
 
-/// The same on servers of one's own.
+/// Like [`compare`], on the given servers.
 #[track_caller]
 pub(crate) fn compare_on(servers: &Servers, script: &str, run: impl AsyncFn(&mut Side)) {
     assert!(SCRIPTS.lock().expect("no panic here").insert(script.to_owned()), "two scripts are called {script}");
@@ -95,7 +95,7 @@ fn insist_on_same(script: &str, ours: &[Step], theirs: &[Step]) {
     assert!(differences.is_empty(), "{script}: Meridian (-) and Temporal (+) differ\n{differences}");
 }
 
-/// Keep what was seen, for whoever wants to know what the real server does.
+/// Saves a transcript, as a reference for the real server's behavior.
 fn write_down(name: &str, steps: &[Step]) {
     static TRANSCRIPTS: LazyLock<PathBuf> = LazyLock::new(|| provision::scratch("transcripts"));
     let step = |step: &Step| format!("## {}\n{}\n\n", step.name, lines(&step.outcome).join("\n"));
@@ -126,7 +126,7 @@ fn differences(script: &str, ours: &[Step], theirs: &[Step]) -> String {
     text
 }
 
-/// Equal answers, or errors with equal code and details; texts may differ.
+/// Whether both are equal responses, or errors with equal code and details. Error messages may differ.
 fn same(ours: &Result<Value, Refusal>, theirs: &Result<Value, Refusal>) -> bool {
     match (ours, theirs) {
         (Ok(ours), Ok(theirs)) => ours == theirs,
@@ -143,7 +143,7 @@ fn lines(outcome: &Result<Value, Refusal>) -> Vec<String> {
     text.lines().map(|line| line.chars().take(WIDTH).collect()).collect()
 }
 
-/// The lines that differ, with a little of what is around them.
+/// The lines that differ, with some context.
 fn diff(ours: &[String], theirs: &[String]) -> String {
     const AROUND: usize = 3;
     let lengths = common_lengths(ours, theirs);

@@ -1,4 +1,4 @@
-//! Worker deployments, and the runs on their versions. Each script has a deployment of its name.
+//! Worker deployments, and the runs on their versions. Each script uses a deployment named after it.
 
 use std::{sync::LazyLock, time::Duration};
 
@@ -33,8 +33,8 @@ static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
     Servers::start("deployments", &settings, |_| {})
 });
 
-/// What the real server's own workflows keep, or say at times of their own. It may carry a change out twice, and then
-/// names the new state as the previous one.
+/// Fields that the real server's system workflows maintain or update asynchronously. The real server may apply a change
+/// twice, and then reports the new state as the previous one.
 const NOT_COMPARED: [&str; 12] = [
     "previousVersion",
     "previousDeploymentVersion",
@@ -100,7 +100,7 @@ impl Side {
         .await
     }
 
-    /// Ask until the answer has a text. The real server allows few such calls a second.
+    /// Repeats a call until the response contains `text`. The real server rate-limits such calls to a few per second.
     pub(crate) async fn until_said(&self, rpc: &str, request: Value, text: &str) -> Value {
         wait::until_async(text, async || {
             sleep(Duration::from_millis(100)).await;
@@ -117,10 +117,10 @@ impl Side {
             .await
     }
 
-    /// A worker polls until its version is known, and shuts down. That ends its poll.
+    /// A worker polls until its version is registered, and then shuts down, which ends its poll.
     async fn enrol(&self, build: &str) {
         let instance = json!({"workerInstanceKey": self.id(build), "identity": "first"});
-        // The real server may end it with an error.
+        // The real server may end the poll with an error.
         let poll = self.quietly_or_not("PollWorkflowTaskQueue", merged(self.poll_of(build), instance.clone()));
         let shut_down = async {
             self.until_version(build, "TASK_QUEUE_TYPE_WORKFLOW").await;
@@ -151,7 +151,7 @@ impl Side {
         self.complete_with(&task, commands, fields).await;
     }
 
-    /// Note what a run says of versions, and give it a workflow task.
+    /// Records a run's versioning information, and signals the run to schedule a workflow task.
     async fn wake(&mut self, name: &str) {
         let request = json!({"namespace": "default", "execution": {"workflowId": self.id(name)}});
         let info = self.quietly("DescribeWorkflowExecution", request).await["workflowExecutionInfo"].take();

@@ -1,4 +1,4 @@
-//! Activities that a worker takes with the completion that schedules them.
+//! Eager activities, which a worker receives in the response to the completion that schedules them.
 
 use serde_json::{Value, json};
 use tests::request::command::{activity, cancel_activity, complete};

@@ -1,4 +1,4 @@
-//! Every method of the public API, asked with nothing but a namespace.
+//! Every method of the public API, called with nothing but a namespace.
 
 use serde_json::json;
 use tests::raw;
@@ -10,7 +10,7 @@ use super::compare::compare;
 fn both_servers_serve_the_same_methods() {
     compare("every method", async |side| {
         for method in raw::rpcs() {
-            // Other scripts need `default` as it is.
+            // Other scripts need `default` unchanged.
             let namespace = if method.name().ends_with("Namespace") { "" } else { "default" };
             let request =
                 method.input().get_field_by_name("namespace").map_or(json!({}), |_| json!({"namespace": namespace}));

@@ -1,4 +1,4 @@
-//! Reading histories: pages, waits, the close event, backwards.
+//! Reading histories: pagination, long polls, the close event, reverse order.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ fn read(side: &Side, name: &str, fields: Value) -> Value {
     merged(json!({"namespace": "default", "execution": {"workflowId": side.id(name)}}), fields)
 }
 
-/// Some batches of events.
+/// Writes several event batches.
 async fn prepare(side: &mut Side, name: &str, last: Value) {
     side.started_with(name, json!([command::marker("one"), command::marker("two")])).await;
     side.call("SignalWorkflowExecution", signal(&side.id(name))).await;
@@ -31,7 +31,7 @@ fn in_pages() {
                 token = page["nextPageToken"].clone();
                 pages += 1;
             }
-            // Meridian counts events where the real server counts batches, so the pages are others.
+            // Meridian's page size counts events and the real server's counts batches, so the pages differ.
             side.note(rpc, json!({"events": events, "has many pages": 2 < pages}));
         }
     });

@@ -1,4 +1,4 @@
-//! The same requests over HTTP: both servers answer with the same JSON.
+//! The same requests over HTTP: both servers respond with the same JSON.
 
 use serde_json::{Value, json};
 use tests::{pages::ask, raw::Refusal, request::command};
@@ -7,7 +7,7 @@ use tonic::Code;
 use super::{compare::compare, side::Side};
 
 impl Side {
-    /// Ask over HTTP, as a step. The answer, or null if it was refused.
+    /// Sends an HTTP request, as a step. Returns the JSON body of the response.
     fn http(&mut self, verb: &str, path: &str, body: &str) -> Value {
         self.http_with(&[], verb, path, body)
     }
@@ -34,7 +34,7 @@ impl Side {
     }
 }
 
-/// The real server writes 2 where a number may have a fraction, and Meridian 2.0.
+/// Normalizes whole numbers: for a floating-point field the real server writes 2, and Meridian 2.0.
 fn whole(value: Value) -> Value {
     match value {
         Value::Object(fields) => fields.into_iter().map(|(name, value)| (name, whole(value))).collect(),

@@ -1,4 +1,5 @@
-//! Differences that stay, each with its reason. One that is no longer there fails its script, so that the list stays true.
+//! Known differences, each with its reason. An entry whose difference has disappeared fails its script, which keeps the
+//! list accurate.
 
 /// A step of a script that is allowed to differ.
 struct Known {
@@ -156,7 +157,7 @@ const KNOWN: &[Known] = &[
     known("bad namespaces", "bad state", "capabilities and limits are those of each server, announced truthfully"),
 ];
 
-/// Why a step may differ, if it may.
+/// The reason why a step may differ, if it is a known difference.
 pub(crate) fn reason(script: &str, step: &str) -> Option<&'static str> {
     KNOWN.iter().find(|known| known.script == script && known.step == step).map(|known| known.reason)
 }

@@ -1,4 +1,4 @@
-//! Runs that grow beyond what they may, on servers with small limits.
+//! Runs that exceed their size limits, on servers with small limits.
 
 use std::sync::LazyLock;
 
@@ -18,7 +18,7 @@ use super::{
     side::Side,
 };
 
-/// Events that a run may have.
+/// The maximum number of events in a run.
 const MOST_EVENTS: u64 = 12;
 
 static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
@@ -33,7 +33,7 @@ static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
 
 fn register(server: &Server) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    // What one of them has from the start.
+    // One of the servers already has this namespace.
     runtime.block_on(async {
         let client = Client::connect(server.address(0)).await.expect("connect");
         let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});

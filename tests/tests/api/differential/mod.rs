@@ -1,5 +1,5 @@
-//! The same raw scripts, valid and invalid, against Meridian and the real dev server: codes, details and answers must be equal
-//! once what may differ is replaced (`normal.rs`). Differences that stay are listed with their reason (`known.rs`).
+//! Runs the same raw scripts, valid and invalid, against Meridian and the real dev server. Codes, details and responses
+//! must be equal after normalization (`normal.rs`). Known differences are listed with their reasons (`known.rs`).
 //!
 //! `TESTS_SERVER=temporal` runs the real server against itself, which shows whether the scripts are deterministic.
 

@@ -14,7 +14,7 @@ fn register(side: &Side, name: &str, fields: Value) -> Value {
     merged(good, fields)
 }
 
-/// The settings of a namespace that both servers have; Meridian's are those of one cluster among others.
+/// Records the namespace settings that both servers have. Meridian's others are those of one cluster among several.
 async fn describe(side: &mut Side, name: &str) {
     let request = json!({"namespace": side.id(name)});
     let description = side.quietly("DescribeNamespace", request).await;
@@ -53,7 +53,7 @@ fn deprecated_ones_start_nothing() {
         side.quietly("RegisterNamespace", register(side, "old", json!({}))).await;
         side.quietly("DeprecateNamespace", json!({"namespace": side.id("old")})).await;
         let request = merged(request::start("refused", "queue"), json!({"namespace": side.id("old")}));
-        // The real server's frontend learns of it a little later.
+        // The real server's frontend learns of the change a little later.
         side.until_refused("StartWorkflowExecution", request, "NamespaceInvalidStateFailure").await;
     });
 }
@@ -124,7 +124,7 @@ fn refused() {
             ("bad binary to delete", json!({"deleteBadBinary": "nothing"})),
         ] {
             let name = side.id("updated");
-            // Meets the same namespace every time; the first registers it.
+            // Every iteration uses the same namespace; the first one registers it.
             let _ = side.quietly_or_not("RegisterNamespace", register(side, "updated", json!({}))).await;
             side.step(what, "UpdateNamespace", merged(json!({"namespace": name}), fields)).await;
         }

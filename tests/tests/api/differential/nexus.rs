@@ -13,16 +13,16 @@ use tests::{
 
 use super::{compare::compare, side::Side};
 
-/// Create an endpoint with the name of the script that leads to its queue. Answers its path.
+/// Creates an endpoint, named after the script, that targets the script's queue. Returns its path.
 pub(crate) async fn endpoint(side: &Side) -> String {
     let target = json!({"worker": {"namespace": "default", "taskQueue": side.script}});
     let created = side.quietly("CreateNexusEndpoint", json!({"spec": {"name": side.script, "target": target}})).await;
-    // The parts of the real server hear of it a moment later, and no call tells when.
+    // The real server's services learn of the endpoint a moment later, and no call reveals when.
     tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     created["endpoint"]["urlPrefix"].as_str().expect("a path").to_owned()
 }
 
-/// Take the next Nexus task. Of its headers only the caller's own is compared: the real server adds those of HTTP.
+/// Takes the next Nexus task. Only the caller's own header is compared, because the real server adds HTTP headers.
 pub(crate) async fn nexus_task(side: &mut Side) -> Value {
     let task =
         side.quietly("PollNexusTaskQueue", json!({"namespace": "default", "taskQueue": {"name": side.script}})).await;
@@ -39,7 +39,7 @@ pub(crate) async fn respond(side: &mut Side, task: &Value, answer: &Value) {
     side.call(rpc, merged(json!({"namespace": "default", "taskToken": task["taskToken"]}), answer.clone())).await;
 }
 
-/// Take the next Nexus task, and answer it.
+/// Takes the next Nexus task and responds to it.
 pub(crate) async fn handle(side: &mut Side, answer: &Value) -> Value {
     let task = nexus_task(side).await;
     respond(side, &task, answer).await;
@@ -69,7 +69,7 @@ fn handler_error(kind: &str) -> Value {
     json!({"failure": {"message": "refused", "nexusHandlerFailureInfo": {"type": kind}, "cause": cause}})
 }
 
-/// Each answer that ends an operation at once.
+/// Every response that ends an operation immediately.
 pub(crate) fn endings() -> [(&'static str, Value); 7] {
     let old = json!({"message": "old", "metadata": {"a": "b"}, "details": base64(b"1")});
     let cause = json!({"message": "cause", "applicationFailureInfo": {}});
@@ -91,13 +91,13 @@ async fn call(side: &mut Side, name: &str, fields: Value) {
     side.started_with(name, json!([command])).await;
 }
 
-/// Take the next workflow task, which has the history, and answer it.
+/// Takes the next workflow task, which carries the history, and completes it.
 async fn decide(side: &mut Side, commands: Value) {
     let task = side.workflow_task().await;
     side.complete(&task, commands).await;
 }
 
-/// Compare a part of what describing a workflow says, once that has a text.
+/// Compares one part of a workflow's description, once that part contains `awaited`.
 async fn described(side: &mut Side, name: &str, part: &str, awaited: &str) {
     let request = json!({"namespace": "default", "execution": {"workflowId": side.id(name)}});
     let seen = wait::until_async(awaited, async || {
@@ -225,7 +225,7 @@ fn bad_commands_and_callbacks_are_refused() {
     });
 }
 
-/// Send a request over HTTP while the script goes on.
+/// Sends an HTTP request in the background while the script continues.
 fn post(
     side: &Side,
     path: String,

@@ -1,13 +1,13 @@
-//! Replaces what may differ between two servers, and between two runs of one.
+//! Normalizes the values that may differ between two servers, or between two runs of one server.
 //!
-//! Identifiers are replaced by their order of appearance, so that which ones are equal is still compared.
+//! Identifiers are numbered in order of appearance, so that their equality is still compared.
 
 use serde_json::{Map, Value};
 use tests::raw::{self, Refusal};
 
 use super::side::Step;
 
-/// Fields whose presence is compared and whose value is the server's own business.
+/// Fields whose presence is compared, but whose value is server-specific.
 const OPAQUE: &[&str] = &[
     "activeCluster",
     "activeClusterName",
@@ -41,11 +41,11 @@ const IGNORED: &[&str] = &[
     "pollerScalingDecision",
     "version",
     "versioningInfo",
-    // How the real server tells activities from workflows.
+    // The real server uses this to distinguish activities from workflows.
     "TemporalNamespaceDivision",
 ];
 
-/// The steps of one side with everything replaced.
+/// Normalizes the steps of one side.
 pub(crate) fn steps(steps: Vec<Step>) -> Vec<Step> {
     let mut ids = Vec::new();
     let replace = |step: Step| Step {
@@ -80,7 +80,7 @@ fn object(fields: Map<String, Value>, ids: &mut Vec<String>) -> Map<String, Valu
     let replaced = fields.map(|(key, seen)| {
         let seen = match (key.as_str(), seen) {
             (opaque, _) if OPAQUE.contains(&opaque) => format!("<{key}>").into(),
-            // A payload's bytes, which may name a run.
+            // A payload's bytes, which may contain a run id.
             ("data", Value::String(data)) => text(&raw::text(&data).unwrap_or(data), ids).into(),
             (_, seen) => value(seen, ids),
         };
@@ -125,7 +125,7 @@ fn without_times(text: String) -> String {
     }
 }
 
-/// Texts that name the version of an event: it is zero only where nothing is global.
+/// Normalizes event versions in texts: a version is zero only where nothing is global.
 fn without_version(text: String) -> String {
     let Some((before, rest)) = text.split_once(", version: ") else { return text };
     format!("{before}, version: <version>{}", rest.trim_start_matches(|digit: char| digit.is_ascii_digit()))
@@ -138,7 +138,7 @@ fn is_time(text: &str) -> bool {
     text.ends_with('Z') && matches(text.as_bytes(), TIME)
 }
 
-/// The seconds of a duration that is finer than a millisecond, which no script asks for.
+/// The seconds of a duration with sub-millisecond precision, which no script requests.
 fn measured(text: &str) -> Option<f64> {
     let seconds = text.strip_suffix('s')?;
     let (_, fraction) = seconds.split_once('.')?;

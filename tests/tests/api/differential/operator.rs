@@ -1,4 +1,4 @@
-//! What the cluster says of itself, and remote clusters.
+//! Cluster information, and remote clusters.
 
 use serde_json::{Value, json};
 

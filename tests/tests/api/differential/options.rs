@@ -1,4 +1,4 @@
-//! Options of runs, requests that get a run that was there, and starts whose caller takes the first workflow task.
+//! Run options, start requests that attach to an existing run, and eager starts.
 
 use serde_json::{Value, json};
 use tests::request::{
@@ -8,7 +8,7 @@ use tests::request::{
 
 use super::{compare::compare, side::Side};
 
-/// A link to something that the caller has to do with.
+/// A link to one of the caller's events.
 fn link() -> Value {
     let event = json!({"eventId": "1", "eventType": "EVENT_TYPE_WORKFLOW_EXECUTION_STARTED"});
     json!({"workflowEvent": {
@@ -39,7 +39,7 @@ fn a_run_stands_for_other_requests() {
         side.start_with("one", json!({"requestId": "sixth", "onConflictOptions": both})).await;
         side.history("one").await;
         side.describe("one").await;
-        // While a worker decides, the event has to wait.
+        // While a workflow task is started, the event is buffered.
         let task = side.workflow_task().await;
         side.start_with("one", attaching("seventh", json!({"attachRequestId": true}))).await;
         side.start_with("one", json!({"requestId": "seventh"})).await;

@@ -1,4 +1,4 @@
-//! Workflows that start, signal and cancel others in another namespace, on servers where that is switched on.
+//! Workflows that start, signal and cancel workflows in another namespace, on servers where that is enabled.
 
 use std::sync::LazyLock;
 
@@ -23,7 +23,7 @@ fn register(server: &Server) {
         let client = Client::connect(server.address(0)).await.expect("connect");
         for name in ["default", "other"] {
             let request = json!({"namespace": name, "workflowExecutionRetentionPeriod": "86400s"});
-            // One of them has one from the start.
+            // One of the servers already has one of these namespaces.
             let _ = client.call("RegisterNamespace", request).await;
         }
         let count = json!({"namespace": "other"});

@@ -9,7 +9,7 @@ use tests::request::{
 
 use super::{compare::compare, side::Side};
 
-/// Pause a workflow, or let it go on.
+/// Pauses or unpauses a workflow.
 async fn operate(side: &mut Side, rpc: &str, name: &str, request_id: &str) {
     let request = json!({
         "namespace": "default", "workflowId": side.id(name), "identity": "operator", "reason": "a bad deploy",
@@ -69,7 +69,7 @@ fn a_paused_workflow_takes_what_comes() {
         side.describe("run").await;
         unpause(side, "run", "second").await;
         let task = side.workflow_task().await;
-        // A worker has the task: the run pauses when it is done.
+        // A worker has the task, so the run pauses when the task completes.
         pause(side, "run", "third").await;
         unpause(side, "run", "fourth").await;
         pause(side, "run", "fifth").await;

@@ -15,7 +15,7 @@ fn query(side: &Side, name: &str) -> Value {
     })
 }
 
-/// Ask, and have `answer` complete the query task that comes of it.
+/// Sends a query, and completes the resulting query task with `answer`.
 async fn ask(side: &mut Side, name: &str, answer: Value) {
     let request = query(side, name);
     let asking = side.clone_for_asking();
@@ -83,7 +83,7 @@ fn with_the_next_workflow_task() {
     });
 }
 
-/// Take workflow tasks until one carries the query; the first may have left before it came.
+/// Takes workflow tasks until one carries the query; the first may have been dispatched before the query arrived.
 async fn task_with_query(side: &mut Side) -> Value {
     loop {
         let poll = json!({"namespace": "default", "taskQueue": {"name": side.script}, "identity": "worker"});

@@ -236,7 +236,7 @@ fn a_reset_run_outlives_its_base() {
     });
 }
 
-/// Builds of workers are remembered by the runs that follow, too.
+/// Worker builds are carried over to the runs that follow.
 #[test]
 fn builds_are_places_to_go_back_to() {
     compare("builds", async |side| {
@@ -254,7 +254,7 @@ fn builds_are_places_to_go_back_to() {
             side.describe("run").await;
         }
         let task = side.workflow_task().await;
-        // One that continues as new within a second has to wait for the rest of it.
+        // A run that continues as new within a second is delayed for the remainder of that second.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let next = command::continue_as_new(json!({}));
         side.complete_with(&task, json!([next]), json!({"binaryChecksum": "three"})).await;
@@ -266,7 +266,7 @@ fn builds_are_places_to_go_back_to() {
     });
 }
 
-/// What a caller wants of the new run before a worker gets it.
+/// Post-reset operations apply to the new run before a worker gets it.
 #[test]
 fn operations_follow_a_reset() {
     compare("operations after a reset", async |side| {

@@ -1,4 +1,4 @@
-//! Schedules: what is kept of them, what they start, and what is refused.
+//! Schedules: what is stored, what they start, and what is rejected.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tests::request::merged;
 
 use super::{compare::compare, side::Side};
 
-/// What a schedule starts.
+/// A schedule's action.
 fn action(side: &Side) -> Value {
     json!({"startWorkflow": {
         "workflowId": side.id("run"), "workflowType": {"name": "type"}, "taskQueue": {"name": side.script},
@@ -92,7 +92,7 @@ fn times_of_schedules() {
             side.quietly("CreateSchedule", request).await;
             let times = merged(about(side, name), json!({"startTime": from, "endTime": to}));
             let found = side.quietly("ListScheduleMatchingTimes", times).await;
-            // As one text, so that the times themselves are compared.
+            // As a single string, so that the times are compared and not normalized.
             side.note(name, json!(found["startTime"].to_string()));
         }
     });
@@ -121,7 +121,7 @@ fn what_a_schedule_does() {
         let patch = |patch: Value| merged(about(side, "s"), json!({"patch": patch}));
         let [trigger, pause, unpause] =
             [json!({"triggerImmediately": {}}), json!({"pause": "why"}), json!({"unpause": "go"})].map(patch);
-        // Ids of workflows have whole seconds.
+        // The timestamps in workflow ids have a resolution of one second.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         side.step("trigger", "PatchSchedule", trigger).await;
         side.until("DescribeSchedule", about(side, "s"), count("2")).await;
@@ -230,7 +230,7 @@ fn an_immediate_action_is_counted_at_once() {
             })
         };
         side.step("unknown attribute", "CreateSchedule", create("Weight")).await;
-        // The real server knows a new attribute a moment later.
+        // The real server takes a moment to learn of a new attribute.
         side.until("CreateSchedule", create("Size"), |_| true).await;
         let told = side.quietly("DescribeSchedule", json!({"namespace": "default", "scheduleId": "Size"})).await;
         side.note("count", told["info"]["actionCount"].clone());

@@ -1,4 +1,4 @@
-//! Workflows that are repeated by a schedule.
+//! Workflows with a cron schedule.
 
 use serde_json::json;
 
@@ -27,11 +27,11 @@ fn a_schedule_that_continues_as_new() {
         let mut task = side.workflow_task().await;
         for schedule in ["@every 1s", "", "unreadable"] {
             side.complete(&task, json!([command::continue_as_new(json!({"cronSchedule": schedule}))])).await;
-            // Once a worker has the next task, the history stands still.
+            // Once a worker has the next task, the history stops changing.
             task = side.workflow_task().await;
             side.history("continued").await;
         }
-        // Each run waits for the rest of a second, so its delay says how fast the one before was.
+        // Each run waits for the remainder of a second, so its backoff depends on how fast the previous run was.
         for answer in side.seen.iter_mut().flat_map(|step| &mut step.outcome) {
             if let Some(start) = answer.pointer_mut("/history/events/0/workflowExecutionStartedEventAttributes") {
                 start["firstWorkflowTaskBackoff"].take();

@@ -27,7 +27,7 @@ fn given(attributes: &Value) -> Value {
     json!({"searchAttributes": {"indexedFields": fields}})
 }
 
-/// Register all types, and wait until a start may use them: the real server knows of them after a moment.
+/// Registers all types, and waits until a start may use them: the real server takes a moment to learn of them.
 async fn register(side: &Side) {
     let all: Map<_, _> = TYPES.iter().map(|(name, kind)| ((*name).to_owned(), json!(kind))).collect();
     let add = json!({"namespace": "default", "searchAttributes": all});
@@ -136,7 +136,7 @@ fn set_by_commands() {
             side.describe(name).await;
             let request = json!({"namespace": "default", "execution": run});
             side.step(&format!("history of {name}"), "GetWorkflowExecutionHistory", request).await;
-            // Off the queue, if it is still there, for the next case.
+            // Terminate the workflow if it is still open, to clear the queue for the next case.
             let execution = json!({"workflowId": side.id(name)});
             let end = json!({"namespace": "default", "workflowExecution": execution, "identity": "client"});
             side.call("TerminateWorkflowExecution", end).await;

@@ -11,22 +11,22 @@ use tests::{
 
 use tests::request::{self, merged};
 
-/// Something that was asked and what came of it.
+/// One request and its outcome.
 #[derive(Debug)]
 pub(crate) struct Step {
     /// The RPC, with what is special about the request.
     pub(crate) name: String,
-    /// What came.
+    /// The response or error.
     pub(crate) outcome: Result<Value, Refusal>,
 }
 
-/// A server, and what the script saw there.
+/// A server, and the steps that the script recorded on it.
 #[derive(Debug)]
 pub(crate) struct Side {
     client: Client,
-    /// Where it answers HTTP.
+    /// The server's HTTP address.
     pub(crate) http: String,
-    /// Names the script's queue and workflows, so that scripts do not meet.
+    /// Prefixes the script's queue and workflows, which isolates scripts from each other.
     pub(crate) script: String,
     pub(crate) seen: Vec<Step>,
 }
@@ -34,7 +34,8 @@ pub(crate) struct Side {
 impl Side {
     pub(crate) async fn connect(address: &str, script: &str) -> Self {
         let client = Client::connect(address).await.unwrap_or_else(|error| panic!("connect to {address}: {error}"));
-        // No script waits for what does not come, so a shorter deadline than that of workers is only kinder to failures.
+        // No script waits for something that never comes, so a deadline shorter than that of workers only makes
+        // failures faster.
         Self {
             client: client.with_deadline(Duration::from_secs(15)),
             http: http(address),
@@ -43,12 +44,12 @@ impl Side {
         }
     }
 
-    /// Call an RPC as a step of the script. The answer, or null if it was refused.
+    /// Calls an RPC as a step of the script. Returns the response, or null on error.
     pub(crate) async fn call(&mut self, rpc: &str, request: Value) -> Value {
         self.step(rpc, rpc, request).await
     }
 
-    /// [`Side::call`] with a name of its own.
+    /// [`Side::call`] with a custom step name.
     pub(crate) async fn step(&mut self, name: &str, rpc: &str, request: Value) -> Value {
         let outcome = self.client.call(rpc, request).await;
         let answer = outcome.clone().unwrap_or(Value::Null);
@@ -62,17 +63,17 @@ impl Side {
         self.seen.push(Step { name: name.to_owned(), outcome });
     }
 
-    /// Call an RPC that is not compared and must be accepted.
+    /// Calls an RPC that is not compared and must succeed.
     pub(crate) async fn quietly(&self, rpc: &str, request: Value) -> Value {
         self.client.call(rpc, request).await.unwrap_or_else(|refusal| panic!("{}: {rpc}: {refusal}", self.script))
     }
 
-    /// Note something that a call answered in a form of its own.
+    /// Records a value derived from a response, as a step.
     pub(crate) fn note(&mut self, name: &str, answer: Value) {
         self.seen.push(Step { name: name.to_owned(), outcome: Ok(answer) });
     }
 
-    /// Call an RPC until the answer satisfies the script, and compare only that one.
+    /// Calls an RPC until the response satisfies `enough`, and compares only that response.
     pub(crate) async fn until(&mut self, rpc: &str, request: Value, enough: impl Fn(&Value) -> bool) -> Value {
         let answer = wait::until_async(rpc, async || {
             let answer = self.client.call(rpc, request.clone()).await.map_err(|refusal| refusal.to_string())?;
@@ -111,7 +112,7 @@ impl Side {
         self.call("PollActivityTaskQueue", poll).await
     }
 
-    /// Answer a workflow task with commands, as a step.
+    /// Completes a workflow task with commands, as a step.
     pub(crate) async fn complete(&mut self, task: &Value, commands: Value) -> Value {
         self.complete_with(task, commands, json!({})).await
     }
@@ -124,7 +125,7 @@ impl Side {
         self.call("RespondWorkflowTaskCompleted", merged(request, fields)).await
     }
 
-    /// Start a workflow and answer its first workflow task with commands.
+    /// Starts a workflow and completes its first workflow task with commands.
     pub(crate) async fn started_with(&mut self, name: &str, commands: Value) -> Value {
         self.start(name).await;
         let task = self.workflow_task().await;
@@ -149,11 +150,11 @@ impl Side {
         .await;
     }
 
-    /// What describing a workflow says, as a step.
+    /// Describes a workflow, as a step.
     pub(crate) async fn describe(&mut self, name: &str) -> Value {
         let request = json!({"namespace": "default", "execution": {"workflowId": self.id(name)}});
         let outcome = self.client.call("DescribeWorkflowExecution", request).await.map(|mut description| {
-            // The real server gives them in random order.
+            // The real server returns them in random order.
             if let Some(pending) = description["pendingActivities"].as_array_mut() {
                 pending.sort_by_key(|activity| activity["activityId"].to_string());
             }
@@ -165,7 +166,7 @@ impl Side {
     }
 }
 
-/// Asks while the script goes on.
+/// A client for calls that run in the background while the script continues.
 #[derive(Debug)]
 pub(crate) struct Asker(Client);
 
@@ -180,19 +181,19 @@ impl Asker {
 }
 
 impl Side {
-    /// For a call that waits until the script goes on.
+    /// A client for a call that blocks until the script proceeds.
     pub(crate) fn clone_for_asking(&self) -> Asker {
         Asker(self.client.clone())
     }
 
-    /// What came of such a call, as a step.
+    /// Records the outcome of such a call, as a step.
     pub(crate) fn outcome(&mut self, name: &str, outcome: Result<Value, Refusal>) {
         self.seen.push(Step { name: name.to_owned(), outcome });
     }
 }
 
 impl Side {
-    /// Call an RPC that is not compared and may be refused.
+    /// Calls an RPC that is not compared and may fail.
     pub(crate) async fn quietly_or_not(&self, rpc: &str, request: Value) -> Result<Value, Refusal> {
         self.client.call(rpc, request).await
     }

@@ -1,4 +1,4 @@
-//! Activities without a workflow: what becomes of them, who is told, and what is refused.
+//! Standalone activities: their lifecycle, long polls, and rejected requests.
 
 use serde_json::{Value, json};
 use tests::{
@@ -28,7 +28,7 @@ fn everything(side: &Side, name: &str) -> Value {
     merged(about(side, name), all)
 }
 
-/// By whom, and in which request.
+/// An operator's request, with an identity and a request id.
 fn order(side: &Side, name: &str, request: &str) -> Value {
     merged(about(side, name), json!({"identity": "operator", "requestId": request, "reason": "why"}))
 }
@@ -207,7 +207,7 @@ fn by_their_ids() {
 #[test]
 fn in_lists() {
     compare("lists of standalone activities", async |side| {
-        // Of two that wait, the real server hands out either.
+        // With two tasks in the backlog, the real server may dispatch either.
         side.call("StartActivityExecution", start(side, "one", json!({}))).await;
         let task = side.activity_task().await;
         side.call("StartActivityExecution", start(side, "two", json!({}))).await;

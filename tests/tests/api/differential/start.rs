@@ -1,4 +1,4 @@
-//! Starting workflows: what is written, and the policies for an id that is taken.
+//! Starting workflows: the events written, and the policies for an id that is in use.
 
 use serde_json::json;
 
@@ -84,7 +84,7 @@ fn id_of_a_closed_workflow() {
                 });
                 let again = side.start_with(&name, fields).await;
                 if !again.is_null() {
-                    // An unanswered task would time out, and come back in a later round.
+                    // An uncompleted task would time out and reappear in a later iteration.
                     let task = side.workflow_task().await;
                     side.complete(&task, json!([])).await;
                 }

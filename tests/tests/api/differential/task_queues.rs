@@ -1,4 +1,4 @@
-//! Describing task queues, and workers that leave.
+//! Describing task queues, and worker shutdown.
 
 use serde_json::{Value, json};
 

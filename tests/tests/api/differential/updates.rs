@@ -26,13 +26,13 @@ pub(crate) fn update(side: &Side, name: &str, id: &str, stage: &str) -> Value {
 
 pub(crate) type Asked = JoinHandle<Result<Value, Refusal>>;
 
-/// Call an RPC that is answered while the script goes on.
+/// Calls an RPC in the background while the script continues.
 pub(crate) fn ask(side: &Side, rpc: &'static str, request: Value) -> Asked {
     let asking = side.clone_for_asking();
     tokio::spawn(async move { asking.ask(rpc, request).await })
 }
 
-/// What came of it.
+/// Waits for such a call and records its outcome.
 pub(crate) async fn answered(side: &mut Side, name: &str, asked: Asked) {
     side.outcome(name, asked.await.expect("asking does not panic"));
 }
@@ -51,7 +51,7 @@ fn message(id: &str, what: &str, body: Value) -> Value {
     json!({"id": format!("{id}/{what}"), "protocolInstanceId": id, "body": merged(json!({"@type": kind}), body)})
 }
 
-/// The message of a workflow task that asks for an update.
+/// The workflow task's message that requests an update.
 fn asked_in(task: &Value, id: &str) -> Value {
     let messages = task["messages"].as_array().cloned().unwrap_or_default();
     messages.into_iter().find(|message| message["protocolInstanceId"] == id).unwrap_or_default()
@@ -95,7 +95,7 @@ fn place(message: &Value) -> Value {
     })
 }
 
-/// Complete a task with messages, each in the place of a command.
+/// Completes a task with messages, each referenced by a protocol message command.
 pub(crate) async fn say(side: &mut Side, task: &Value, messages: &[Value]) -> Value {
     let commands: Vec<Value> = messages.iter().map(place).collect();
     side.complete_with(task, json!(commands), json!({"messages": messages})).await
@@ -136,7 +136,7 @@ fn accepted_first_and_completed_later() {
         side.step("accepted", "PollWorkflowExecutionUpdate", poll(side, "run", "u", ACCEPTED)).await;
         let asked = ask(side, "PollWorkflowExecutionUpdate", poll(side, "run", "u", COMPLETED));
         let task = side.workflow_task().await;
-        // No command names the message.
+        // No command references the message.
         side.complete_with(&task, json!([]), json!({"messages": [respond("u")]})).await;
         answered(side, "PollWorkflowExecutionUpdate", asked).await;
         side.history("run").await;
@@ -153,7 +153,7 @@ fn rejected() {
         answered(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
         side.call("PollWorkflowExecutionUpdate", poll(side, "run", "u", COMPLETED)).await;
-        // Something else came with the task, so it stays.
+        // The completion also has a command, so the task stays in the history.
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", ACCEPTED));
         let task = side.workflow_task().await;
         side.complete_with(&task, json!([command::marker("m")]), json!({"messages": [reject(&task, "u")]})).await;
@@ -162,7 +162,7 @@ fn rejected() {
     });
 }
 
-/// The task showed the worker what its last commands had done.
+/// The task carried the events of the worker's previous commands.
 #[test]
 fn rejected_after_commands() {
     for (name, fields) in [
@@ -280,7 +280,7 @@ fn run_is_terminated() {
     });
 }
 
-/// The workflow closes without having seen a signal. It tries again.
+/// The workflow tries to close without having seen a signal, and then tries again.
 #[test]
 fn close_fails() {
     compare("update of a run that fails to close", async |side| {
@@ -300,7 +300,7 @@ fn close_fails() {
     });
 }
 
-/// A command is refused that has nothing to do with the update.
+/// A command that is unrelated to the update is rejected.
 #[test]
 fn other_command_is_refused() {
     compare("update beside a bad command", async |side| {
@@ -419,7 +419,7 @@ fn reset() {
         side.step("one", "PollWorkflowExecutionUpdate", poll(side, "run", "one", NOW)).await;
         side.step("two", "PollWorkflowExecutionUpdate", poll(side, "run", "two", NOW)).await;
         let task = side.workflow_task().await;
-        // The worker takes it from the event that admitted it.
+        // The worker takes the update from its admitted event.
         let body = json!({"acceptedRequestMessageId": "two/request", "acceptedRequestSequencingEventId": "13"});
         say(side, &task, &[message("two", "Acceptance", body), respond("two")]).await;
         side.history("run").await;

@@ -7,7 +7,7 @@ use tests::request::command;
 
 use super::{compare::compare, side::Side};
 
-/// Workflows of different kinds and ends, all visible.
+/// Creates workflows of different types and statuses, and waits until all are visible.
 async fn prepare(side: &mut Side) {
     for (name, close) in
         [("completed", command::complete()), ("failed", command::fail()), ("cancelled", command::cancel())]
@@ -30,7 +30,7 @@ async fn prepare(side: &mut Side) {
     .await;
 }
 
-/// Ids of what a filter finds, sorted where no order is asked for, and the count.
+/// Records the ids that a filter finds, sorted unless an order is requested, and the count.
 pub(crate) async fn find(side: &mut Side, filter: &str) {
     let query = format!("TaskQueue = '{}' AND ({filter})", side.script);
     let request = json!({"namespace": "default", "query": query});

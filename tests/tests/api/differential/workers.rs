@@ -1,4 +1,4 @@
-//! Reports of workers, settings of task queues, and priorities.
+//! Worker heartbeats, task queue settings, and priorities.
 
 use serde_json::json;
 use tests::request::{command::activity, merged};

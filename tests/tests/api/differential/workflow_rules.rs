@@ -1,4 +1,4 @@
-//! Workflow rules. A namespace has few, so there is one script.
+//! Workflow rules. A namespace can have only a few, so there is a single script.
 
 use std::time::Duration;
 

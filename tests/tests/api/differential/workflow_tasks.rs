@@ -1,4 +1,4 @@
-//! The life of workflow tasks: sticky queues, failures, timeouts, heartbeats, stale tokens.
+//! The lifecycle of workflow tasks: sticky queues, failures, timeouts, heartbeats, stale tokens.
 
 use serde_json::{Value, json};
 
@@ -94,7 +94,7 @@ fn sticky_task_has_only_what_is_new() {
             "workerTaskQueue": {"name": sticky, "kind": "TASK_QUEUE_KIND_STICKY", "normalName": side.script},
             "scheduleToStartTimeout": "10s",
         }});
-        // A sticky queue counts only while somebody polls it.
+        // A sticky queue is used only while a worker polls it.
         let poll = json!({
             "namespace": "default", "identity": "worker",
             "taskQueue": {"name": sticky, "kind": "TASK_QUEUE_KIND_STICKY", "normalName": side.script},

@@ -1,4 +1,4 @@
-//! Nexus with whole servers: real SDKs while namespaces move, the published CLI, and web servers that misbehave.
+//! Nexus with whole servers: real SDKs during failovers, the published CLI, and web servers that misbehave.
 
 mod outside;
 
@@ -40,7 +40,7 @@ fn more_transfers(address: &str) {
     wait::until_eq(&true, || before + 2 <= transfers(address));
 }
 
-/// Let the customer leave. Each of its operations has ended rightly, and has started one workflow at most.
+/// Ends the customer workflow, and checks that each of its operations ended correctly and started at most one workflow.
 fn leave(customer: &Run<'_>, address: &str) {
     customer.signal("leave", json!([]));
     let outcome = customer.result();
@@ -74,7 +74,7 @@ fn operations_end_once_while_both_namespaces_move(language: Language) {
         ["COMPLETED", "CANCELED", "FAILED"].map(|end| of_type(end).len()),
         [of_type("SCHEDULED").len() - 2, 1, 1]
     );
-    // Links lead both ways.
+    // The links point in both directions.
     let handler = of_type("STARTED")[0]["links"][0]["workflowEvent"]["workflowId"].as_str().expect("a link");
     let first = temporal(a, &format!("workflow show -n bank -w {handler} -o json")).json()["events"][0].to_string();
     assert!(first.contains(r#""workflowId":"customer""#), "{first}");
@@ -175,7 +175,7 @@ async fn a_workflow_signals_another_one_with_start() {
     let client = Client::connect(server.address(0)).await.expect("connect");
     let call =
         async |rpc: &str, request: Value| client.call(rpc, merged(json!({"namespace": "default"}), request)).await;
-    // Answers the event that ends the operation.
+    // Returns the event that ends the operation.
     let through = async |caller: &str, wanted: SignalWithStartWorkflowExecutionRequest| {
         let wanted = SignalWithStartWorkflowExecutionRequest {
             workflow_id: "target".into(),

@@ -1,4 +1,4 @@
-//! What leaves the cluster: requests to web servers of this test.
+//! Outbound requests from the cluster to this test's web servers.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ use tests::{
 
 use super::{serve, temporal};
 
-/// A web server that does what the first part of the path says.
+/// A web server whose behavior is selected by the first segment of the path.
 struct Web {
     address: String,
     requests: Arc<Mutex<Vec<String>>>,
@@ -132,7 +132,7 @@ impl Cluster {
         self.call("StartNexusOperationExecution", merged(operation(id), what)).await;
     }
 
-    /// Wait until what is said of an operation has a text.
+    /// Waits until an operation's description contains a text.
     async fn until(&self, id: &str, awaited: &str) {
         self.until_said(
             "DescribeNexusOperationExecution",

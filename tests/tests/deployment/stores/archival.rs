@@ -1,4 +1,4 @@
-//! Closed runs go to folders and buckets, and are read from there.
+//! Closed runs are archived to folders and buckets, and are read back from there.
 
 use std::{fs, sync::LazyLock};
 
@@ -17,10 +17,10 @@ use super::{client, meridian, metric, register};
 
 static S3: LazyLock<scratch_servers::Server> = LazyLock::new(|| scratch_servers::Server::start("s3", &[]));
 
-/// An id that is no name of a file.
+/// A workflow id that is not a valid file name.
 const ID: &str = "../order é";
 
-/// Give two clusters a namespace that archives. The command line disables that in a new one.
+/// Gives two clusters a namespace with archival enabled. The CLI disables archival in a new namespace.
 async fn share(a: &Server, b: &Server) {
     pair::join(a, b);
     pair::register(a, "default");
@@ -36,13 +36,13 @@ async fn share(a: &Server, b: &Server) {
     .await;
 }
 
-/// Start a run. Answers a request that names it.
+/// Starts a run. Returns a request that identifies it.
 async fn start(client: &Client) -> Value {
     let started = client.call_patiently("StartWorkflowExecution", request::start(ID, "queue")).await.expect("started");
     json!({"namespace": "default", "execution": {"workflowId": ID, "runId": started["runId"]}})
 }
 
-/// End it. Answers its history.
+/// Terminates a run. Returns its history.
 async fn end(client: &Client, run: &Value, reason: &str) -> Value {
     let end = json!({"namespace": "default", "workflowExecution": run["execution"], "reason": reason});
     client.call_patiently("TerminateWorkflowExecution", end).await.expect("terminated");
@@ -73,7 +73,7 @@ fn listed(server: &Server, query: &str) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_is_read_from_each_kind_of_archive_after_its_store_was_deleted() {
     let folder = provision::scratch("archive");
-    // Google's storage speaks the same protocol, so the S3 server stands in for it.
+    // Google Cloud Storage speaks the same protocol, so the S3 server stands in for it.
     let account = json!({
         "gcs_base_url": format!("http://{}", S3.address()), "disable_oauth": true,
         "client_email": "", "private_key": "", "private_key_id": "",

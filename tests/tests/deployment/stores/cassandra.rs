@@ -23,10 +23,10 @@ async fn eight_processes_and_their_servers_are_killed_in_turn_under_load() {
     cluster.until_settled();
     CASSANDRA.kill();
     OPENSEARCH.restart(&[]);
-    // Its clock has jumped back, too.
+    // Cassandra's clock also jumps back.
     let earlier = provision::later(1).map(|(name, value)| format!("{name}={}", value.replace("+1d", "-1h")));
     assert!(earlier.concat().contains("-1h"), "{earlier:?}");
-    // Otherwise threads of Java never sleep under faketime.
+    // Without this setting, Java threads never sleep under faketime.
     CASSANDRA.restart(&[&earlier[..], &["FAKETIME_FORCE_MONOTONIC_FIX=0".into()]].concat());
     load.more(50).await;
     let (ledger, client) = (load.end().await, Client::connect(&cluster.addresses()[0]).await.expect("connect"));
@@ -51,7 +51,7 @@ async fn one_of_three_nodes_is_killed_under_load() {
     load.more(60).await;
     first.restart(&[]);
     load.more(30).await;
-    // What the first one missed is now on one other node alone.
+    // The writes that the first node missed are now on only one other live node.
     others[0].kill();
     load.more(30).await;
     load.end().await.check(&client(&a).await).await;

@@ -1,4 +1,4 @@
-//! A cluster moves from database to database, and comes back from a backup.
+//! A cluster is copied from database to database, and restored from a backup.
 
 use serde_json::json;
 use tests::{
@@ -20,7 +20,7 @@ fn temporal(server: &Server, words: &str) -> String {
     cli::temporal(server.address(0), &words.split(' ').collect::<Vec<_>>()).ok()
 }
 
-/// Leave a run that a reset made, and that reads the first events of a run that is deleted.
+/// Creates a reset run that shares its first events with a deleted base run.
 async fn reset_and_delete_the_base(server: &Server) {
     let client = client(server).await;
     let start = request::merged(request::start("reset", "resets"), json!({"workflowType": {"name": "other"}}));

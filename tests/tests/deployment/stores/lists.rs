@@ -1,4 +1,4 @@
-//! Lists move to an index and back, and outlive its troubles.
+//! Visibility is migrated to a search index and back, and survives faults of the index.
 
 use serde_json::json;
 use tests::{
@@ -60,7 +60,7 @@ async fn lists_move_to_an_index_and_back_without_a_gap() {
     client(&server).await.call_patiently("DeleteWorkflowExecution", deletion).await.expect("deleted");
     until_listed(&server, "bc").await;
 
-    // The index has missed that.
+    // The index has missed the deletion.
     restart_on(&mut server, &[file, index]);
     assert_eq!(meridian(&server, "visibility rebuild").json()["indexes"][0]["removed"], 1);
     until_listed(&server, "bc").await;

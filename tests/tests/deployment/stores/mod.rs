@@ -1,4 +1,4 @@
-//! Whole clusters on Cassandra, with lists in OpenSearch and archives in S3, and moves from one database to another.
+//! Whole clusters on Cassandra, with visibility in OpenSearch and archives in S3, and migrations between databases.
 
 use std::{fs, sync::LazyLock};
 
@@ -14,7 +14,7 @@ mod mysql;
 
 static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("cassandra"));
 
-/// It wants a password, and speaks TLS with those who do.
+/// Requires a password, and supports optional TLS.
 static CASSANDRA: LazyLock<scratch_servers::Server> = LazyLock::new(|| {
     AUTHORITY.vouch("node", "127.0.0.1");
     let file = |name: &str| AUTHORITY.folder().join(name);
@@ -30,7 +30,7 @@ static CASSANDRA: LazyLock<scratch_servers::Server> = LazyLock::new(|| {
 static OPENSEARCH: LazyLock<scratch_servers::Server> =
     LazyLock::new(|| scratch_servers::Server::start("opensearch", &[]));
 
-/// The test that kills these servers has them for itself.
+/// The test that kills these servers takes this lock exclusively.
 static SERVERS: RwLock<()> = RwLock::const_new(());
 
 async fn client(server: &Server) -> Client {
@@ -42,12 +42,12 @@ async fn register(address: &str) {
     tests::load::Stubborn::new(vec![address.to_owned()]).call("RegisterNamespace", request).await.expect("registered");
 }
 
-/// Run a command of ours against a server.
+/// Runs a `meridian` command against a server.
 fn meridian(server: &Server, words: &str) -> cli::Outcome {
     cli::meridian(&words.split(' ').chain(["--address", server.address(0), "-o", "json"]).collect::<Vec<_>>())
 }
 
-/// Hand the namespace over. That is refused for as long as the other cluster is not ready.
+/// Hands the namespace over, retrying while the other cluster is not ready.
 fn hand_over(from: &Server, to: &str) -> Value {
     tests::wait::until("the handover", || {
         let done = meridian(from, &format!("failover default --to {to} --max-pause 10s"));

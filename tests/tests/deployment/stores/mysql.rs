@@ -21,7 +21,7 @@ async fn mysql_9_is_restarted_and_backed_up() {
     check_restart_and_backup("9").await;
 }
 
-/// A restart empties the server's cache of logins.
+/// A restart empties the server's authentication cache.
 async fn check_restart_and_backup(release: &str) {
     let database = scratch_servers::mysql::start(release);
     let (original, backup) = (Datastore::mysql(&database), Datastore::sqlite());
