@@ -19,9 +19,9 @@ pub enum Output {
     Json,
 }
 
-/// What a command found or did: `Display` for people, `Serialize` for programs.
+/// The result of a command: `Display` renders it as text, `Serialize` as JSON.
 pub trait Answer: fmt::Display + Serialize {
-    /// As it is printed, with its last newline.
+    /// Render the result for printing, including the trailing newline.
     fn render(&self, output: Output) -> String {
         match output {
             Output::Text => {
@@ -36,7 +36,7 @@ pub trait Answer: fmt::Display + Serialize {
         }
     }
 
-    /// Print it.
+    /// Print the result.
     ///
     /// # Errors
     ///
@@ -48,31 +48,30 @@ pub trait Answer: fmt::Display + Serialize {
 
 impl<T: fmt::Display + Serialize> Answer for T {}
 
-/// Print a result.
+/// Write to standard output.
 ///
 /// # Errors
 ///
-/// [`Failed`] when it cannot be written. If the reader has closed the pipe, it has seen enough, and the command has not
-/// failed.
+/// [`Failed`] if the write fails. A broken pipe is not a failure: the reader has all the output it wants.
 pub fn write_all(text: &str) -> Result<(), Failed> {
     let mut out = io::stdout().lock();
     is_written(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
 }
 
-/// Print what the parser of the command line answers by itself: help, or the version.
+/// Print the help or version text that the argument parser generated.
 ///
 /// # Errors
 ///
-/// As when any other answer cannot be written.
+/// Fails under the same conditions as [`write_all`].
 pub fn write_help(help: &clap::Error) -> Result<(), Failed> {
     is_written(help.print().and_then(|()| io::stdout().flush()))
 }
 
-/// Print what is wrong with the command line. The text repeats words of it.
+/// Print a usage error. The message quotes arguments, which may need escaping.
 pub fn write_usage(wrong: &clap::Error) {
     let is_plain =
         std::env::args_os().map(|word| word.to_string_lossy().into_owned()).all(|word| text::line(&word) == word);
-    // Only the parser has colours.
+    // Only the parser's own output is coloured.
     let _gone = match is_plain {
         true => wrong.print(),
         false => write!(io::stderr().lock(), "{}", text::lines(&wrong.render().to_string())),
@@ -88,7 +87,7 @@ fn is_written(written: io::Result<()>) -> Result<(), Failed> {
     }
 }
 
-/// Ask a person whether to go on. Only an explicit yes counts.
+/// Prompt for confirmation. Only an explicit yes counts.
 pub(super) fn ask(question: &str) -> bool {
     let question = text::line(&format!("{question} [y/N] "));
     let _gone = write!(io::stderr(), "{question}");
@@ -97,12 +96,12 @@ pub(super) fn ask(question: &str) -> bool {
     matches!(answer.trim(), "y" | "Y" | "yes")
 }
 
-/// Print why nothing was done.
+/// Print a command's error to standard error.
 pub fn write_failure(failed: &Failed) {
     write_note(&format!("meridian: {failed}"));
 }
 
-/// Print a line for people that is not part of the result.
+/// Print a line to standard error, separately from the result.
 pub fn write_note(line: &str) {
     let _gone = writeln!(io::stderr().lock(), "{}", text::line(line));
 }

@@ -1,4 +1,4 @@
-//! `meridian apply`: policies of namespaces from a file.
+//! `meridian apply`: applies namespace failover policies from a file.
 
 use std::{fmt, fs, path::PathBuf};
 
@@ -29,7 +29,7 @@ pub struct Apply {
 
 #[derive(Debug, Serialize)]
 struct Applied {
-    /// Whether nothing was changed, because only that was asked.
+    /// Whether this was a dry run, which changes nothing.
     dry_run: bool,
     policies: Vec<Line>,
 }
@@ -42,11 +42,11 @@ struct Line {
 }
 
 impl Apply {
-    /// Do it, in the order of the file.
+    /// Apply the policies in file order.
     ///
     /// # Errors
     ///
-    /// [`Failed`]. Policies that come earlier in the file are set.
+    /// [`Failed`]. Policies earlier in the file remain applied.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let file = self.file.display();
         let text = fs::read(&self.file).map_err(|error| Failed(format!("cannot read {file}: {error}")))?;
@@ -66,7 +66,7 @@ impl Apply {
             let mode = wanted.mode();
             let before = known.iter().find(|governed| governed.name == policy.namespace);
             let is_same = match before.and_then(|governed| governed.policy.as_ref()) {
-                // An order that is not given stays as it is.
+                // An omitted order keeps its current value.
                 Some(before) => {
                     let order = if wanted.order.is_empty() { before.order.clone() } else { wanted.order.clone() };
                     *before == wire::Policy { order, ..wanted.clone() }

@@ -1,4 +1,4 @@
-//! Connections of the command line to a server.
+//! Connections from the CLI to a server.
 
 use std::{env, time::Duration};
 
@@ -33,12 +33,12 @@ impl From<&str> for Address {
 }
 
 impl Address {
-    /// Connect. If the server is not there, this gives up after [`PATIENCE`].
+    /// Connect to the server. Times out after [`PATIENCE`].
     pub(crate) async fn connect(&self) -> Result<Connection, Failed> {
         let Self { address, api_key, encryption } = self;
         let operator = Operator::new(api_key.as_deref())?;
         let client = encryption.client()?;
-        // By TLS an address without a port has always been that of HTTPS.
+        // With TLS, an address without a port defaults to the HTTPS port.
         let is_bare = client.is_some() && !address.contains(':');
         let whole = if is_bare { format!("{address}:443") } else { address.clone() };
         let endpoint = dial::endpoint(&whole).map_err(|_| {
@@ -48,7 +48,7 @@ impl Address {
         let endpoint = endpoint.timeout(PATIENCE).connect_timeout(PATIENCE);
         let uri = endpoint.uri().clone();
         let connected = dial::connect_now(endpoint, &whole, client.clone()).await;
-        // Some servers refuse a client only after its first message, so a connection proves nothing.
+        // Some servers reject a client only after its first message, so a successful connect proves nothing.
         match trouble_at(&uri, client.as_ref()).await {
             Some(trouble) => Err(Failed(format!("{address} {}", encryption.explain(&trouble)))),
             None => {
@@ -63,13 +63,13 @@ impl Address {
         }
     }
 
-    /// What gave the address: the option, or the variable that stands for it.
+    /// The source of the address: the option or its environment variable.
     fn origin(&self) -> &'static str {
         let is_variable = env::var(VARIABLE).is_ok_and(|value| value == self.address);
         if is_variable { VARIABLE } else { "--address" }
     }
 
-    /// The failure for an answer that is an error; `doing` as in "cannot ...".
+    /// Convert an RPC error to a command failure. `doing` completes the phrase "cannot ...".
     pub(crate) fn failed(&self, doing: &str, status: &Status) -> Failed {
         let address = &self.address;
         let message = status.message();
@@ -79,7 +79,7 @@ impl Address {
             }
             Code::Unavailable => format!("cannot {doing}: {address} cannot answer now ({message}); try again"),
             Code::Unimplemented => format!("cannot {doing}: the server at {address} does not know how ({message})"),
-            // What breaks before there is an answer has no other words.
+            // A connection that breaks before any response yields only this message.
             Code::Unknown if message == "transport error" => {
                 format!("cannot {doing}: {address} breaks off; {}", self.encryption.advice())
             }
@@ -88,13 +88,13 @@ impl Address {
     }
 }
 
-/// A way to a server. What goes there is marked as an operator's.
+/// A channel to a server that marks every request as an operator request.
 pub(crate) type Connection = InterceptedService<Channel, Operator>;
 
-/// Marks requests as an operator's. The server answers these even when applications have used up their rate limit.
+/// Marks requests as operator requests, which the server serves even when applications have exhausted their rate limit.
 #[derive(Clone)]
 pub(crate) struct Operator {
-    /// Shows who the operator is.
+    /// The operator's authorization header.
     token: Option<MetadataValue<Ascii>>,
 }
 
@@ -116,7 +116,7 @@ impl Interceptor for Operator {
     }
 }
 
-/// The first cause of an error; those above it only say "transport error".
+/// The root cause of an error; the errors that wrap it only say "transport error".
 fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(next) = cause.source() {
@@ -125,10 +125,10 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     cause.to_string()
 }
 
-/// Stands for `--address`.
+/// The environment variable for `--address`.
 const VARIABLE: &str = "TEMPORAL_ADDRESS";
 
-/// How long a person waits for an answer.
+/// Timeout for connecting and for each request.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `meridian workflow divergence` and `meridian replication report`: what became of events of branches that lost.
+//! `meridian workflow divergence` and `meridian replication report`: the outcome of events on losing branches.
 
 use std::fmt;
 
@@ -47,55 +47,55 @@ pub(crate) struct Divergences {
 /// A run that has had conflicts.
 #[derive(Debug, Serialize)]
 pub struct Run {
-    /// Its workflow.
+    /// The workflow ID.
     pub workflow_id: Text,
-    /// The run.
+    /// The run ID.
     pub run_id: Text,
     /// The current branch, as `3@1 7@12`.
     pub current: String,
-    /// One for each branch that lost.
+    /// One conflict per losing branch.
     pub conflicts: Vec<Conflict>,
 }
 
-/// A branch that lost, and what became of its events.
+/// A losing branch and the outcome of its events.
 #[derive(Debug, Serialize)]
 pub struct Conflict {
-    /// Last event that both sides have.
+    /// The last event common to both branches.
     pub kept_up_to: Option<String>,
-    /// The failover version of the side that won.
+    /// The failover version of the winning branch.
     pub winning_version: i64,
-    /// The branch that lost.
+    /// The losing branch.
     lost: String,
-    /// The run that won, when it is another one.
+    /// The winning run, if it is a different run.
     pub winning_run: Option<Text>,
     resolved: Option<String>,
-    /// Events of the branch that lost.
+    /// Number of events on the losing branch.
     pub events: i64,
     bytes: i64,
-    /// Those that were reapplied to the winner.
+    /// Number of events reapplied to the winner.
     pub reapplied: i64,
-    /// Those that the winner already had.
+    /// Number of events that the winner already had.
     pub known: i64,
-    /// Those that were discarded.
+    /// Number of discarded events.
     pub discarded: i64,
-    /// Those that are still to be reapplied.
+    /// Number of events pending reapplication.
     pub pending: i64,
-    /// The first of them, at most as many as the server lists.
+    /// The first events of the losing branch, up to the server's limit.
     pub listed: Vec<Event>,
 }
 
-/// An event of a branch that lost.
+/// An event on a losing branch.
 #[derive(Debug, Serialize)]
 pub struct Event {
-    /// Its id and version, as `3@1`.
+    /// The event ID and version, as `3@1`.
     pub event: String,
-    /// Its type.
+    /// The event type.
     #[serde(rename = "type")]
     pub kind: String,
     bytes: i64,
-    /// What became of it.
+    /// The outcome of the event.
     pub fate: &'static str,
-    /// Why.
+    /// The reason for the outcome.
     pub reason: Text,
     into_run: Option<Text>,
     origin_run: Option<Text>,
@@ -103,7 +103,7 @@ pub struct Event {
 }
 
 impl WorkflowDivergence {
-    /// Show it.
+    /// Print the conflicts of the run.
     ///
     /// # Errors
     ///
@@ -122,7 +122,7 @@ impl WorkflowDivergence {
 }
 
 impl Report {
-    /// Show it.
+    /// Print the conflict report of the namespace.
     ///
     /// # Errors
     ///

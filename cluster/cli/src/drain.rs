@@ -1,4 +1,4 @@
-//! `meridian cluster drain` and `resume`: what a process has goes to the others, and comes back.
+//! `meridian cluster drain` and `resume`: move a process's work to the other processes, and back.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{Answer, Failed, Output, connection::Address, shards::ranges, text::Text};
 
-/// Do it and say what came of it.
+/// Drain or resume a process, and print its resulting state.
 pub(super) async fn set(address: &Address, process: &str, is_draining: bool, output: Output) -> Result<(), Failed> {
     let mut client = MembershipServiceClient::new(address.connect().await?);
     let answer = client.set_draining(SetDrainingRequest { process: process.to_owned(), is_draining }).await;
@@ -24,13 +24,13 @@ pub(super) async fn set(address: &Address, process: &str, is_draining: bool, out
     }
 }
 
-/// What became of a process.
+/// The state of a process after a drain or resume.
 #[derive(Debug, Serialize)]
 struct Drained {
     address: Text,
     host: Text,
     draining: bool,
-    /// Those that it has.
+    /// The shards that the process owns.
     shards: Vec<u32>,
 }
 

@@ -1,4 +1,4 @@
-//! How the command line reaches a server by TLS. Names are those of the published CLI, and of its environment.
+//! TLS settings of the CLI. Options and environment variables have the same names as in the Temporal CLI.
 
 use std::path::{Path, PathBuf};
 
@@ -32,12 +32,12 @@ pub(crate) struct Encryption {
 }
 
 impl Encryption {
-    /// Accepts whoever answers, for finding out whether somebody does.
+    /// Settings that accept any certificate, for probing whether a server uses TLS.
     pub(super) fn with_anybody() -> Self {
         Self { tls_disable_host_verification: true, ..Self::default() }
     }
 
-    /// What keeps a command from a server, and what helps, after its address.
+    /// Describe a TLS problem and its fix. The text follows the server's address in the message.
     pub(super) fn explain(&self, trouble: &Trouble) -> String {
         let (reason, help) = match trouble {
             Trouble::WantsTls => {
@@ -57,7 +57,7 @@ impl Encryption {
         format!("is not reached by TLS: {reason}{help}")
     }
 
-    /// What may help when a server breaks off.
+    /// A hint for when the server closes the connection.
     pub(crate) fn advice(&self) -> &'static str {
         match (self.is_asked(), &self.tls_cert_path) {
             (false, _) => "if it is reached by TLS, say so with --tls-ca-path",
@@ -74,7 +74,7 @@ impl Encryption {
             || self.tls_disable_host_verification
     }
 
-    /// Who calls; nothing: without TLS.
+    /// The TLS client; `None` if TLS is not enabled.
     pub(crate) fn client(&self) -> Result<Option<Client>, Failed> {
         let identity = self.tls_cert_path.as_ref().zip(self.tls_key_path.as_ref());
         if !self.is_asked() {

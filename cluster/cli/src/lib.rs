@@ -1,6 +1,6 @@
-//! The commands of `meridian` that call a running server, a file for each, and how every command prints its result.
+//! The `meridian` commands that call a running server, one file each, and the output formatting of all commands.
 //!
-//! This crate knows a server by its gRPC services alone. It opens no store and starts nothing.
+//! This crate uses only a server's gRPC services. It opens no store and starts nothing.
 
 pub mod apply;
 pub mod divergence;
@@ -82,7 +82,7 @@ pub enum Workflow {
 }
 
 impl Remote {
-    /// Carry it out. The future is boxed, because the crate that polls an unboxed one compiles it.
+    /// Run the command. The future is boxed because an unboxed one would be compiled by the crate that polls it.
     #[must_use]
     pub fn run(&self, output: Output) -> LocalBoxFuture<'_, Result<ExitCode, Failed>> {
         Box::pin(async move {

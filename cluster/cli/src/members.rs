@@ -40,7 +40,7 @@ pub struct Named {
     address: Address,
 }
 
-/// What was answered.
+/// The output of `cluster members`.
 #[derive(Debug, Serialize)]
 struct Listed {
     members: Vec<Shown>,
@@ -53,15 +53,15 @@ struct Shown {
     address: Text,
     services: Vec<String>,
     id: String,
-    /// Seconds that it runs.
+    /// Uptime in seconds.
     age: u64,
     draining: bool,
-    /// It was asked.
+    /// Whether this is the queried process.
     asked: bool,
 }
 
 impl Processes {
-    /// Do it.
+    /// Run the subcommand.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! `meridian policy`: when a namespace moves by itself.
+//! `meridian policy`: shows and sets the policies for automatic failover.
 
 use std::{fmt, time::Duration};
 
@@ -80,7 +80,7 @@ pub enum Durability {
 }
 
 impl SetPolicy {
-    /// Do what was asked.
+    /// Show or set policies.
     ///
     /// # Errors
     ///
@@ -119,7 +119,7 @@ impl SetPolicy {
         Ok(quorum::ask(&self.address, "show policies").await?.decisions.unwrap_or_default().namespaces)
     }
 
-    /// Answers what is decided afterwards.
+    /// Set the policy. Returns the resulting policies.
     async fn set(&self, namespace: &str, mode: Who) -> Result<Vec<Governed>, Failed> {
         let is_kept = [
             ("order", self.order.is_empty()),
@@ -168,7 +168,7 @@ impl SetPolicy {
     }
 }
 
-/// A mode as `--mode` takes it.
+/// The name of a mode, as accepted by `--mode`.
 pub fn name(mode: Mode) -> &'static str {
     match mode {
         Mode::Unspecified => "manual",
@@ -177,7 +177,7 @@ pub fn name(mode: Mode) -> &'static str {
     }
 }
 
-/// Policies that are not `manual`, or once were not.
+/// The policies that are not `manual`, or once were not.
 #[derive(Debug, Serialize)]
 struct Policies {
     policies: Vec<Shown>,
@@ -193,7 +193,7 @@ struct Shown {
     minimum_stay_seconds: u64,
     returns: bool,
     durability: &'static str,
-    /// The cluster that has everything that callers were promised.
+    /// The synchronous replica, which has every acknowledged write.
     confirmed_by: Option<Text>,
     paused: bool,
 }

@@ -1,4 +1,4 @@
-//! `meridian replication quarantine`: tasks of peers that could not be applied, and what is to become of them.
+//! `meridian replication quarantine`: lists, retries and skips replication tasks that could not be applied.
 
 use std::{fmt, fs, io::Read as _, path::PathBuf};
 
@@ -78,7 +78,7 @@ pub struct Act {
 }
 
 impl Quarantine {
-    /// Do it.
+    /// Run the subcommand.
     ///
     /// # Errors
     ///
@@ -108,7 +108,7 @@ enum Verb {
 }
 
 impl Act {
-    /// The tasks that are named, each once.
+    /// The explicitly named tasks, without duplicates.
     fn names(&self) -> Result<Vec<TaskName>, Failed> {
         let mut names = [self.named.as_slice(), &self.tasks].concat();
         if let Some(file) = &self.from {
@@ -119,7 +119,7 @@ impl Act {
         Ok(names)
     }
 
-    /// Act on the tasks that are named; of conditions only with `--yes`, on exactly those that they match now.
+    /// Act on the named tasks. Filters alone need `--yes`, and then select exactly the tasks that currently match.
     async fn carry_out(&self, verb: Verb) -> Result<Done, Failed> {
         let named = self.names()?;
         let mut client = Client::connect(&self.address).await?;
@@ -139,7 +139,7 @@ impl Act {
         if names.is_empty() {
             return Ok(Done { dry_run: self.dry_run, outcomes: Vec::new() });
         }
-        // A set that nobody has seen is only shown.
+        // Tasks that the operator has neither named nor confirmed are only shown.
         let dry_run = self.dry_run || named.is_empty() && !self.yes;
         let outcomes = client.act(verb, names, dry_run).await?;
         Ok(Done { dry_run, outcomes })
@@ -200,7 +200,7 @@ impl<'a> Client<'a> {
     }
 }
 
-/// A task as it is named on the command line.
+/// Format a task name as the command line accepts it.
 pub(super) fn show(name: &TaskName) -> String {
     format!("{}-{}", name.shard_id, name.task_id)
 }
@@ -211,7 +211,7 @@ fn parse(text: &str) -> Result<TaskName, String> {
     Ok(TaskName { shard_id, task_id })
 }
 
-/// What of a listing is read back.
+/// The part of a JSON listing that `--from` reads.
 #[derive(Deserialize)]
 struct Named {
     tasks: Vec<NamedTask>,
@@ -285,7 +285,7 @@ mod tests {
         };
         let names: Vec<_> = act.names().unwrap().iter().map(show).collect();
         assert_eq!(names, ["2-7", "1-5"], "each once");
-        // As PowerShell saves what a command prints.
+        // PowerShell saves redirected output as UTF-16.
         let wide = fs::read_to_string(&file).unwrap().encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
         fs::write(&file, wide).unwrap();
         assert!(act.names().unwrap_err().to_string().ends_with("it is UTF-16 text; save it as UTF-8"));

@@ -1,4 +1,4 @@
-//! What `meridian replication quarantine` prints.
+//! The output of `meridian replication quarantine`.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ use serde::Serialize;
 
 use super::{quarantine::show, table::Table, text::Text};
 
-/// Tasks that are kept.
+/// Quarantined tasks.
 #[derive(Debug, Serialize)]
 pub(super) struct Listing {
     pub(super) tasks: Vec<Task>,
-    /// Whether people want to see what they bring.
+    /// Whether the text output shows each task in detail, with its events.
     #[serde(skip)]
     pub(super) details: bool,
 }
@@ -25,7 +25,7 @@ pub(super) struct Task {
     from: Text,
     source_shard: u32,
     source_task: i64,
-    /// Nothing when it waits behind another one.
+    /// `None` if the task is queued behind another task.
     cause: Option<Text>,
     behind: Option<String>,
     since: String,
@@ -69,7 +69,7 @@ impl From<wire::QuarantinedTask> for Task {
 }
 
 impl Task {
-    /// Why it is there, in one line.
+    /// Why the task is quarantined, in one line.
     fn why(&self) -> String {
         match (&self.cause, &self.behind) {
             (Some(cause), _) => cause.to_string(),
@@ -119,7 +119,7 @@ impl fmt::Display for Task {
     }
 }
 
-/// What was done, or would be.
+/// The result of a retry or skip, or of its dry run.
 #[derive(Debug, Serialize)]
 pub(super) struct Done {
     pub(super) dry_run: bool,

@@ -1,4 +1,4 @@
-//! `meridian quorum`: who belongs to it, whether it decides, and what it decided.
+//! `meridian quorum`: the quorum's members, availability and journal.
 
 use std::{fmt, time::Duration};
 
@@ -78,7 +78,7 @@ pub struct Pause {
 }
 
 impl Members {
-    /// Do what was asked.
+    /// Run the subcommand.
     ///
     /// # Errors
     ///
@@ -125,7 +125,7 @@ async fn client(address: &Address) -> Result<QuorumServiceClient<Connection>, Fa
     Ok(QuorumServiceClient::new(address.connect().await?))
 }
 
-/// What a cluster knows of the quorum.
+/// Fetch the quorum's state from a cluster.
 pub(super) async fn ask(address: &Address, doing: &str) -> Result<GetQuorumResponse, Failed> {
     let answer = client(address).await?.get_quorum(GetQuorumRequest {}).await;
     Ok(answer.map_err(|status| address.failed(doing, &status))?.into_inner())
@@ -135,12 +135,12 @@ pub(super) async fn ask(address: &Address, doing: &str) -> Result<GetQuorumRespo
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Group {
     members: Vec<Member>,
-    /// Nothing: none, and nothing can be decided.
+    /// `None` if there is no leader, in which case the quorum can make no decisions.
     leader: Option<Text>,
     paused: bool,
-    /// How long the cluster that was asked may answer for what it has; nothing: it may not.
+    /// Remaining lease time of the queried cluster; `None` if it has no lease.
     lease_seconds: Option<f64>,
-    /// How many members may be lost before nothing can be decided.
+    /// How many more members can fail before the majority is lost.
     spare: usize,
     findings: Vec<Text>,
 }
@@ -188,7 +188,7 @@ impl Group {
         !self.members.is_empty()
     }
 
-    /// Whether it can decide, and what it could bear.
+    /// Describe whether the quorum is available, and how many more failures it tolerates.
     pub(super) fn strength(&self) -> String {
         let more = match (&self.leader, self.spare) {
             (None, _) => "no majority, so nothing can be decided.".to_owned(),
@@ -225,7 +225,7 @@ impl fmt::Display for Group {
     }
 }
 
-/// What was decided, oldest first.
+/// The quorum's decisions, oldest first.
 #[derive(Debug, Serialize)]
 pub struct Journal {
     /// The entries.
@@ -238,27 +238,27 @@ pub struct Entry {
     index: u64,
     /// Seconds since the epoch.
     at: i64,
-    /// When, for people.
+    /// The time, formatted for display.
     pub time: String,
     deed: &'static str,
-    /// The namespace or member; empty: all.
+    /// The namespace or member; empty means all.
     what: Text,
     from: Option<Text>,
     to: Option<Text>,
     failover_version: Option<i64>,
-    /// Who asked for it.
+    /// Who requested the decision.
     pub who: Text,
     /// The reason that was given.
     pub why: Text,
 }
 
 impl Entry {
-    /// The namespace or member that it is about.
+    /// The namespace or member that the entry is about.
     pub fn subject(&self) -> String {
         if self.what.as_str().is_empty() { "everything".to_owned() } else { self.what.cell() }
     }
 
-    /// What happened to that.
+    /// What happened to the subject.
     pub fn sentence(&self) -> String {
         let way = match (&self.from, &self.to) {
             (Some(from), Some(to)) => format!(" from {} to {}", from.cell(), to.cell()),
@@ -271,7 +271,7 @@ impl Entry {
 }
 
 impl Journal {
-    /// The journal in a description of the quorum.
+    /// Extract the journal from the quorum's state.
     pub fn of(answer: GetQuorumResponse) -> Self {
         let entry = |deed: Deed| {
             let given = |text: &String| (!text.is_empty()).then(|| Text::from(text.as_str()));
@@ -315,8 +315,8 @@ impl fmt::Display for Journal {
     }
 }
 
-/// What is said of a namespace whose writes another cluster has, too.
+/// The journal text for a namespace that has a synchronous replica.
 const CONFIRMED: &str = "is confirmed";
 
-/// A member that was heard within so many seconds is there.
+/// A member counts as available if its last contact was within this many seconds.
 const HEARD: f64 = 2.0;

@@ -1,4 +1,4 @@
-//! `meridian replication`: what operators do about replication.
+//! `meridian replication`: commands for inspecting and repairing replication.
 
 use super::{Failed, Output, divergence::Report, quarantine::Quarantine, returned::Returned, verify::Verify};
 
@@ -17,7 +17,7 @@ pub enum Replication {
 }
 
 impl Replication {
-    /// Do it.
+    /// Run the subcommand.
     ///
     /// # Errors
     ///

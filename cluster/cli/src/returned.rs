@@ -1,4 +1,4 @@
-//! `meridian replication returned`: open runs that may have been over already, and came back.
+//! `meridian replication returned`: finds open runs that may be stale copies of closed runs.
 
 use std::{fmt, time::Duration};
 
@@ -55,7 +55,7 @@ pub struct Returned {
     address: Address,
 }
 
-/// What was found.
+/// The result of the search.
 #[derive(Debug, Serialize)]
 pub(crate) struct Found {
     namespace: Text,
@@ -69,18 +69,18 @@ struct Run {
     run_id: Text,
     started: String,
     stood_still_from: String,
-    /// Nothing if it still does.
+    /// `None` if the run is still stalled.
     stood_still_until: Option<String>,
-    /// What was due meanwhile.
+    /// The work that was due during the stall.
     owed: Text,
-    /// Whether it was terminated now.
+    /// Whether this command terminated the run.
     closed: bool,
 }
 
 type Client = WorkflowServiceClient<Connection>;
 
 impl Returned {
-    /// Do it.
+    /// Find the runs, and terminate them if requested.
     ///
     /// # Errors
     ///
@@ -141,7 +141,7 @@ impl Returned {
         Ok(Found { namespace: self.namespace.as_str().into(), gap_seconds: gap.as_secs_f64(), runs })
     }
 
-    /// For how long the namespace keeps runs that are over.
+    /// The namespace's retention period.
     async fn retention(&self, mut client: Client, doing: &str) -> Result<Duration, Failed> {
         let request = DescribeNamespaceRequest { namespace: self.namespace.clone(), ..Default::default() };
         let described = client.describe_namespace(request).await;
@@ -152,7 +152,7 @@ impl Returned {
             .ok_or_else(|| Failed(format!("cannot {doing}: the server does not say how long it keeps them; say --gap")))
     }
 
-    /// Open runs that are old enough.
+    /// The visibility query for open runs that started before `before`.
     fn query(&self, before: Timestamp) -> String {
         let before = prost_types::Timestamp::from(before);
         let query = format!("ExecutionStatus = 'Running' AND StartTime < '{before}'");
@@ -162,7 +162,7 @@ impl Returned {
         }
     }
 
-    /// Read the history of a run. Nothing if it did not stand still, or is over or gone by now.
+    /// Check the history of a run. Returns `None` if the run never stalled, or has since closed or been removed.
     async fn look_at(
         &self,
         client: Client,
@@ -190,7 +190,7 @@ impl Returned {
         }
     }
 
-    /// Terminate the runs. The server passes that on to the cluster where the namespace is active, or refuses it.
+    /// Terminate the runs. The server forwards each request to the active cluster, or rejects it.
     async fn close(&self, client: &Client, runs: &mut [Run]) -> Result<(), Failed> {
         for index in 0..runs.len() {
             let run = &runs[index];
@@ -207,7 +207,7 @@ impl Returned {
             };
             match patiently(async || client.clone().terminate_workflow_execution(request.clone()).await).await {
                 Ok(_) => runs[index].closed = true,
-                // It ended by itself meanwhile.
+                // The run has closed in the meantime.
                 Err(status) if status.code() == Code::NotFound => {}
                 Err(status) => {
                     let (failed, closed) = (self.unclosed(&status), closed(runs));
@@ -218,7 +218,7 @@ impl Returned {
         Ok(())
     }
 
-    /// Why runs cannot be closed.
+    /// The failure to report when a run cannot be terminated.
     fn unclosed(&self, status: &Status) -> Failed {
         let (name, address) = (&self.namespace, &self.address.address);
         match active_cluster_in(status.code().into(), status.details()) {
@@ -283,7 +283,7 @@ fn closed(runs: &[Run]) -> usize {
     runs.iter().filter(|run| run.closed).count()
 }
 
-/// What became of runs that were to be closed.
+/// Summarize how many of the runs were closed.
 fn told(closed: usize, found: usize) -> String {
     match found - closed {
         0 => format!("{} closed.\n", runs(found)),
@@ -295,12 +295,12 @@ fn runs(count: usize) -> String {
     if count == 1 { "1 run".to_owned() } else { format!("{count} runs") }
 }
 
-/// A time to the second.
+/// Format a timestamp, truncated to seconds.
 fn shown(time: Timestamp) -> String {
     prost_types::Timestamp { nanos: 0, ..time.into() }.to_string()
 }
 
-/// The time of `--gap`. Something is due in every run that is worked on, so without a length all of them would be found.
+/// Parse `--gap`. Zero is rejected: every run that makes progress has work due, so all of them would match.
 fn parse(text: &str) -> Result<Duration, String> {
     match time::parse(text)? {
         Duration::ZERO => Err("it must be longer than nothing".to_owned()),
@@ -308,7 +308,7 @@ fn parse(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Call again a few times when the server is busy: a search makes many calls, and should not end because of one.
+/// Retry a few times if the server is busy: a search makes many calls, and one transient error should not end it.
 async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<Response<T>, Status>) -> Result<T, Status> {
     for _ in 0..RETRIES {
         match call().await {
@@ -321,15 +321,15 @@ async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<Response<T>, Status>
     call().await.map(Response::into_inner)
 }
 
-/// What a run that is closed says about its end.
+/// The termination reason recorded in a run.
 const REASON: &str = "it was over already, and came back";
-/// Runs of a list that are asked for at once.
+/// Page size for listing runs.
 const PAGE: i32 = 200;
-/// Histories that are read at once.
+/// Number of histories read concurrently.
 const AT_ONCE: usize = 4;
-/// How often a call is repeated.
+/// Maximum number of retries of a call.
 const RETRIES: usize = 5;
-/// Between two tries.
+/// Delay between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{Answer, Failed, Output, connection::Address, table::Table, text::Text};
 
-/// Ask the server, and print the answer.
+/// Fetch and print the shard owners.
 pub(super) async fn show(address: &Address, output: Output) -> Result<(), Failed> {
     let mut client = MembershipServiceClient::new(address.connect().await?);
     let answer = client.list_shards(ListShardsRequest {}).await;
@@ -17,7 +17,7 @@ pub(super) async fn show(address: &Address, output: Output) -> Result<(), Failed
     Owners::new(shards).write(output)
 }
 
-/// Every owner with its shards, by address. Shards without an owner have an entry that is no address.
+/// Each owner with its shards, sorted by address. Unowned shards are listed under an empty address.
 #[derive(Debug, Serialize)]
 struct Owners {
     owners: Vec<Owner>,
@@ -59,7 +59,7 @@ impl fmt::Display for Owners {
     }
 }
 
-/// Growing numbers, those that follow each other as `3-5`.
+/// Format ascending numbers, collapsing consecutive ones to a range such as `3-5`.
 pub(super) fn ranges(numbers: &[u32]) -> String {
     let mut ranges: Vec<(u32, u32)> = Vec::new();
     for number in numbers {

@@ -1,7 +1,7 @@
-//! Whether an address is reached by TLS or by plain text, and whether certificates keep a command from it.
+//! Probes whether an address expects TLS or plaintext, and whether a certificate problem prevents connecting.
 //!
-//! If one side expects TLS and the other does not, the connection may break in many ways: at once or with the first
-//! call, with an error or without. So to tell people what is wrong, this calls the address itself.
+//! If only one side expects TLS, the connection can break in many ways: immediately or on the first call, with or
+//! without an error. To give an accurate diagnosis, this module opens its own connection to the address.
 
 #![allow(clippy::disallowed_methods, reason = "a command is a process of its own, and lives in the real world")]
 
@@ -17,19 +17,18 @@ use tonic::transport::Uri;
 
 use super::encryption::Encryption;
 
-/// What keeps a command from reaching an address.
+/// A TLS problem that prevents a command from connecting.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// It is reached by TLS alone.
+    /// The server accepts only TLS.
     WantsTls,
-    /// It is reached without TLS.
+    /// The server accepts only plaintext.
     WantsPlainText,
-    /// One side does not accept the certificate of the other.
+    /// One side rejects the other's certificate.
     Refused(Reason),
 }
 
-/// The TLS problem that keeps `client`, or a client without TLS, from reaching the address in `uri`; `None`: there is
-/// none.
+/// The TLS problem, if any, that prevents `client` (a plaintext client if `None`) from connecting to `uri`.
 pub(super) async fn trouble_at(uri: &Uri, client: Option<&Client>) -> Option<Trouble> {
     let (host, port) = (uri.host()?, uri.port_u16()?);
     let to = (host.trim_matches(['[', ']']), port);
@@ -68,28 +67,28 @@ async fn answer_by_tls(to: (&str, u16), client: &Client) -> io::Result<u8> {
     answer(client.connect(to.0, TcpStream::connect(to).await?).await?).await
 }
 
-/// The first byte that comes back when a connection of HTTP/2 is begun.
+/// Send the HTTP/2 connection preface and return the first byte of the response.
 async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<u8> {
-    // If the server has refused already, it does not read this, and its answer is there.
+    // If the server has already rejected the connection, the write may fail, but its response can still be read.
     let _ = stream.write_all(BEGINNING).await;
     let _ = stream.flush().await;
     stream.read_u8().await
 }
 
-/// Why one side refused the other by TLS; `None`: it was not by TLS.
+/// Why the TLS handshake was rejected; `None` if the error did not come from TLS.
 fn refusal(error: &io::Error) -> Option<Reason> {
     let reason = Some(reason(error)).filter(|reason| !matches!(reason, Reason::NotTls | Reason::HungUp));
     reason.filter(|_| error.get_ref().is_some())
 }
 
-/// The beginning of an HTTP/2 connection, with empty settings.
+/// The HTTP/2 connection preface, with an empty settings frame.
 const BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// The answer begins with the length of a frame, which is short.
+/// First byte of an HTTP/2 response: the high byte of the length of a short frame.
 const FRAME: u8 = 0;
 
-/// TLS begins a refusal so.
+/// First byte of a TLS alert record.
 const ALERT: u8 = 21;
 
-/// A server that is there answers much sooner.
+/// Timeout for the probe. A running server responds much sooner.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! For how long nothing happened in a run although the server owed it something.
+//! Detects stalls: periods in which a run recorded no event although work was due.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,29 +10,29 @@ use replicator_types::time::{Timestamp, duration};
 
 use super::text::Text;
 
-/// A time without any event, in which something was owed from its beginning.
+/// A period without events, with work due from its start.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) struct Standstill {
     pub(super) from: Timestamp,
     pub(super) until: Timestamp,
-    /// What was owed: of several things the one that was due first.
+    /// The pending work; if there were several items, the one that was due first.
     pub(super) owed: Text,
 }
 
-/// What the events of a run say, as far as they were read.
+/// Finds the longest stall of a run by reading its events in order.
 pub(super) struct Reading {
-    /// Shorter times do not count.
+    /// Shorter stalls are ignored.
     shortest: Duration,
-    /// When the last event was written.
+    /// Time of the last event.
     last: Timestamp,
     is_over: bool,
-    /// What is to come, and when it is due, by the event that began it.
+    /// Pending work and its due time, keyed by the event that scheduled it.
     owed: BTreeMap<i64, (Timestamp, Text)>,
     longest: Option<Standstill>,
 }
 
 impl Reading {
-    /// Nothing was read yet. Only what lasted longer than `shortest` is looked for.
+    /// Create a detector for stalls longer than `shortest`.
     pub(super) fn new(shortest: Duration) -> Self {
         Self { shortest, last: Timestamp::ZERO, is_over: false, owed: BTreeMap::new(), longest: None }
     }
@@ -51,7 +51,7 @@ impl Reading {
             A::WorkflowTaskScheduledEventAttributes(_) => self.owe(WORKFLOW_TASK, time, "workflow task".into()),
             A::WorkflowTaskFailedEventAttributes(failed) => {
                 self.owed.remove(&WORKFLOW_TASK);
-                // Somebody wanted the run to go on from here, so what was before does not matter.
+                // A reset deliberately resumes the run from here, so earlier stalls do not count.
                 if failed.cause() == WorkflowTaskFailedCause::ResetWorkflow {
                     self.longest = None;
                 }
@@ -82,7 +82,7 @@ impl Reading {
         }
     }
 
-    /// The longest standstill of a run whose events were all read, unless it is over.
+    /// The longest stall, after all events have been read. Returns `None` for a closed run.
     pub(super) fn longest(mut self, now: Timestamp) -> Option<Standstill> {
         self.pass(now);
         self.longest.filter(|_| !self.is_over)
@@ -96,9 +96,9 @@ impl Reading {
         self.owed.remove(&event);
     }
 
-    /// Nothing happened since the last event and before `until`.
+    /// Account for the period without events from the last event to `until`.
     fn pass(&mut self, until: Timestamp) {
-        // Few times are that long, so all that is owed is seldom looked through.
+        // Few gaps are this long, so the pending work is rarely scanned.
         if until.since(self.last) > self.shortest
             && let Some((due, owed)) = self.owed.values().min_by_key(|(due, _)| *due)
         {
@@ -112,7 +112,7 @@ impl Reading {
     }
 }
 
-/// Stands for the event that scheduled a workflow task: a run has one at a time.
+/// The key of the pending workflow task, in place of an event ID: a run has only one at a time.
 const WORKFLOW_TASK: i64 = 0;
 
 #[cfg(test)]
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn nonsense_is_no_standstill() {
         check(&[], 100, None);
-        // A clock was set back, and a timer is due after the end of time.
+        // A clock went backwards, and a timer's due time overflows.
         check(&[worked_on(50), worked_on(0), vec![timer(0, i64::MAX / DAY)]].concat(), 55, None);
         let mut reading = Reading::new(Duration::ZERO);
         reading.read(&HistoryEvent::default());
@@ -209,7 +209,7 @@ mod tests {
 
     type Event = (i64, Attributes);
 
-    /// What is said on a day of a run with these events, where runs are kept for ten days. Every event has its day.
+    /// Check the stall reported on day `today`, with a retention of ten days. Each event is paired with its day.
     #[track_caller]
     fn check(events: &[Event], today: i64, expected: Option<(i64, i64, &str)>) {
         let day = |day: i64| Timestamp::from_millis(day * DAY * 1000);
@@ -236,7 +236,7 @@ mod tests {
         (day, Attributes::WorkflowTaskStartedEventAttributes(WorkflowTaskStartedEventAttributes::default()))
     }
 
-    /// A workflow task from its beginning to its end.
+    /// The events of a completed workflow task.
     fn worked_on(day: i64) -> Vec<Event> {
         let done = WorkflowTaskCompletedEventAttributes::default();
         vec![scheduled(day), taken(day), (day, Attributes::WorkflowTaskCompletedEventAttributes(done))]
@@ -248,9 +248,9 @@ mod tests {
         (day, Attributes::TimerStartedEventAttributes(timer))
     }
 
-    /// The event after a workflow task.
+    /// The ID of the first event after a workflow task.
     const TIMER: i64 = 4;
 
-    /// Seconds.
+    /// One day, in seconds.
     const DAY: i64 = 24 * 3600;
 }

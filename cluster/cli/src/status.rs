@@ -1,4 +1,4 @@
-//! `meridian status`: clusters, namespaces, and how far peers are behind.
+//! `meridian status`: clusters, namespaces and replication lag.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,24 +35,24 @@ pub struct Status {
     address: Address,
 }
 
-/// What a cluster knows.
+/// The status as seen by one cluster.
 #[derive(Debug, Serialize)]
 pub(crate) struct Known {
-    /// The cluster that was asked.
+    /// The queried cluster.
     cluster: Text,
     clusters: Vec<Cluster>,
     namespaces: Vec<Namespace>,
-    /// Names that stand for two namespaces.
+    /// Names that belong to two different namespaces.
     collisions: Vec<Collision>,
-    /// Namespaces that rest since the store was brought back from a backup.
+    /// Namespaces that are suspended while they catch up after a restore from a backup.
     catching_up: Vec<CatchingUp>,
-    /// Removed namespaces of which runs are left.
+    /// Deleted namespaces that still have runs.
     removals: Vec<Removal>,
-    /// Who decides where namespaces are that move by themselves.
+    /// The quorum that decides automatic failovers.
     quorum: Group,
 }
 
-/// A namespace that is to be in two clusters, and another one of its name in one of them.
+/// A replicated namespace whose name belongs to a different namespace in one of its clusters.
 #[derive(Debug, Serialize)]
 struct Collision {
     namespace: Text,
@@ -60,22 +60,22 @@ struct Collision {
     id: Text,
     other_cluster: Text,
     other_id: Text,
-    /// What is wrong, and what to do.
+    /// The problem and how to fix it.
     text: Text,
 }
 
 #[derive(Debug, Serialize)]
 struct CatchingUp {
     namespace: Text,
-    /// Clusters that are still to tell what they have.
+    /// Clusters that have yet to send their data.
     waits_for: Vec<Text>,
 }
 
 #[derive(Debug, Serialize)]
 struct Removal {
-    /// The name that it has now.
+    /// The namespace's current name.
     namespace: Text,
-    /// About how many runs are left.
+    /// Approximate number of remaining runs.
     runs: i64,
 }
 
@@ -84,43 +84,43 @@ struct Cluster {
     name: Text,
     address: Text,
     initial_failover_version: i64,
-    /// Nothing for the cluster itself, or when the server does not say.
+    /// `None` for the queried cluster itself, or if the server does not report lag.
     lag: Option<Lag>,
     link: Link,
-    /// How long ago it was last heard; zero: it is. Nothing: not since the cluster that was asked has started, or that does not
-    /// say.
+    /// Time since the last contact; zero while connected. `None` if there has been no contact since the queried cluster
+    /// started, or if the server does not report it.
     last_heard_seconds: Option<f64>,
-    /// Namespaces are active there, and it is not reached: what it wrote and had not told is not among the lag.
+    /// The cluster is unreachable and has active namespaces, so the lag does not include its unreplicated writes.
     is_lag_unknown: bool,
 }
 
-/// How two clusters are connected.
+/// The state of replication to a cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Link {
-    /// It is the cluster that was asked.
+    /// The queried cluster itself.
     Itself,
-    /// It takes what we have.
+    /// The peer is receiving replication tasks.
     Connected,
-    /// It takes what we have, and is being told all that it missed.
+    /// The peer is connected and is being resynced.
     Seeding,
-    /// It should take what we have and does not.
+    /// The peer should be receiving replication tasks, but is not.
     Unreachable,
-    /// It does not, and some of what it has not had is no longer kept: it will be told everything anew.
+    /// The peer is unreachable, and tasks that it has not received were dropped: it needs a resync.
     Gap,
-    /// An operator switched the connection off.
+    /// An operator disabled the connection.
     Disabled,
-    /// The server does not say.
+    /// The server does not report the state.
     Unknown,
 }
 
-/// What a peer does not have yet.
+/// The data that a peer has not yet received.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 struct Lag {
     events: i64,
     bytes: i64,
     seconds: f64,
-    /// There is more than was counted.
+    /// Whether the counts are lower bounds.
     at_least: bool,
 }
 
@@ -132,12 +132,12 @@ struct Namespace {
     active: Text,
     clusters: Vec<Text>,
     failover_version: i64,
-    /// Who moves it.
+    /// The mode of the failover policy.
     policy: &'static str,
 }
 
 impl Status {
-    /// Show it.
+    /// Print the status.
     ///
     /// # Errors
     ///
@@ -151,7 +151,7 @@ impl Status {
             StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
         let (peers, mut answer) = match peers.map(Response::into_inner) {
             Ok(mut answer) => (Some(std::mem::take(&mut answer.peers)), answer),
-            // Another server that speaks the public API.
+            // A different server that implements only the public API.
             Err(status) if status.code() == Code::Unimplemented => {
                 (None, wire::GetReplicationStatusResponse::default())
             }
@@ -159,7 +159,7 @@ impl Status {
         };
         let clusters = std::mem::take(&mut answer.clusters);
         let mut known = Known::of(info.cluster_name.into(), answer);
-        // A server that does not name them there is asked as an administrator would.
+        // If the status response lists no clusters, fall back to the operator service.
         let mut has_more = clusters.is_empty();
         known.add_clusters(clusters, peers.as_deref());
         let mut operator = OperatorServiceClient::new(channel.clone());
@@ -181,7 +181,7 @@ impl Status {
             }
         }
         known.note_unknown();
-        // Another server, or an earlier release, has no quorum.
+        // A different server, or an earlier release, has no quorum service.
         if let Ok(answer) = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
             known.note_policies(answer.into_inner());
         }
@@ -203,7 +203,7 @@ impl Collision {
 }
 
 impl Known {
-    /// What it says beside its clusters and namespaces.
+    /// Build the status from a response, except for its clusters and namespaces.
     fn of(cluster: Text, said: wire::GetReplicationStatusResponse) -> Self {
         let resting = |resting: wire::CatchingUp| CatchingUp {
             namespace: resting.namespace.into(),
@@ -221,7 +221,7 @@ impl Known {
         }
     }
 
-    /// Of a cluster that is not reached, and where namespaces are active, it is not known what it has not told.
+    /// Mark the lag of unreachable clusters with active namespaces as unknown: they may have unreplicated writes.
     fn note_unknown(&mut self) {
         let active: BTreeSet<&str> = (self.namespaces.iter())
             .filter(|namespace| namespace.global && namespace.clusters.contains(&self.cluster))
@@ -357,7 +357,7 @@ impl fmt::Display for Known {
 }
 
 impl Cluster {
-    /// A count of what it lacks, as people read it.
+    /// Format one of the lag counts.
     fn counted(&self, count: impl Fn(Lag) -> i64) -> String {
         match self.lag {
             Some(lag) if count(lag) > 0 || !self.is_lag_unknown => lag.counted(count(lag)),
@@ -366,7 +366,7 @@ impl Cluster {
         }
     }
 
-    /// How far behind it is, or since when nobody knows.
+    /// Format the lag time or, if the lag is unknown, the time since the last contact.
     fn age(&self) -> String {
         let written = |time| seconds(Duration::try_from_secs_f64(time).unwrap_or_default());
         match (self.is_lag_unknown, self.last_heard_seconds) {
@@ -378,7 +378,7 @@ impl Cluster {
 }
 
 impl Lag {
-    /// A count as people read it.
+    /// Format a count, with `+` if it is a lower bound.
     fn counted(self, count: i64) -> String {
         let more = if self.at_least { "+" } else { "" };
         format!("{count}{more}")

@@ -1,14 +1,14 @@
-//! Tables in columns as wide as what is in them.
+//! Text tables whose columns fit their content.
 
 use std::fmt;
 
-/// Rows under a header; every row has as many cells.
+/// A header and rows, all with the same number of cells.
 pub struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// One without rows.
+    /// Create a table with no rows.
     pub fn new(header: &[&str]) -> Self {
         Self { rows: vec![header.iter().map(|name| (*name).to_owned()).collect()] }
     }

@@ -1,22 +1,22 @@
-//! Text that this program did not write, as people see it. Names and ids may hold escape codes, line breaks and marks that
-//! turn the direction of writing. A terminal would obey them, so they are written out. Programs get everything as it is.
+//! Safe display of untrusted text. Names and IDs may contain escape sequences, line breaks and bidirectional control
+//! characters. A terminal would interpret them, so they are escaped. JSON output preserves the original values.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A name, an id or a sentence from outside. It stays in its line.
+/// An untrusted name, ID or message. It is always displayed on a single line.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(transparent)]
 pub struct Text(String);
 
 impl Text {
-    /// The text as it came, without escapes.
+    /// The original text, unescaped.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// As a cell of a table. A long one is cut in its middle, or it would widen every row.
+    /// Format the text as a table cell. Long text is truncated in the middle, so that it does not widen every row.
     pub fn cell(&self) -> String {
         let text = line(&self.0);
         let count = text.chars().count();
@@ -28,7 +28,7 @@ impl Text {
         format!("{begin}…{end}")
     }
 
-    /// Several as one cell.
+    /// Join several texts into one cell.
     pub(crate) fn cells(all: &[Self], between: &str) -> String {
         all.iter().map(Self::cell).collect::<Vec<_>>().join(between)
     }
@@ -52,7 +52,7 @@ impl fmt::Display for Text {
     }
 }
 
-/// Text in one line.
+/// Escape text so that it occupies a single line.
 pub(super) fn line(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
@@ -65,12 +65,13 @@ pub(super) fn line(text: &str) -> String {
     shown
 }
 
-/// Text that has lines.
+/// Escape text, keeping its line breaks.
 pub(super) fn lines(text: &str) -> String {
     text.split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// A JSON document that says the same. Beside its line breaks, such characters are only in its strings.
+/// Escape a JSON document without changing its value. Apart from line breaks, such characters occur only in its
+/// strings.
 pub(super) fn json(document: &str) -> String {
     let mut shown = String::with_capacity(document.len());
     for character in document.chars() {
@@ -83,7 +84,7 @@ pub(super) fn json(document: &str) -> String {
     shown
 }
 
-/// Whether a terminal does something with a character instead of showing it. None of these is above U+FFFF.
+/// Whether a terminal interprets a character instead of displaying it. No such character is above U+FFFF.
 fn is_obeyed(character: char) -> bool {
     let turns = ['\u{61c}', '\u{200e}', '\u{200f}'].contains(&character)
         || ('\u{2028}'..='\u{202e}').contains(&character)
@@ -91,7 +92,7 @@ fn is_obeyed(character: char) -> bool {
     character.is_control() || turns
 }
 
-/// Characters of a name in a table. Ids of runs, and most names, are shorter.
+/// Maximum width of a name in a table, in characters. Run IDs and most names are shorter.
 const WIDEST: usize = 48;
 
 #[cfg(test)]
@@ -99,7 +100,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::{Answer, Output};
 
-    /// Clears the screen, begins a line and turns the rest around.
+    /// Clears the screen, starts a new line and reverses the remaining text.
     pub(crate) const HOSTILE: &str = "or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";
     pub(crate) const SHOWN: &str = r"or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";
 
@@ -128,7 +129,7 @@ pub(crate) mod tests {
         assert!(cell.starts_with("xxx") && cell.contains('…') && cell.ends_with("x-7"), "{cell}");
     }
 
-    /// That an answer shows hostile names, and each in its line.
+    /// Check that a result shows hostile names escaped, without extra lines.
     #[track_caller]
     pub(crate) fn check(answer: &impl Answer, lines: usize) {
         let text = answer.render(Output::Text);

@@ -1,10 +1,10 @@
-//! Times as people write and read them.
+//! Parsing and formatting of durations and timestamps.
 
 use std::time::Duration;
 
 use replicator_types::time::Timestamp;
 
-/// A time of an option: `250ms`, `10s`, `2m`, `1h`; a number alone is seconds.
+/// Parse a duration option: `250ms`, `10s`, `2m`, `1h`. A bare number means seconds.
 pub(super) fn parse(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -19,7 +19,7 @@ pub(super) fn parse(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
 }
 
-/// A time as an option takes it.
+/// Format a duration in the syntax that options accept.
 pub(super) fn option(time: Duration) -> String {
     let milliseconds = time.as_millis();
     let units = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
@@ -28,12 +28,12 @@ pub(super) fn option(time: Duration) -> String {
     format!("{}{unit}", milliseconds / length)
 }
 
-/// A moment, as programs and people read it.
+/// Format a timestamp as RFC 3339, truncated to seconds.
 pub fn moment(at: Timestamp) -> String {
     prost_types::Timestamp { nanos: 0, ..at.into() }.to_string()
 }
 
-/// A time in a sentence or a table.
+/// Format a duration for a message or a table.
 pub fn seconds(time: Duration) -> String {
     if time < Duration::from_secs(1) {
         format!("{} ms", time.as_millis())

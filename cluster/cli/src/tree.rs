@@ -1,7 +1,7 @@
-//! Branches of a run, drawn.
+//! Draws the history branches of a run as a tree.
 //!
-//! The drawing needs no events: a version history shows under which version each event of its branch was written, and
-//! branches are the same as far as their version histories agree. The notation is `4@2`, event 4 with version 2.
+//! The drawing needs no events: a version history gives the version of each event on its branch, and branches share
+//! events as far as their version histories agree. The notation `4@2` means event 4 with version 2.
 
 use std::{cmp::Ordering, fmt};
 
@@ -16,25 +16,25 @@ pub struct Item {
     pub version: i64,
 }
 
-/// Who wrote one branch: events grow from item to item.
+/// The version history of one branch. Event IDs increase from item to item.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct VersionHistory(pub Vec<Item>);
 
-/// Branches, and which of them is current.
+/// The branches of a run, and which of them is current.
 #[derive(Debug)]
 pub struct Tree<'a> {
     /// All branches of the run.
     pub branches: &'a [VersionHistory],
-    /// The index of the current one.
+    /// The index of the current branch.
     pub current: usize,
 }
 
-/// A stretch that a set of branches has in common, and what comes after it.
+/// An event range shared by a set of branches, and the subtrees that follow it.
 struct Node {
-    /// The events, written out.
+    /// The formatted events.
     text: String,
-    /// Where the branches part; none when this is where a branch ends.
+    /// The subtrees after the fork; empty if a branch ends here.
     parts: Vec<Node>,
     is_current: bool,
 }
@@ -66,12 +66,12 @@ impl VersionHistory {
         self.0.last().map_or(0, |item| item.event_id)
     }
 
-    /// The version of an event that the branch has.
+    /// The version of an event on this branch.
     fn version(&self, event: i64) -> Option<i64> {
         self.0.iter().find(|item| event <= item.event_id).map(|item| item.version)
     }
 
-    /// Events after `after` to `last`, long stretches shortened.
+    /// Format the events after `after` up to `last`, abbreviating long ranges.
     fn write_out(&self, after: i64, last: i64) -> String {
         let mut events = Vec::new();
         let mut first = after + 1;
@@ -99,7 +99,7 @@ impl fmt::Display for Tree<'_> {
 }
 
 impl Tree<'_> {
-    /// What these branches, which agree up to and including event `after`, have from there on.
+    /// Build the subtree for branches that agree up to and including event `after`.
     fn node(&self, group: &[usize], after: i64) -> Option<Node> {
         let first = &self.branches[*group.first()?];
         let common = group.iter().map(|index| first.common(&self.branches[*index])).min().unwrap_or(0).max(after);
@@ -113,7 +113,7 @@ impl Tree<'_> {
                 None => next.push((version, vec![*index])),
             }
         }
-        // A single branch forks from no other.
+        // A single branch has no fork.
         if 1 < group.len() {
             parts = next.iter().filter_map(|(_, group)| self.node(group, common)).collect();
         }
@@ -150,7 +150,7 @@ impl Node {
     }
 }
 
-/// More events than this under one version are not all written out.
+/// Ranges of more than this many events with the same version are abbreviated.
 const LONG: i64 = 6;
 
 #[cfg(test)]

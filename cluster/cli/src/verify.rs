@@ -1,4 +1,4 @@
-//! `meridian replication verify`: whether two clusters hold the same, and what not.
+//! `meridian replication verify`: compares a namespace in two clusters and lists the differences.
 
 use std::{fmt, time::Duration};
 
@@ -28,19 +28,19 @@ pub struct Verify {
     address: Address,
 }
 
-/// What was found.
+/// The result of the comparison.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Verified {
-    /// Whether both hold the same.
+    /// Whether the two clusters have identical data.
     same: bool,
     runs_here: i64,
     runs_there: i64,
     shards: i32,
     different_shards: i32,
-    /// Runs that differ, and of those the ones that were still changing.
+    /// The number of runs that differ, and how many of them were still changing.
     different: i64,
     moving: i64,
-    /// Whether everything that was written before was acknowledged when it was looked at last.
+    /// Whether all earlier writes had been acknowledged at the last check.
     caught_up: bool,
     seconds: f64,
     differences: Vec<Difference>,
@@ -51,7 +51,7 @@ struct Difference {
     workflow_id: Text,
     run_id: Text,
     moving: bool,
-    /// Why one side is behind, if that is known.
+    /// Why one cluster is behind, if known.
     cause: Option<Text>,
     aspects: Vec<Aspect>,
 }
@@ -65,11 +65,11 @@ struct Aspect {
 }
 
 impl Verify {
-    /// Compare.
+    /// Compare the clusters.
     ///
     /// # Errors
     ///
-    /// [`Failed`], also when there is a difference that is not on its way to vanish.
+    /// [`Failed`], including when there is a difference that replication in flight does not explain.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let mut client = VerificationServiceClient::new(self.address.connect().await?);
         let request = VerifyNamespaceRequest {

@@ -1,4 +1,4 @@
-//! `meridian visibility`: looks after lists that are apart from the store.
+//! `meridian visibility`: manages visibility stores that are separate from the main database.
 
 use std::{
     fmt,
@@ -49,11 +49,11 @@ struct Progress {
 }
 
 impl Visibility {
-    /// Do it.
+    /// Start or attach to a rebuild, and wait for it to finish.
     ///
     /// # Errors
     ///
-    /// [`Failed`] when the server refuses or is gone.
+    /// [`Failed`] if the server rejects the request or is unreachable.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let Self::Rebuild(Rebuild { index, attach, address }) = self;
         let failed = |status| address.failed("rebuild lists", &status);

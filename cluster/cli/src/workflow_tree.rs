@@ -1,4 +1,4 @@
-//! `meridian workflow tree`: the branches of a run and who wrote them.
+//! `meridian workflow tree`: the history branches of a run, and which cluster wrote each.
 
 use std::fmt;
 
@@ -56,7 +56,7 @@ struct Branch {
 }
 
 impl WorkflowTree {
-    /// Show them.
+    /// Print the branches.
     ///
     /// # Errors
     ///
@@ -90,7 +90,7 @@ impl WorkflowTree {
             .write(output)
     }
 
-    /// The run, unless the histories make no sense.
+    /// Convert version histories to a run. Returns `None` if the current branch index is invalid.
     fn read(&self, execution: &WorkflowExecution, histories: &wire::VersionHistories) -> Option<Run> {
         let current = usize::try_from(histories.current_version_history_index).ok()?;
         histories.histories.get(current)?;
@@ -107,7 +107,7 @@ impl WorkflowTree {
     }
 }
 
-/// Version histories as the server has them in memory, or else in its store.
+/// The version histories from the server's cache, or else from its database.
 fn histories(state: DescribeMutableStateResponse) -> Option<wire::VersionHistories> {
     let states = [state.cache_mutable_state, state.database_mutable_state];
     states.into_iter().flatten().find_map(|state| state.execution_info?.version_histories)

@@ -1,4 +1,4 @@
-//! What operators look after: tasks in quarantine, drills, the journal of the quorum, and processes.
+//! Operations pages: quarantined tasks, drills, the quorum's journal, and hosts.
 
 use askama::Template;
 use cli::{
@@ -34,7 +34,7 @@ impl Quarantine {
     }
 }
 
-/// Tasks in quarantine.
+/// The page that lists quarantined tasks.
 pub(super) async fn quarantine(way: Way) -> Result<View, Status> {
     let request = ListQuarantinedRequest { page_size: 200, ..ListQuarantinedRequest::default() };
     let tasks = QuarantineServiceClient::new(way).list_quarantined(request).await?.into_inner().tasks;
@@ -47,13 +47,13 @@ struct Skip<'a> {
     id: &'a str,
 }
 
-/// Ask whether a task is to be dropped.
+/// The confirmation page for skipping a task.
 pub(super) fn ask_to_skip(id: &str) -> Result<View, Status> {
     let _ = task(id)?;
     View::still(format!("Skip task {id}"), &Skip { id })
 }
 
-/// Try a task again, or drop it.
+/// Retry or skip a task.
 pub(super) async fn settle(way: Way, id: &str, is_skipped: bool) -> Result<(), Status> {
     let (tasks, mut client) = (vec![task(id)?], QuarantineServiceClient::new(way));
     let outcomes: Vec<Outcome> = match is_skipped {
@@ -95,13 +95,13 @@ impl Drills {
     }
 }
 
-/// The latest drills.
+/// The page that lists recent drills.
 pub(super) async fn drills(way: Way) -> Result<View, Status> {
     let drills = DrillServiceClient::new(way).list_drills(ListDrillsRequest {}).await?.into_inner().drills;
     View::live("Drills", &Drills { drills })
 }
 
-/// What a drill left, as a page of its own.
+/// A drill's evidence, as a self-contained page.
 pub(super) async fn drill(way: Way, id: &str) -> Result<String, Status> {
     let drill = DrillServiceClient::new(way).get_drill(GetDrillRequest { id: id.to_owned() }).await?.into_inner().drill;
     evidence_page(&drill.unwrap_or_default().evidence)
@@ -114,7 +114,7 @@ struct Deeds {
     deeds: Vec<Entry>,
 }
 
-/// What the quorum decided, the latest first.
+/// The page with the quorum's decisions, newest first.
 pub(super) async fn journal(way: Way) -> Result<View, Status> {
     let answer = QuorumServiceClient::new(way).get_quorum(GetQuorumRequest {}).await?.into_inner();
     let deeds = Journal::of(answer).deeds.into_iter().rev().collect();
@@ -124,13 +124,13 @@ pub(super) async fn journal(way: Way) -> Result<View, Status> {
 #[derive(Template)]
 #[template(path = "hosts.html")]
 struct Hosts {
-    /// Each with its number of shards.
+    /// Each member with the number of shards that it owns.
     members: Vec<(MemberInfo, usize)>,
     shards: usize,
     orphans: usize,
 }
 
-/// The processes of the cluster, and how many shards each has.
+/// The page with the cluster's processes and their shard counts.
 pub(super) async fn hosts(way: Way) -> Result<View, Status> {
     let mut client = MembershipServiceClient::new(way);
     let members = client.list_members(ListMembersRequest {}).await?.into_inner().members;

@@ -1,8 +1,8 @@
-//! The console: pages for operators, at the HTTP port of a cluster. They need no script to work; a few lines of one keep
-//! them fresh.
+//! The web console for operators, served on a cluster's HTTP port. Pages work without JavaScript; a short script
+//! refreshes them.
 //!
-//! A page asks what the command line asks, as the person who looks at it (`way`). What changes something is a form, and only
-//! pages of the console may send it.
+//! A page makes the same gRPC calls as the CLI, with the identity of the signed-in user (`channel`). Every change is a
+//! form submission, accepted only from the console's own pages.
 
 mod care;
 mod moves;
@@ -37,30 +37,30 @@ use self::{
     way::{Person, Way},
 };
 
-/// What a browser is answered.
+/// An HTTP response of the console.
 pub type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-/// Runs something in the background.
+/// Spawns a background task.
 pub type Spawner = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
 
-/// Answers browsers. Clones share everything.
+/// Serves the console's pages. Clones share all state.
 #[derive(Clone)]
 pub struct Console {
     services: Routes,
-    /// Whether a request with this `Host` header is answered.
+    /// Whether requests with this `Host` header are allowed.
     allows_host: Arc<dyn Fn(&str) -> bool + Send + Sync>,
-    /// Whether it is reached by TLS alone.
+    /// Whether the console is served only over TLS.
     is_secure: bool,
     moves: Moves,
     spawn: Spawner,
 }
 
-/// What somebody wants to see or do.
+/// A parsed page request or form submission.
 #[derive(Clone, Debug, Default)]
 struct Asked {
-    /// The path behind `/console`, part by part.
+    /// The path segments after `/console`.
     path: Vec<String>,
-    /// Fields of the address, or of a form.
+    /// Query parameters or form fields.
     fields: Vec<(String, String)>,
 }
 
@@ -73,14 +73,14 @@ impl Asked {
         Self { path: path.collect(), fields: pairs.map(|(name, value)| (decoded(name), decoded(value))).collect() }
     }
 
-    /// A field; empty if it is missing.
+    /// The value of a field; empty if it is missing.
     fn field(&self, name: &str) -> &str {
         self.fields.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
 }
 
 impl Console {
-    /// A console that calls these services.
+    /// Create a console that calls these services.
     #[must_use]
     pub fn new(
         services: Routes,
@@ -91,7 +91,7 @@ impl Console {
         Self { services, allows_host, is_secure, moves: Moves::default(), spawn }
     }
 
-    /// Whether a request is for the console. Programs that ask for `/` get the answer of the API.
+    /// Whether a request is for the console. A request for `/` that does not accept HTML goes to the API.
     pub fn has<T>(request: &Request<T>) -> bool {
         let path = request.uri().path();
         let wants_page = || text(request.headers(), ACCEPT.as_str()).is_some_and(|kinds| kinds.contains("text/html"));
@@ -99,7 +99,7 @@ impl Console {
             || path.strip_prefix(PLACE).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
-    /// Answer a browser. The future is boxed, because the crate that polls an unboxed one compiles it.
+    /// Handle a request. The future is boxed because an unboxed one would be compiled by the crate that polls it.
     #[must_use]
     pub fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Answer> {
         Box::pin(self.route(request))
@@ -175,7 +175,7 @@ impl Console {
         }
     }
 
-    /// Do what a form says. Answers where to look then.
+    /// Handle a form submission. Returns a redirect to the next page.
     async fn act(&self, way: Way, asked: &Asked) -> Result<Answer, Status> {
         let path: Vec<&str> = asked.path.iter().map(String::as_str).collect();
         match path[..] {
@@ -204,7 +204,7 @@ impl Console {
         }
     }
 
-    /// The middle of a page, again whenever it has changed.
+    /// Stream a page's body as server-sent events, one for each change.
     fn live(self, way: Way, asked: Asked) -> Answer {
         let events = stream::unfold((self, way, asked, String::new()), |(console, way, asked, before)| async move {
             loop {
@@ -224,7 +224,7 @@ impl Console {
     }
 }
 
-/// Whether one of the console's own pages sent a form. Browsers say so themselves.
+/// Whether a form was submitted from one of the console's own pages, according to the browser's headers.
 fn is_own(headers: &HeaderMap, host: Option<&str>) -> bool {
     match text(headers, "sec-fetch-site") {
         Some(site) => site == "same-origin",
@@ -234,7 +234,7 @@ fn is_own(headers: &HeaderMap, host: Option<&str>) -> bool {
     }
 }
 
-/// What the person signed in with.
+/// The authorization header for the token that the user signed in with.
 fn token(headers: &HeaderMap) -> Option<tonic::metadata::MetadataValue<tonic::metadata::Ascii>> {
     let cookies = text(headers, COOKIE.as_str())?;
     let pairs = cookies.split(';').filter_map(|cookie| cookie.trim().split_once('='));
@@ -246,7 +246,7 @@ fn text(headers: &HeaderMap, name: &str) -> Option<String> {
     headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
 }
 
-/// A name as a part of a path.
+/// Percent-encode a name for use as a path segment.
 pub(crate) fn encoded(name: &str) -> Cow<'_, str> {
     utf8_percent_encode(name, NON_ALPHANUMERIC).into()
 }
@@ -287,7 +287,7 @@ fn asset(kind: &str, text: &'static str) -> Answer {
     answer.body(whole(text)).expect("the parts are constants")
 }
 
-/// Look there instead.
+/// A redirect to `to`.
 fn moved(to: &str) -> Answer {
     let answer = Response::builder().status(StatusCode::SEE_OTHER).header(LOCATION, to);
     answer.body(whole("")).expect("a path is a header")
@@ -297,18 +297,18 @@ fn whole(text: impl Into<Bytes>) -> UnsyncBoxBody<Bytes, Infallible> {
     Full::new(text.into()).boxed_unsync()
 }
 
-/// Where the console is.
+/// The path under which the console is served.
 const PLACE: &str = "/console";
 
-/// The cookie with what the person signed in with.
+/// The name of the cookie that holds the user's token.
 const TOKEN: &str = "meridian-token";
 
-/// What pages may load, and where their forms go.
+/// The content security policy: what pages may load, and where forms may be submitted.
 const POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; connect-src 'self'; \
                       img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// How often it is looked whether a page has changed.
+/// How often a live page is checked for changes.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Bytes of a form.
+/// Maximum size of a form, in bytes.
 const LARGEST_FORM: usize = 64 << 10;

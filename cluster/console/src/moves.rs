@@ -1,4 +1,4 @@
-//! Failovers from a browser: what one would cost, its beginning, and how it goes.
+//! Failovers from the console: showing the plan, starting one, and following its progress.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ use tonic::{Status, Streaming};
 
 use super::{Asked, Spawner, view::View, way::Way};
 
-/// How the failovers go that were begun here, by namespace. Clones share everything.
+/// The progress of failovers started from this console, by namespace. Clones share all state.
 #[derive(Clone, Default)]
 pub(super) struct Moves(Arc<Mutex<BTreeMap<String, Move>>>);
 
@@ -43,7 +43,7 @@ struct Plan<'a> {
     loss: String,
 }
 
-/// What moving a namespace would cost.
+/// The page with the plan for a failover.
 pub(super) async fn plan(way: Way, name: &str, to: &str) -> Result<View, Status> {
     let request = PlanFailoverRequest { namespace: name.to_owned(), to_cluster: to.to_owned(), is_urgent: false };
     let plan = FailoverServiceClient::new(way).plan_failover(request).await?.into_inner();
@@ -62,7 +62,7 @@ pub(super) async fn plan(way: Way, name: &str, to: &str) -> Result<View, Status>
 }
 
 impl Moves {
-    /// Begin a failover.
+    /// Start a failover.
     pub(super) async fn begin(&self, way: Way, name: &str, asked: &Asked, spawn: &Spawner) -> Result<(), Status> {
         let to = asked.field("to").to_owned();
         if asked.field("how") == "forced" {
@@ -118,7 +118,7 @@ impl Moves {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), moved);
     }
 
-    /// How the latest failover of a namespace goes.
+    /// The page with the progress of a namespace's latest failover.
     pub(super) fn show(&self, name: &str) -> Result<View, Status> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
         let known = known.ok_or_else(|| Status::not_found("no failover of this namespace was begun here"))?;
@@ -127,7 +127,7 @@ impl Moves {
     }
 }
 
-/// Leave a namespace where it is.
+/// Abort a handover, so that the namespace stays in its active cluster.
 pub(super) async fn abort(way: Way, name: &str) -> Result<(), Status> {
     let request = AbortHandoverRequest { namespace: name.to_owned() };
     FailoverServiceClient::new(way).abort_handover(request).await.map(drop)

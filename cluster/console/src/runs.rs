@@ -1,4 +1,4 @@
-//! Runs of which two clusters wrote different branches, and what became of the events that lost.
+//! Pages for runs whose histories diverged between two clusters, with the outcome of the losing events.
 
 use askama::Template;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
@@ -31,12 +31,12 @@ use super::{
 struct Diverged {
     namespace: String,
     runs: Vec<Run>,
-    /// Where the next page begins.
+    /// The token for the next page.
     after: Option<String>,
 }
 
 impl Diverged {
-    /// What became of the events that lost, of all conflicts of a run together.
+    /// Summarize the outcomes of the losing events, over all conflicts of a run.
     fn sum(run: &Run) -> String {
         let sum = |count: fn(&Conflict) -> i64| run.conflicts.iter().map(count).sum::<i64>();
         let counts = [
@@ -50,7 +50,7 @@ impl Diverged {
     }
 }
 
-/// The runs of a namespace that diverged.
+/// The page that lists a namespace's diverged runs.
 pub(super) async fn diverged(way: Way, namespace: &str, asked: &Asked) -> Result<View, Status> {
     let place = BASE64_URL_SAFE_NO_PAD.decode(asked.field("after"));
     let request = ListDivergencesRequest {
@@ -84,7 +84,7 @@ struct Find<'a> {
     id: &'a str,
 }
 
-/// The branches of a run, and what became of the events of those that lost.
+/// The page with the branches of a run and the outcome of its losing events.
 pub(super) async fn run(way: Way, namespace: &str, asked: &Asked) -> Result<View, Status> {
     let (workflow_id, run_id) = (asked.field("id").trim().to_owned(), asked.field("run").to_owned());
     let top = render(&Find { namespace, id: &workflow_id })?;
@@ -117,7 +117,7 @@ pub(super) async fn run(way: Way, namespace: &str, asked: &Asked) -> Result<View
 #[template(source = "<p>Name a workflow to see its branches.</p>", ext = "html")]
 struct Nothing {}
 
-/// The branches of a run, drawn. Those of other runs that lost to it are no branches of it.
+/// Draw the branches of a run. Branches that lost to another run are left out.
 fn tree(run: &RunDivergence) -> String {
     let history = |items: &[VersionItem]| {
         VersionHistory(items.iter().map(|item| Item { event_id: item.event_id, version: item.version }).collect())
@@ -128,7 +128,7 @@ fn tree(run: &RunDivergence) -> String {
     Tree { current: branches.len() - 1, branches: &branches }.to_string()
 }
 
-/// Runs on a page.
+/// Runs per page.
 const PAGE: i32 = 100;
 
 #[cfg(test)]

@@ -1,30 +1,30 @@
-//! What a page shows, and how it looks.
+//! Page content and layout.
 
 use askama::Template;
 use tonic::Status;
 
-/// The middle of a page.
+/// The content of a page, without the layout.
 pub(super) struct View {
     pub(super) title: String,
-    /// What stays while the rest is replaced: fields that somebody may be typing in.
+    /// Content that is kept when the body is refreshed, such as input fields that the user may be typing in.
     pub(super) top: String,
     pub(super) body: String,
-    /// Whether the browser gets it again whenever it has changed.
+    /// Whether the body is pushed to the browser whenever it changes.
     pub(super) is_live: bool,
 }
 
 impl View {
-    /// One that is shown once.
+    /// A view that is rendered once.
     pub(super) fn still(title: impl Into<String>, body: &impl Template) -> Result<Self, Status> {
         Ok(Self { title: title.into(), top: String::new(), body: render(body)?, is_live: false })
     }
 
-    /// One that changes by itself.
+    /// A view that refreshes automatically.
     pub(super) fn live(title: impl Into<String>, body: &impl Template) -> Result<Self, Status> {
         Ok(Self { is_live: true, ..Self::still(title, body)? })
     }
 
-    /// The whole page.
+    /// Render the complete page.
     pub(super) fn page(&self) -> String {
         let Self { title, top, body, is_live } = self;
         let layout = Layout { title, top, body, is_live: *is_live, links: &LINKS };
@@ -32,7 +32,7 @@ impl View {
     }
 }
 
-/// A template as text.
+/// Render a template.
 pub(super) fn render(template: &impl Template) -> Result<String, Status> {
     template.render().map_err(|error| Status::internal(format!("the page cannot be written: {error}")))
 }

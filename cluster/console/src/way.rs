@@ -1,5 +1,5 @@
-//! How pages ask: as the person at the browser, by calls of the gRPC services that everybody calls. So permissions, limits
-//! and the audit log are those of the command line.
+//! The channel through which pages call the regular gRPC services, as the signed-in user. Permissions, rate limits and
+//! the audit log are therefore the same as for the CLI.
 
 use http::Extensions;
 use tonic::{
@@ -8,15 +8,15 @@ use tonic::{
     service::{Interceptor, Routes, interceptor::InterceptedService},
 };
 
-/// A way to the services, for one person.
+/// A channel to the services for one user.
 pub(super) type Way = InterceptedService<Routes, Person>;
 
-/// Who is at the browser.
+/// The identity of the user at the browser.
 #[derive(Clone)]
 pub(super) struct Person {
-    /// What the person signed in with.
+    /// The token that the user signed in with.
     pub(super) token: Option<MetadataValue<Ascii>>,
-    /// The connection, with the certificate that it showed.
+    /// The connection's extensions, including the client certificate.
     pub(super) connection: Extensions,
 }
 

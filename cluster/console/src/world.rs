@@ -1,4 +1,4 @@
-//! Namespaces by clusters: where each is active, and how far clusters are behind.
+//! The overview of namespaces and clusters: where each namespace is active, and the replication lag of each cluster.
 
 use std::collections::BTreeMap;
 
@@ -28,17 +28,17 @@ use super::{
     way::Way,
 };
 
-/// A cluster, in a sentence.
+/// A cluster and a short description of its state.
 struct Cluster {
     name: String,
-    /// Whether something is wrong with it.
+    /// Whether the cluster is healthy.
     is_well: bool,
     state: String,
 }
 
 struct Row {
     name: String,
-    /// What each cluster is to it, in their order.
+    /// The role of each cluster for this namespace, in column order.
     places: Vec<Place>,
     policy: &'static str,
 }
@@ -56,7 +56,7 @@ struct World {
     clusters: Vec<Cluster>,
     rows: Vec<Row>,
     quorum: Option<Quorum>,
-    /// Namespaces that match, and the numbers of the pages around this one.
+    /// The number of matching namespaces, and the numbers of the previous and next pages.
     count: usize,
     before: Option<usize>,
     after: Option<usize>,
@@ -75,7 +75,7 @@ struct Filter<'a> {
     filter: &'a str,
 }
 
-/// The world as a page.
+/// The overview page.
 pub(super) async fn show(way: Way, asked: &Asked) -> Result<View, Status> {
     let filter = asked.field("filter").to_owned();
     let page = asked.field("page").parse::<usize>().unwrap_or(1).max(1);
@@ -143,7 +143,7 @@ fn name_of(namespace: &DescribeNamespaceResponse) -> &str {
     namespace.namespace_info.as_ref().map_or("", |info| &info.name)
 }
 
-/// The clusters that this one knows, itself first.
+/// The clusters known to this cluster, starting with itself.
 async fn clusters(way: &Way) -> Result<Vec<Cluster>, Status> {
     let info = WorkflowServiceClient::new(way.clone()).get_cluster_info(GetClusterInfoRequest {}).await?;
     let own = info.into_inner().cluster_name;
@@ -198,11 +198,11 @@ struct Namespace {
     active: String,
     others: Vec<String>,
     failover_version: i64,
-    /// The latest ones first: when, and under which version.
+    /// The time and failover version of each failover, newest first.
     failovers: Vec<(String, i64)>,
 }
 
-/// One namespace.
+/// The page for one namespace.
 pub(super) async fn namespace(way: Way, name: &str) -> Result<View, Status> {
     let request = DescribeNamespaceRequest { namespace: name.to_owned(), ..Default::default() };
     let described = WorkflowServiceClient::new(way).describe_namespace(request).await?.into_inner();
@@ -223,5 +223,5 @@ pub(super) async fn namespace(way: Way, name: &str) -> Result<View, Status> {
     View::live(name, &page)
 }
 
-/// Namespaces on a page.
+/// Namespaces per page.
 const PAGE: usize = 50;

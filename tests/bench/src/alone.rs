@@ -1,4 +1,4 @@
-//! What an activity or a Nexus operation without a workflow costs, beside Temporal's dev server.
+//! The cost of standalone activities and Nexus operations (without a workflow), compared with Temporal's dev server.
 
 use std::{
     sync::{
@@ -43,16 +43,16 @@ pub(crate) struct Options {
     nexus: bool,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     meridian: Costs,
     temporal: Costs,
-    /// How many times as much processor time Temporal's dev server takes.
+    /// CPU time of Temporal's dev server, as a multiple of Meridian's.
     ratio: f64,
 }
 
-/// What one server took.
+/// The results for one server.
 #[derive(Debug, Serialize)]
 struct Costs {
     activities: usize,
@@ -64,7 +64,7 @@ struct Costs {
 }
 
 impl Figures {
-    /// Whether it costs a tenth of what it does there.
+    /// Check that Meridian uses at most a tenth of the CPU time of Temporal's dev server.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.ratio >= 10.0, "it costs more than a tenth of what Temporal's dev server takes");
         Ok(())
@@ -96,7 +96,7 @@ async fn one(side: Side, activities: usize, options: &Options) -> anyhow::Result
     })
 }
 
-/// Run so many. Answers how long each took, in order of size.
+/// Run `activities` executions. Returns their latencies, sorted.
 async fn run(address: &str, queue: &str, activities: usize, options: &Options) -> anyhow::Result<Vec<Duration>> {
     let place = Place { namespace: "default".to_owned(), queue: queue.to_owned() };
     let [client, workflow, activity] = [connect(address).await?, connect(address).await?, connect(address).await?];
@@ -124,7 +124,7 @@ async fn run(address: &str, queue: &str, activities: usize, options: &Options) -
     Ok(latencies)
 }
 
-/// Run one after the other until there are no more.
+/// Run executions sequentially until none are left.
 async fn drive(
     mut client: Client,
     place: Place,

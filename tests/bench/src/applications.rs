@@ -1,5 +1,5 @@
-//! What applications do beside activities, on Meridian and on the real dev server: parents with children, updates, and
-//! lists by search attributes. Every result is verified.
+//! Application workloads other than activities, on Meridian and on Temporal's dev server: child workflows, updates, and
+//! visibility queries by search attributes. Every result is verified.
 
 mod lists;
 mod parents;
@@ -37,12 +37,12 @@ pub(crate) struct Options {
     lists: usize,
 }
 
-/// Both servers, and how many times better Meridian is.
+/// The results of both servers, and their ratios.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     temporal: Option<OfServer>,
     meridian: Option<OfServer>,
-    /// Meridian's work per processor second and per second, as multiples of the other's.
+    /// Meridian's throughput per CPU second and per second, as multiples of Temporal's.
     times: Option<Times>,
 }
 
@@ -53,7 +53,7 @@ struct OfServer {
     lists: Rate,
 }
 
-/// So much was done.
+/// The throughput of one workload.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Rate {
     per_second: f64,
@@ -68,7 +68,7 @@ struct Times {
 }
 
 impl Figures {
-    /// Whether the goals are met.
+    /// Check that the goals are met.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let Some(times) = &self.times else { return Ok(()) };
         let Times { parents_per_cpu_second, updates_per_cpu_second, lists_per_second } = *times;
@@ -94,7 +94,7 @@ fn measure_side(side: Side, options: &Options) -> anyhow::Result<OfServer> {
     let (address, process) = (server.address(0), server.process().id());
     tokio::runtime::Runtime::new()?.block_on(async {
         let client = connect(address).await?;
-        // Names and caches are warm before anything counts.
+        // Warm up names and caches before measuring.
         parents::run(&client, "warm-up", 10).await?;
         let parents = rate(process, options.parents, parents::run(&client, "parents", options.parents)).await?;
         let updates =
@@ -105,7 +105,7 @@ fn measure_side(side: Side, options: &Options) -> anyhow::Result<OfServer> {
     })
 }
 
-/// How fast so much work is done, and what it costs the server.
+/// Measure the throughput of `count` operations, per second and per CPU second of the server.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 async fn rate(process: u32, count: usize, work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<Rate> {
     let (before, started) = (Usage::of(process)?, Instant::now());
@@ -114,7 +114,7 @@ async fn rate(process: u32, count: usize, work: impl Future<Output = anyhow::Res
     Ok(Rate { per_second: count as f64 / elapsed.as_secs_f64(), per_cpu_second: count as f64 / used.cpu_seconds })
 }
 
-/// Clones of a client share its connection; a worker has its own set of polls.
+/// One client per poller. The clones share a connection, but each polls on its own.
 fn pollers(client: &Client) -> impl Iterator<Item = Client> {
     std::iter::repeat_n(client.clone(), POLLERS)
 }

@@ -1,4 +1,5 @@
-//! Runs are archived to an S3 server that keeps them on disk, while more come at a steady rate. Then the store is deleted.
+//! Archives runs to a disk-backed S3 server under a steady load, then deletes the store and reads runs from the
+//! archive.
 
 use std::time::{Duration, Instant};
 
@@ -76,7 +77,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Value> {
         ensure!(result == result_for(input_of(id)), "the archive has another result of {id}");
         figures["read_back"] = read.into();
     }
-    // Removing so many files takes minutes. The server's keeper does it when this process has ended.
+    // Deleting this many files takes minutes. The server's keeper script does it after this process exits.
     std::mem::forget(s3);
     Ok(figures)
 }

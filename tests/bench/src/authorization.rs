@@ -1,4 +1,4 @@
-//! What it costs to ask callers who they are: the same load on a server that asks and on one that does not, in turns.
+//! The cost of authorization: the same load, alternating between a server with authorization and one without.
 
 use anyhow::{Context, ensure};
 use proto::temporal::api::workflowservice::v1::RegisterNamespaceRequest;
@@ -28,17 +28,17 @@ pub(crate) struct Options {
     turns: usize,
 }
 
-/// Medians of all turns.
+/// Medians over all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Figures {
     cpu_seconds_per_1000_without: f64,
     cpu_seconds_per_1000_with_tokens: f64,
-    /// The second as a multiple of the first.
+    /// CPU time with tokens, as a multiple of the CPU time without.
     ratio: f64,
 }
 
 impl Figures {
-    /// Whether authorization costs as little as it must.
+    /// Check that the overhead of authorization is within the limit.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.ratio <= MOST, "authorization takes {:.2} times the processor time, and not {MOST}", self.ratio);
         Ok(())
@@ -54,7 +54,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     for turn in 0..=options.turns {
         for (side, used) in [&open, &asking].into_iter().zip(&mut used) {
             let seconds = side.turn(options, turn).await?;
-            // The first turn warms up.
+            // The first round is a warm-up.
             if 0 < turn {
                 used.push(seconds);
             }
@@ -82,7 +82,7 @@ impl Side {
         Ok(Self { server, token: token.map(str::to_owned) })
     }
 
-    /// Processor time of a thousand workflows.
+    /// Run one round. Returns the CPU seconds per thousand workflows.
     #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
     async fn turn(&self, options: &Options, turn: usize) -> anyhow::Result<f64> {
         let place = Place { namespace: "default".to_owned(), queue: format!("turn-{turn}") };
@@ -99,5 +99,5 @@ fn median(mut all: Vec<f64>) -> f64 {
     all.get(all.len() / 2).copied().unwrap_or_default()
 }
 
-/// The processor time with authorization, as a multiple of that without.
+/// Maximum CPU time with authorization, as a multiple of the CPU time without.
 const MOST: f64 = 1.1;

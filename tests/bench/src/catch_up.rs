@@ -1,4 +1,4 @@
-//! A standby that was away while the other side worked, and catches up: events per second, and what that costs it.
+//! A standby catches up after being down while the active cluster was under load: events per second, and CPU cost.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use crate::{
     worker::Place,
 };
 
-/// Events of one workflow of the load: of one activity.
+/// Events per workflow of the load, which has one activity.
 const EVENTS: usize = 11;
 
 /// Measures how fast a standby catches up, on disk.
@@ -32,26 +32,26 @@ pub(crate) struct Options {
     concurrency: usize,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     events: usize,
-    /// What the active side took to write them.
+    /// Time that the active cluster took to write the events.
     written_in_seconds: f64,
-    /// From the first answer of the standby until it had all of them.
+    /// Time from the standby's first response until it had all events.
     caught_up_in_seconds: f64,
     events_per_second: f64,
-    /// Processor time of the active side while it wrote them.
+    /// CPU time of the active cluster while writing the events.
     active_cpu_seconds: f64,
-    /// Processor time of the standby until it had them, its start included.
+    /// CPU time of the standby until it had all events, including startup.
     standby_cpu_seconds: f64,
     standby_cpu_share: f64,
-    /// Processor time of the active side while it told them.
+    /// CPU time of the active cluster while replicating the events.
     telling_cpu_seconds: f64,
     standby_peak_megabytes: f64,
 }
 
-/// Measure it.
+/// Run the benchmark.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [a, mut b] = pair::start("catch-up", Keep::OnDisk);
@@ -89,7 +89,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     })
 }
 
-/// Workflows that the cluster knows to be over.
+/// The number of completed workflows in a cluster.
 async fn closed(client: &Raw) -> anyhow::Result<usize> {
     let request = json!({"namespace": NAMESPACE, "query": "ExecutionStatus = 'Completed'"});
     let answer = client.call("CountWorkflowExecutions", request).await;
@@ -98,10 +98,10 @@ async fn closed(client: &Raw) -> anyhow::Result<usize> {
             Value::String(count) => Ok(count.parse()?),
             count => Ok(count.as_u64().and_then(|count| usize::try_from(count).ok()).unwrap_or(0)),
         },
-        // The namespace is not there yet.
+        // The namespace does not exist there yet.
         Err(_) => Ok(0),
     }
 }
 
-/// Something is wrong when it takes so long.
+/// Timeout for catching up.
 const LONGEST: Duration = Duration::from_secs(3600);

@@ -1,7 +1,8 @@
-//! What a server has put off writing.
+//! Accounts for the writes that a server has deferred.
 //!
-//! SQLite writes a page to its log first, and to the database when the log is full. A load of a second fills the log once
-//! or not at all. So the bytes of a server alone differ by a quarter with how full the log was before.
+//! SQLite writes a page to its WAL first, and to the database when the WAL is full. A one-second load fills the WAL
+//! once or not at all. Without a checkpoint, a server's written bytes therefore vary by a quarter, depending on how
+//! full the WAL was before.
 
 use std::{fs, path::Path, process};
 
@@ -10,7 +11,7 @@ use sqlx::{Connection as _, Row as _, SqliteConnection, sqlite::SqliteConnectOpt
 
 use crate::usage::Usage;
 
-/// Move the logs of all databases in a server's folder into their databases. Answers how many bytes that wrote.
+/// Checkpoint all databases in a server's folder. Returns the number of bytes written.
 pub(crate) async fn all(folder: &Path) -> anyhow::Result<f64> {
     let before = Usage::of(process::id())?;
     let mut folders = vec![folder.to_owned()];

@@ -1,4 +1,4 @@
-//! What it costs when another cluster has to confirm every write, by how far away that is.
+//! The cost of synchronous replication, by round-trip time to the replica.
 
 use std::time::Duration;
 
@@ -28,13 +28,13 @@ pub(crate) struct Options {
     round_trips: Vec<u64>,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     ways: Vec<Way>,
 }
 
-/// One distance.
+/// The results for one round-trip time.
 #[derive(Debug, Serialize)]
 struct Way {
     round_trip_ms: u64,
@@ -50,7 +50,7 @@ struct Speed {
 }
 
 impl Figures {
-    /// Whether writes that are confirmed wait for that, and not for much more.
+    /// Check that synchronous replication adds only a bounded number of round trips to a workflow.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         for way in &self.ways {
             #[allow(clippy::cast_precision_loss, reason = "a short time")]
@@ -61,7 +61,7 @@ impl Figures {
     }
 }
 
-/// Measure each distance with and without confirmation.
+/// Measure each round-trip time with and without synchronous replication.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let (quorum, links) = block_in_place(|| Quorum::with_links("confirmed"));
     let mut ways = Vec::new();

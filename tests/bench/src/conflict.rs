@@ -1,8 +1,9 @@
-//! What the loser of a conflict does: the run's state is made anew from all events of the branch that won.
+//! The cost of conflict resolution in the losing cluster, which rebuilds the run's state from all events of the winning
+//! branch.
 //!
-//! The standby has written to a long run while the link was cut. Then the active cluster writes one event, and the time is
-//! taken until the standby's current branch ends with it: the way there, the reading of the run, its rebuild and the write.
-//! The same without a conflict is taken beside it.
+//! The standby wrote to a long run while the link was cut. The active cluster then writes one event, and the benchmark
+//! measures the time until the standby's current branch ends with that event: replication, reading the run, rebuilding
+//! it and writing it. The same time without a conflict is measured for comparison.
 
 use std::time::{Duration, Instant};
 
@@ -43,18 +44,18 @@ pub(crate) struct Options {
     runs: usize,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     events: usize,
-    /// From the write of the winner until the loser has resolved the conflict.
+    /// Time from the winner's write until the loser has resolved the conflict.
     conflict_ms: Vec<f64>,
     conflict_p50_ms: f64,
-    /// From a write until the standby has it, without a conflict.
+    /// Time from a write until the standby has it, without a conflict.
     plain_p50_ms: f64,
 }
 
-/// Measure one run after the other.
+/// Measure the runs sequentially.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [a, b] = pair::start("conflict", Keep::OnDisk);
     let [to_a, to_b] = pair::join_by_links(&a, &b);
@@ -77,7 +78,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     }
     let active = json!({"namespace": NAMESPACE, "replicationConfig": {"activeClusterName": "b"}});
     there.call("UpdateNamespace", active).await.map_err(|refusal| anyhow::anyhow!("fail over: {refusal}"))?;
-    // The loser hears the winner, and not the other way round: so the winner's first event is the conflict.
+    // Replication flows only from the winner to the loser, so the winner's first event causes the conflict.
     to_b.heal();
     let described = json!({"namespace": NAMESPACE});
     tests::wait::until_async("the failover to be known", async || {
@@ -111,7 +112,7 @@ async fn connect(address: &str) -> anyhow::Result<Channel> {
     Channel::from_shared(format!("http://{address}"))?.connect().await.context("connect")
 }
 
-/// Start a run and signal it until it has so many events.
+/// Start a run and signal it until it has `events` events.
 async fn grow(server: &Server, id: &str, events: usize) -> anyhow::Result<()> {
     let client = Raw::connect(server.address(0)).await?;
     let start = merged(request::start(id, "nobody"), json!({"namespace": NAMESPACE}));
@@ -154,7 +155,7 @@ fn last(histories: Option<&VersionHistories>) -> Option<(i64, i64)> {
     histories.histories.get(current)?.items.last().map(|item| (item.event_id, item.version))
 }
 
-/// Wait until the current branch ends with an event.
+/// Wait until the current branch ends with the given event.
 async fn until(admin: &mut AdminServiceClient<Channel>, id: &str, event: i64, version: i64) -> anyhow::Result<()> {
     let started = Instant::now();
     loop {
@@ -170,9 +171,9 @@ fn id(run: usize) -> String {
     format!("long-{run}")
 }
 
-/// Signals that are under way at a time.
+/// Number of concurrent signals.
 const LANES: usize = 50;
-/// Between two looks; small against what is measured.
+/// Polling interval; small relative to the measured times.
 const PAUSE: Duration = Duration::from_micros(500);
-/// Only a broken server takes longer.
+/// Timeout that only a broken server exceeds.
 const PATIENCE: Duration = Duration::from_secs(120);

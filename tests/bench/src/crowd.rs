@@ -1,4 +1,5 @@
-//! Very many open workflows: each was started, a worker has had its first task, and it waits for a timer of a day. A signal ends it.
+//! A large number of open workflows. Each has completed its first workflow task and waits on a one-day timer. A signal
+//! completes it.
 
 use std::{
     sync::{
@@ -28,7 +29,7 @@ use crate::{
     worker::{Client, Place, survive, workflow_poll},
 };
 
-/// The workers of such workflows, for as long as it lives.
+/// A set of such workflows. Their workers run until this value is dropped.
 pub(crate) struct Crowd {
     client: Client,
     place: Place,
@@ -37,7 +38,7 @@ pub(crate) struct Crowd {
 }
 
 impl Crowd {
-    /// Workers at `address`.
+    /// Start workers at `address`.
     pub(crate) async fn at(address: &str, place: &Place) -> anyhow::Result<Self> {
         let answered = Arc::new(AtomicUsize::new(0));
         let mut workers = JoinSet::new();
@@ -48,7 +49,7 @@ impl Crowd {
         Ok(Self { client: connect(address).await?, place: place.clone(), workers, answered })
     }
 
-    /// Open those of these numbers.
+    /// Open the workflows numbered `from..to`.
     pub(crate) async fn open(&mut self, from: usize, to: usize) -> anyhow::Result<()> {
         let until = self.answered.load(Ordering::Relaxed) + (to - from);
         let mut starts = JoinSet::new();
@@ -74,7 +75,7 @@ impl Crowd {
         Ok(())
     }
 
-    /// Signal these, and wait until they are over.
+    /// Signal the given workflows, and wait until they complete.
     pub(crate) async fn finish(&self, numbers: impl Iterator<Item = usize>) -> anyhow::Result<usize> {
         let mut finished = 0;
         for number in numbers {
@@ -116,7 +117,7 @@ async fn work(mut client: Client, place: Place, answered: Arc<AtomicUsize>) -> S
     }
 }
 
-/// A timer first, and the end when a signal has come.
+/// Start a timer first, and complete the workflow once it has been signalled.
 fn decide(task: PollWorkflowTaskQueueResponse, place: &Place) -> RespondWorkflowTaskCompletedRequest {
     let events = task.history.unwrap_or_default().events;
     let is_signal = |attributes: &history_event::Attributes| {
@@ -148,5 +149,5 @@ fn decide(task: PollWorkflowTaskQueueResponse, place: &Place) -> RespondWorkflow
     }
 }
 
-/// Starts, and tasks, that are under way at a time.
+/// Number of concurrent starts, and of concurrent tasks.
 const LANES: usize = 32;

@@ -1,4 +1,4 @@
-//! Drills on a schedule: namespaces under load move to the other cluster and back again and again, and each time leave evidence.
+//! Scheduled drills: namespaces under load repeatedly fail over and back, and each drill records evidence.
 
 use std::{process::Command, time::Duration};
 
@@ -33,16 +33,16 @@ pub(crate) struct Options {
     namespaces: usize,
 }
 
-/// What came of them.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     drills: usize,
     passed: usize,
-    /// Drills of which some part says nothing.
+    /// Drills with incomplete evidence.
     incomplete: usize,
     longest_pause_ms: f64,
     longest_first_task_ms: f64,
-    /// The drill that was aborted half-way left everything where it was.
+    /// Whether the drill that was aborted midway left every namespace in its original cluster.
     abort_left_all_at_home: bool,
     workflows_finished: usize,
     signals_acknowledged: usize,
@@ -53,7 +53,7 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// Whether all of it is as it must be.
+    /// Check that all drills passed with complete evidence, and that clients were unaffected.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.passed == self.drills, "{} of {} drills passed", self.passed, self.drills);
         ensure!(self.incomplete == 0, "{} drills lack evidence", self.incomplete);
@@ -65,7 +65,7 @@ impl Figures {
     }
 }
 
-/// Measure everything.
+/// Run the benchmark.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [a, b] = block_in_place(|| {
         let clusters = pair::start_forwarding_all("drills", Keep::OnDisk);
@@ -142,7 +142,8 @@ fn crossings(drill: &Value) -> impl Iterator<Item = &Value> {
     trials.flat_map(|trial| [&trial["there"], &trial["back"]])
 }
 
-/// Whether each namespace has evidence of both ways, of its workers, its signals, and a comparison without a difference.
+/// Whether each namespace has evidence of the failover, the failback, its workers, its signals, and a comparison
+/// without differences.
 fn is_complete(drill: &Value, namespaces: usize) -> bool {
     let trials = drill["namespaces"].as_array().map_or(&[][..], Vec::as_slice);
     let is_told = |trial: &Value| {
@@ -157,7 +158,7 @@ fn is_complete(drill: &Value, namespaces: usize) -> bool {
     trials.len() == namespaces && trials.iter().all(is_told)
 }
 
-/// Abort a drill while its namespaces are away. Answers whether all came home.
+/// Abort a drill after its namespaces have failed over. Returns whether all of them failed back.
 fn abort_one(address: &str, drill: &[String], names: &[String]) -> anyhow::Result<bool> {
     let active = || {
         let status = cli::meridian(&["status", "-o", "json", "--address", address]).json();

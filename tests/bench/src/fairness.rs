@@ -1,7 +1,8 @@
-//! Whether one customer's tasks hold up those of others, in one task queue on two matching hosts.
+//! Whether one customer's tasks delay those of others, in one task queue on two matching hosts.
 //!
-//! The tasks are activities without a workflow. 999 fairness keys have a steady load, first alone and then beside one key with
-//! nine times as much. That is more than the workers can do. In the end urgent tasks come behind a large backlog.
+//! The tasks are standalone activities. 999 fairness keys have a steady load, first alone and then alongside one key
+//! with nine times that load, which exceeds the workers' capacity. Finally, high-priority tasks are added behind a
+//! large backlog.
 
 use std::{
     sync::Arc,
@@ -36,16 +37,16 @@ pub(crate) struct Options {
     backlog: usize,
 }
 
-/// What was found. Times are from the start of an activity to its result.
+/// Benchmark results. Latencies are from the start of an activity to its result.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     undisturbed_p99_ms: f64,
     disturbed_p99_ms: f64,
-    /// The same load without fairness keys, for a quarter of the time.
+    /// The same load without fairness keys, run for a quarter of the time.
     without_keys_p99_ms: f64,
     backlog: usize,
     urgent_tasks: usize,
-    /// Polls until a worker had all of them.
+    /// Number of polls until a worker had received all urgent tasks.
     polls_for_urgent_tasks: usize,
 }
 
@@ -82,7 +83,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// Of so many quiet tasks, each of which comes behind `loud` others.
+    /// The p99 latency of `quiet` tasks, each preceded by `loud` tasks of the noisy key.
     async fn p99(self, quiet: usize, loud: usize, has_keys: bool) -> anyhow::Result<f64> {
         let mut workers: JoinSet<_> = (0..WORKERS).map(|_| self.clone().work()).collect();
         let (mut calls, mut beat) = (JoinSet::new(), interval(BEAT / u32::try_from(loud + 1)?));
@@ -137,7 +138,7 @@ impl Queue {
         Ok(polls)
     }
 
-    /// Answers the request that waits for its result.
+    /// Start an activity. Returns the request that polls for its result.
     async fn start(&mut self, number: usize, priority: Priority) -> anyhow::Result<api::PollActivityExecutionRequest> {
         let activity_id = format!("{}-{number}", self.name);
         let start = api::StartActivityExecutionRequest {
@@ -177,10 +178,10 @@ impl Queue {
 
 const NAMESPACE: &str = "customers";
 
-/// Between two quiet tasks: 25 a second, and 250 with the loud ones.
+/// Interval between quiet tasks: 25 per second, or 250 including the noisy key's.
 const BEAT: Duration = Duration::from_millis(40);
 
-/// The workers can do 200 tasks a second at most.
+/// The workers can process at most 200 tasks per second.
 const WORKERS: usize = 40;
 const WORK: Duration = Duration::from_millis(200);
 

@@ -1,6 +1,6 @@
-//! Graceful handovers of a namespace, to and fro, under half of the load that two clusters of Meridian sustain.
+//! Graceful failovers of a namespace back and forth, at half the load that two Meridian clusters can sustain.
 //!
-//! The load goes through both clusters in turn; what came of it is compared between the two stores.
+//! The load alternates between the two clusters. Afterwards, the histories in the two stores are compared.
 
 use std::time::{Duration, SystemTime};
 
@@ -48,18 +48,18 @@ pub(crate) struct Options {
     in_memory: bool,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
-    /// What the pair sustains, and the load of what follows.
+    /// The throughput that the pair sustains, and the load during the failovers.
     sustained_per_second: f64,
     load_per_second: f64,
     moves: usize,
-    /// As the command says it: for how long writes were held back.
+    /// How long writes were paused, as reported by the command.
     paused: Spread,
-    /// From the switch until a worker has a workflow task of the new side.
+    /// Time from the switch until a worker receives a workflow task from the new active cluster.
     first_task: Spread,
-    /// Of each move, the longest time in which a signalled run got no signal.
+    /// For each failover, the longest time that a signalled run went without a signal.
     client_gap: Spread,
     workflows_finished: usize,
     workflow_p50_ms: f64,
@@ -67,9 +67,9 @@ pub(crate) struct Figures {
     signals_acknowledged: usize,
     signals_lost: usize,
     signals_doubled: usize,
-    /// Histories that the two stores do not have alike.
+    /// Histories that differ between the two stores.
     histories_differing: usize,
-    /// Errors that reached a client or worker and that no SDK repeats or takes for a lost task.
+    /// Errors that reached a client or worker and that no SDK retries or treats as a lost task.
     fatal_errors: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    /// Of some durations.
+    /// Compute the percentiles of the durations.
     pub(crate) fn of(mut durations: Vec<Duration>) -> Self {
         durations.sort_unstable();
         let at = |percent| milliseconds(percentile(&durations, percent));
@@ -90,7 +90,7 @@ impl Spread {
 }
 
 impl Figures {
-    /// Whether nothing was lost, and nothing took too long.
+    /// Check that nothing was lost and that latencies are within their limits.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or doubled");
         ensure!(self.histories_differing == 0, "histories differ");
@@ -101,7 +101,7 @@ impl Figures {
     }
 }
 
-/// Measure everything.
+/// Run the benchmark.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [a, b] = pair::start_forwarding_all("handover", if options.in_memory { Keep::InMemory } else { Keep::OnDisk });
     pair::join(&a, &b);
@@ -151,7 +151,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     })
 }
 
-/// Workflows a second that the pair finishes when there are always more to start.
+/// The pair's maximum throughput, in workflows per second.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 async fn sustained(address: &str, options: &Options) -> anyhow::Result<f64> {
     let place = |queue: &str| Place { namespace: NAMESPACE.to_owned(), queue: queue.to_owned() };
@@ -161,9 +161,9 @@ async fn sustained(address: &str, options: &Options) -> anyhow::Result<f64> {
     Ok(options.workflows as f64 / outcome.elapsed.as_secs_f64())
 }
 
-/// What `meridian failover` says.
+/// The output of `meridian failover`.
 struct Moved {
-    /// For how long writes were held back.
+    /// How long writes were paused.
     paused: Duration,
     /// The new failover version.
     version: i64,
@@ -178,7 +178,7 @@ async fn hand_over(to: &'static str, asked: String) -> anyhow::Result<Moved> {
     Ok(Moved { paused, version: moved["new_version"].as_i64().context("no version")? })
 }
 
-/// When the switch to where the namespace is active now was written.
+/// When the switch to the currently active cluster was written.
 async fn switched_at(address: &str) -> anyhow::Result<SystemTime> {
     let request = proto::temporal::api::workflowservice::v1::DescribeNamespaceRequest {
         namespace: NAMESPACE.to_owned(),

@@ -1,8 +1,8 @@
-//! How long each shard makes no progress when a host of a cluster of eight processes is killed, or drained.
+//! How long each shard stalls when a host of an eight-process cluster is killed or drained.
 //!
-//! Workflows of one activity are started and worked on at a steady rate; in every shard there is a run beside them that is
-//! signalled all the time. A shard stands still between two signals of its run that are acknowledged, clients repeating what
-//! SDKs repeat; so that is what clients notice, and never less than the time between two signals.
+//! Single-activity workflows run at a steady rate. In addition, each shard has a run that is signalled continuously,
+//! with the retries that SDKs make. A shard's stall is the time between two acknowledged signals of its run. It is
+//! therefore what clients observe, and never less than the signal interval.
 
 use std::{
     collections::BTreeMap,
@@ -48,14 +48,14 @@ pub(crate) struct Options {
     only: Option<String>,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     shards: usize,
-    /// When nothing is done to anybody.
+    /// The baseline, without faults.
     undisturbed: Noticed,
     hosts: Vec<Host>,
-    /// The worst of all hosts.
+    /// The maximum over all hosts.
     worst_killed_ms: f64,
     worst_drained_ms: f64,
     workflows_finished: usize,
@@ -63,14 +63,14 @@ pub(crate) struct Figures {
     signals_acknowledged: usize,
     signals_lost: usize,
     signals_doubled: usize,
-    /// Histories without an end, or with something twice.
+    /// Histories that are incomplete or contain duplicates.
     histories_wrong: usize,
     calls_repeated: usize,
-    /// Errors that reached a client or worker and that no SDK repeats or takes for a lost task.
+    /// Errors that reached a client or worker and that no SDK retries or treats as a lost task.
     errors_after_retry: Vec<String>,
 }
 
-/// What clients noticed when this was done to a host.
+/// The impact on clients of each action on one host.
 #[derive(Debug, Serialize)]
 struct Host<N = Noticed> {
     service: &'static str,
@@ -80,27 +80,27 @@ struct Host<N = Noticed> {
     started_after_drain: N,
 }
 
-/// What clients noticed meanwhile.
+/// The impact on clients during one action.
 #[derive(Debug, Serialize)]
 struct Noticed {
-    /// Over all shards, the longest time without progress of each.
+    /// Median and maximum, over all shards, of each shard's longest stall.
     median_ms: f64,
     max_ms: f64,
-    /// How long those workflows took that began meanwhile.
+    /// Latency of the workflows that started during the action.
     workflow_median_ms: f64,
     workflow_max_ms: f64,
 }
 
-/// While something was done: what came of the signals then.
+/// The time window of one action, and the signal stalls within it.
 struct Window {
     from: Instant,
     to: Instant,
-    /// Of each shard the longest time without progress, in order of size.
+    /// The longest stall of each shard, sorted.
     shards: Vec<Duration>,
 }
 
 impl Window {
-    /// What clients noticed, if workflows began and took so long.
+    /// The impact on clients, given the start time and latency of each workflow.
     fn noticed(&self, workflows: &[(Instant, Duration)]) -> Noticed {
         let began = workflows.iter().filter(|(began, _)| (self.from..self.to).contains(began));
         let took = latencies(began);
@@ -114,7 +114,7 @@ impl Window {
 }
 
 impl Figures {
-    /// Whether nothing was lost, and no error reached anybody.
+    /// Check that nothing was lost and that no error reached a client.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or doubled");
         ensure!(self.histories_wrong == 0, "histories are wrong");
@@ -182,7 +182,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     })
 }
 
-/// Do something that may take a while, and look at it until all shards go on.
+/// Perform an action that may block, and observe until all shards make progress again.
 async fn during(act: impl FnOnce(), load: &Steady, options: &Options) -> Window {
     load.look_from_now_on();
     let began = Instant::now();
@@ -197,7 +197,7 @@ async fn during(act: impl FnOnce(), load: &Steady, options: &Options) -> Window 
     Window { from: began, to: Instant::now(), shards }
 }
 
-/// Start runs until every shard has one. Answers one for each.
+/// Start runs until every shard has one. Returns one workflow ID per shard.
 async fn a_run_in_each_shard(address: &str) -> anyhow::Result<Vec<String>> {
     let client = Raw::connect(address).await?;
     let mut admin = AdminServiceClient::new(Channel::from_shared(format!("http://{address}"))?.connect().await?);
@@ -213,7 +213,7 @@ async fn a_run_in_each_shard(address: &str) -> anyhow::Result<Vec<String>> {
         let shard = admin.describe_mutable_state(request).await?.into_inner().shard_id;
         runs.entry(shard.parse::<u32>().context("a shard has a number")?).or_insert(id);
         let shards = runs.keys().last().copied().unwrap_or_default();
-        // Shards are numbered from 1; so many runs hit each of a few shards.
+        // Shards are numbered from 1, and this many runs are enough to hit each of a few shards.
         if ENOUGH <= number && runs.len() == shards as usize {
             break;
         }
@@ -221,5 +221,5 @@ async fn a_run_in_each_shard(address: &str) -> anyhow::Result<Vec<String>> {
     Ok(runs.into_values().collect())
 }
 
-/// Runs that are started at least.
+/// Minimum number of runs to start.
 const ENOUGH: usize = 100;

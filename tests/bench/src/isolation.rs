@@ -1,4 +1,5 @@
-//! What one namespace suffers from others: a workflow in quarantine, a neighbour at ten times its load, a dead peer.
+//! How much a namespace is affected by a quarantined workflow, a noisy neighbour at ten times its load, and a dead
+//! peer.
 
 use std::sync::{
     Arc,
@@ -27,9 +28,9 @@ use crate::{
     worker::Place,
 };
 
-/// The neighbour.
+/// The namespace of the noisy neighbour.
 const NOISY: &str = "noisy";
-/// The workflow that the standby cannot go on with.
+/// The workflow whose replication tasks the standby cannot apply.
 const POISON: &str = "poison";
 
 /// Measures the lag of one namespace, undisturbed and disturbed.
@@ -43,14 +44,14 @@ pub(crate) struct Options {
     times: u32,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     undisturbed: Lag,
     disturbed: Lag,
-    /// The disturbed p99 as a multiple of the undisturbed.
+    /// The disturbed p99 as a multiple of the undisturbed p99.
     p99_times: f64,
-    /// Tasks of the workflow that cannot be applied, as the standby counts them.
+    /// The standby's count of replication tasks that could not be applied.
     refused: String,
 }
 
@@ -60,7 +61,7 @@ struct Lag {
     p99_ms: f64,
 }
 
-/// Measure both, one after the other.
+/// Measure the undisturbed lag, then the disturbed lag.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [a, mut b] = pair::start("isolation", Keep::OnDisk);
     let mut c = pair::third("isolation", Keep::OnDisk);
@@ -91,7 +92,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     })
 }
 
-/// The lag of the namespace while its neighbour has so many times its load.
+/// The lag of the namespace while its neighbour has `times` times its load.
 async fn with_neighbour(a: &Server, b: &Server, name: &str, options: &Options, times: u32) -> anyhow::Result<Lag> {
     let over = Arc::new(AtomicBool::new(false));
     let noise = make_noise(a, name, times, Arc::clone(&over)).await?;
@@ -102,7 +103,7 @@ async fn with_neighbour(a: &Server, b: &Server, name: &str, options: &Options, t
     Ok(Lag { p50_ms: milliseconds(percentile(&found, 50)), p99_ms: milliseconds(percentile(&found, 99)) })
 }
 
-/// Start workflows in the neighbour at a steady rate.
+/// Start workflows in the neighbour's namespace at a steady rate.
 async fn make_noise(
     a: &Server,
     name: &str,
@@ -140,7 +141,7 @@ async fn until_known(b: &Server, workflow: &str) {
     .await;
 }
 
-/// Make a run in the files of a stopped cluster unreadable, as a bad disk would.
+/// Corrupt a run in the database of a stopped cluster, as a bad disk would.
 async fn damage(cluster: &Server, workflow: &str) -> anyhow::Result<()> {
     let file = std::fs::read_dir(cluster.folder())?
         .filter_map(Result::ok)
@@ -155,7 +156,7 @@ async fn damage(cluster: &Server, workflow: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A line of the cluster's metrics.
+/// The first line of the cluster's metrics that starts with `name`.
 async fn metric(cluster: &Server, name: &str) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(cluster.folder().join("cluster.yaml"))?;
     let address = text.split("listenAddress: \"").nth(1).and_then(|rest| rest.split('"').next());

@@ -1,4 +1,4 @@
-//! The load: so many workflows, so many at a time, each waited for and its result verified.
+//! The load generator: runs a number of workflows at a fixed concurrency, and verifies each result.
 
 use std::{
     sync::{
@@ -20,41 +20,41 @@ use tonic::{Request, service::interceptor::InterceptedService, transport::Channe
 
 use crate::worker::{self, Bearer, Client, Place, queue_named, result_for};
 
-/// A run of the load.
+/// The parameters of a load.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
-    /// The namespace, and the queue, which also names the workflows.
+    /// The namespace and task queue. The queue name is also the prefix of the workflow IDs.
     pub(crate) place: Place,
-    /// How many workflows in all.
+    /// Total number of workflows.
     pub(crate) workflows: usize,
-    /// How many at a time.
+    /// Number of concurrent workflows.
     pub(crate) concurrency: usize,
 }
 
-/// How it went.
+/// The timings of a completed load.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
-    /// From the first start to the last result.
+    /// Time from the first start to the last result.
     pub(crate) elapsed: Duration,
-    /// From sending a start to having its result, in order of size.
+    /// Time from each start request to its result, sorted.
     pub(crate) latencies: Vec<Duration>,
 }
 
-/// What so many percent of the sorted durations do not exceed.
+/// The given percentile of sorted durations.
 pub(crate) fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     let index = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(index).copied().unwrap_or_default()
 }
 
 impl Load {
-    /// Run it against the server at `address`.
+    /// Run the load against the server at `address`.
     pub(crate) async fn run(&self, address: &str) -> anyhow::Result<Outcome> {
         self.run_as(address, None).await
     }
 
-    /// The same with a token, if there is one.
+    /// Run the load with an optional token.
     pub(crate) async fn run_as(&self, address: &str, token: Option<&str>) -> anyhow::Result<Outcome> {
-        // As in life: an application and two workers, each with a connection of its own.
+        // As in production, the application and the two workers each have their own connection.
         let client = connect_as(address, token).await?;
         let [workflow, activity] = [connect_as(address, token).await?, connect_as(address, token).await?];
         let mut workers = worker::start(&workflow, &activity, &self.place, self.concurrency);
@@ -81,7 +81,7 @@ impl Load {
     }
 }
 
-/// Run one workflow after the other until there are no more.
+/// Run workflows sequentially until none are left.
 async fn drive(mut client: Client, load: Load, next: Arc<AtomicUsize>) -> anyhow::Result<Vec<Duration>> {
     let mut latencies = Vec::new();
     loop {
@@ -119,7 +119,7 @@ pub(crate) async fn start(client: &mut Client, place: &Place, id: &str, input: P
     }
 }
 
-/// Wait as the SDKs do: for the event that closes the run.
+/// Wait for the result as the SDKs do, by polling for the close event.
 pub(crate) async fn result(client: &mut Client, place: &Place, id: &str, run_id: String) -> anyhow::Result<Payloads> {
     let mut request = GetWorkflowExecutionHistoryRequest {
         namespace: place.namespace.clone(),
@@ -157,7 +157,7 @@ pub(crate) async fn connect(address: &str) -> anyhow::Result<Client> {
     connect_as(address, None).await
 }
 
-/// Connect, and show a token with every call.
+/// Connect, and send the token with every call.
 pub(crate) async fn connect_as(address: &str, token: Option<&str>) -> anyhow::Result<Client> {
     let channel = Channel::from_shared(format!("http://{address}"))?.connect().await.context("connect")?;
     let header = token.map(|token| format!("Bearer {token}").parse()).transpose().context("a token")?;

@@ -1,7 +1,8 @@
-//! Meridian and the real Temporal dev server, one after the other under the same load, as ratios.
+//! Benchmarks Meridian and Temporal's dev server in turn under the same load, and reports the ratios.
 //!
-//! Each server is started on an empty database on disk with full synchronous commits, and drives workflows of one activity
-//! at several concurrencies. Client and worker are raw gRPC: what an SDK costs is not measured. Every result is verified.
+//! Each server starts on an empty on-disk database with fully synchronous commits, and runs single-activity workflows
+//! at several concurrencies. The client and worker use raw gRPC, so SDK overhead is not measured. Every result is
+//! verified.
 
 mod alone;
 mod applications;
@@ -126,7 +127,7 @@ enum Other {
 }
 
 impl Other {
-    /// The figures, and whether they are as they must be.
+    /// Run the benchmark. Returns its results, and whether they meet its goals.
     async fn measure(&self) -> anyhow::Result<(serde_json::Value, anyhow::Result<()>)> {
         let figures = match self {
             Self::Applications(options) => {

@@ -1,4 +1,4 @@
-//! How much memory a history host takes with very many open workflows, and whether all of them still work.
+//! The memory use of a history host with a large number of open workflows, and whether all of them still work.
 
 use std::{fs, time::Instant};
 
@@ -39,22 +39,22 @@ enum Store {
     Postgres,
 }
 
-/// What was found. The server is one process.
+/// Benchmark results. The server is a single process.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     workflows: usize,
     cache_limit_mb: f64,
-    /// As the host reckons it, when all are open.
+    /// The host's own estimate, with all workflows open.
     cache_used_mb: f64,
     cached_workflows: f64,
     evictions: f64,
-    /// With nothing in it.
+    /// Resident memory without any workflow.
     resident_empty_mb: f64,
-    /// When all are open.
+    /// Resident memory with all workflows open.
     resident_open_mb: f64,
-    /// The most it was until then, and while the first sample was finished.
+    /// Peak memory until the first sample had completed.
     peak_mb: f64,
-    /// The most it was after a restart, while the second sample was finished.
+    /// Peak memory after a restart, while the second sample was completing.
     peak_restarted_mb: f64,
     sample_finished: usize,
     cpu_ms_per_workflow: f64,
@@ -62,7 +62,7 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// Whether it was as little as it must be.
+    /// Check that peak memory is within the limit.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let most = self.peak_mb.max(self.peak_restarted_mb);
         ensure!(most <= MOST_MB, "{most:.0} MB resident are more than {MOST_MB}");
@@ -70,7 +70,7 @@ impl Figures {
     }
 }
 
-/// Open all, look, finish some, restart, and finish some more.
+/// Open all workflows, measure, complete a sample, restart, and complete another sample.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let limits = provision::scratch("bench-memory-limits").join("limits.yaml");
@@ -93,7 +93,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let metrics = metrics_of(&server)?;
     let [used, cached, evicted] =
         ["cache_usage", "cache_entries", "cache_evictions"].map(|name| Metrics::read(&metrics).sum(name, &[]));
-    // Those that were of use last, and those that were not, alike.
+    // Sample both recently used and least recently used workflows.
     let sample = |first: usize| {
         (first..options.workflows).step_by((options.workflows / options.sample.max(1)).max(2)).take(options.sample)
     };
@@ -122,12 +122,12 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     })
 }
 
-/// Where a server of the examples measures itself: twenty ports after it answers.
+/// The metrics address of an example server: its gRPC port plus twenty.
 fn metrics_of(server: &Server) -> anyhow::Result<String> {
     let (host, port) = server.address(0).rsplit_once(':').context("an address has a port")?;
     Ok(format!("{host}:{}", port.parse::<u16>()? + 20))
 }
 
 const MB: f64 = 1e6;
-/// What a history host may take.
+/// Maximum resident memory of a history host.
 const MOST_MB: f64 = 600.0;

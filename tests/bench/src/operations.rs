@@ -1,4 +1,4 @@
-//! Callers and handlers of Nexus operations that answer with their input.
+//! Callers and handlers of Nexus operations that echo their input.
 
 use anyhow::{Context, ensure};
 use proto::temporal::api::{
@@ -15,7 +15,7 @@ use crate::{
     worker::{Client, Place, queue_named, survive, with_deadline},
 };
 
-/// Create an endpoint with the name of the queue, and start its workers. One only ends when it gives up.
+/// Create an endpoint named after the queue, and start its workers. A worker ends only on a non-retryable error.
 pub(crate) async fn handle(
     address: &str,
     client: &Client,

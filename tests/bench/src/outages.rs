@@ -1,9 +1,9 @@
-//! How long a namespace that the quorum moves has no living side when its cluster is lost, and whether trouble that is none
-//! moves it.
+//! The recovery time (RTO) of automatic failover when the active cluster is lost, and whether harmless faults cause a
+//! failover.
 //!
-//! Two clusters and a witness are a process each. Workflows are started and worked on at a steady rate, and a run is signalled
-//! all the time, through both clusters in turn. Then the active cluster is killed, or its machine stands still, or its
-//! database is gone or slow.
+//! Two clusters and a witness each run as one process. Workflows run at a steady rate, and one run is signalled
+//! continuously, alternating between the clusters. Then the active cluster is killed or frozen, or its database is
+//! killed or slowed down.
 
 use std::{
     process::Command,
@@ -47,34 +47,35 @@ pub(crate) struct Options {
     store: bool,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     detection: &'static str,
     durability: &'static str,
-    /// From the fault until a worker had a workflow task of the other side, for each round.
+    /// For each round, the time from the fault until a worker received a workflow task from the other cluster.
     killed_ms: Vec<f64>,
     stopped_ms: Vec<f64>,
     store_lost_ms: Vec<f64>,
     store_slow_ms: Vec<f64>,
-    /// Of each round the longest time in which the run got no signal.
+    /// For each round, the longest time that the run went without a signal.
     client_gap_ms: Vec<f64>,
-    /// Rounds of trouble that is none, and how often the namespace moved then.
+    /// Rounds of harmless faults, and how often the namespace failed over during them.
     harmless: usize,
     undue_moves: usize,
     workflows_finished: usize,
-    /// Workflows that only the lost cluster had, and that went on when it was back.
+    /// Workflows that only the lost cluster had, and that continued after it returned.
     workflows_stranded: usize,
     signals_acknowledged: usize,
     signals_lost: usize,
     signals_doubled: usize,
     fatal_errors: Vec<String>,
-    /// What the slowest round may take.
+    /// Time limit for the slowest round.
     bound_ms: f64,
 }
 
 impl Figures {
-    /// Whether it was fast enough, and nothing was doubled or moved without need.
+    /// Check that recovery was fast enough, that no signal was lost or duplicated, and that no failover was
+    /// unnecessary.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let rounds = [&self.killed_ms, &self.stopped_ms, &self.store_lost_ms, &self.store_slow_ms];
         let slowest = rounds.into_iter().flatten().copied().fold(0.0, f64::max);
@@ -87,18 +88,18 @@ impl Figures {
     }
 }
 
-/// How the active cluster is lost.
+/// How the active cluster fails.
 #[derive(Clone, Copy)]
 enum Fault {
     Killed,
     Stopped,
-    /// Its database is gone, and connections to it stand still.
+    /// The database is killed, and connections to it hang.
     StoreLost,
-    /// Each answer of its database takes a hundred times as long as usual.
+    /// Every database response takes a hundred times as long as usual.
     StoreSlow,
 }
 
-/// The database of the active cluster, if it is lost or slow.
+/// The database of the active cluster, for rounds that kill it or slow it down.
 struct Database {
     server: scratch_postgres::Server,
     link: Link,
@@ -134,7 +135,7 @@ impl Fault {
     }
 }
 
-/// Measure everything.
+/// Run the benchmark.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let (detection, bound_ms) = if options.fast { ("fast", 5_000.0) } else { ("normal", 10_000.0) };
     let durability = if options.confirmed { "remote" } else { "local" };
@@ -148,7 +149,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         }
     });
     let policy = ["policy", "shop", "--mode", "automatic", "--detection", detection, "--durability", durability];
-    // A slow cluster would keep the namespace for longer than a round takes.
+    // By default, a slow cluster would keep the namespace for longer than a round takes.
     let policy = [&policy[..], &["--minimum-stay", "1s"]].concat();
     let _ = block_in_place(|| quorum.at_a(&policy).ok());
     let addresses = [quorum.a.address(0).to_owned(), quorum.b.address(0).to_owned()];
@@ -206,7 +207,8 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     })
 }
 
-/// A member sleeps, and then another one comes and goes. Answers how often the namespace moved.
+/// In each round, freeze a member and then make it flap. Returns the number of rounds after which the namespace had
+/// failed over.
 fn harmless(quorum: &Quorum, options: &Options) -> anyhow::Result<usize> {
     let (_, before) = state(quorum)?;
     let mut moves = 0;
@@ -226,7 +228,7 @@ fn harmless(quorum: &Quorum, options: &Options) -> anyhow::Result<usize> {
     Ok(moves)
 }
 
-/// Wait until `b` says that a cluster has the namespace. Answers its failover version.
+/// Wait until `b` reports that `cluster` is active. Returns the failover version.
 fn until_active(quorum: &Quorum, cluster: &str) -> anyhow::Result<i64> {
     let until = Instant::now() + PATIENCE;
     while Instant::now() < until {
@@ -240,7 +242,7 @@ fn until_active(quorum: &Quorum, cluster: &str) -> anyhow::Result<i64> {
     anyhow::bail!("the namespace is not active in {cluster} after {} s", PATIENCE.as_secs())
 }
 
-/// Where `b` believes the namespace to be, and under which version.
+/// The active cluster and failover version, according to `b`.
 fn state(quorum: &Quorum) -> anyhow::Result<(String, i64)> {
     let status: Value = serde_json::from_str(&quorum.at_b(&["status", "-o", "json"]).out)?;
     let shop = &status["namespaces"][0];
@@ -248,7 +250,7 @@ fn state(quorum: &Quorum) -> anyhow::Result<(String, i64)> {
     Ok((active.to_owned(), shop["failover_version"].as_i64().context("a version")?))
 }
 
-/// Move the namespace back when `a` can take it.
+/// Fail the namespace back as soon as `a` can take it.
 fn bring_home(quorum: &Quorum) -> anyhow::Result<()> {
     let until = Instant::now() + PATIENCE;
     loop {
@@ -266,15 +268,15 @@ fn send(process: u32, signal: &str) {
     assert!(sent.is_ok_and(|status| status.success()), "send {signal} to {process}");
 }
 
-/// By how much a slow database is late. It usually answers within a millisecond.
+/// The delay added to a slow database, which usually responds within a millisecond.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// Before and after a fault.
+/// Settling time before and after a fault.
 const CALM: Duration = Duration::from_secs(3);
 
-/// How often a member comes and goes, and for how long.
+/// How many times a member flaps, and the length of each phase.
 const FLAPS: usize = 5;
 const FLAP: Duration = Duration::from_millis(300);
 
-/// How long a move may take until something is wrong.
+/// Timeout for a failover.
 const PATIENCE: Duration = Duration::from_secs(60);

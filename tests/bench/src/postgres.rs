@@ -1,4 +1,4 @@
-//! What workflows of one activity cost two clusters' databases: transactions and bytes of the log, from PostgreSQL's own
+//! The database cost of single-activity workflows in two clusters: transactions and WAL bytes, from PostgreSQL's own
 //! counters.
 
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) struct Options {
     concurrency: usize,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     workflows: usize,
@@ -39,14 +39,14 @@ pub(crate) struct Figures {
     standby: Cost,
 }
 
-/// What one cluster's database did.
+/// The load on one cluster's database.
 #[derive(Debug, Serialize)]
 struct Cost {
     transactions_per_workflow: f64,
     log_bytes_per_workflow: f64,
-    /// Of those, whole pages that were written to the log because they changed for the first time after a checkpoint.
+    /// Full-page images in the WAL, written when a page first changes after a checkpoint.
     page_images_per_workflow: f64,
-    /// When nobody asks for anything.
+    /// The transaction rate without any load.
     idle_transactions_per_second: f64,
 }
 
@@ -58,7 +58,7 @@ struct Counters {
     page_images: f64,
 }
 
-/// Start two clusters on a database server each, as it comes from its package, and count.
+/// Start two clusters, each on its own database server with the default configuration, and read the counters.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let databases = [Database::start(&[]), Database::start(&[])];
     let [a, b] = [("a", &databases[0]), ("b", &databases[1])].map(|(cluster, database)| {
@@ -109,7 +109,8 @@ async fn load(
     Ok(outcome)
 }
 
-/// The counters, when every connection has told what it did, which it does within ten seconds of its last transaction.
+/// Read the counters once every connection has flushed its statistics, which it does within ten seconds of its last
+/// transaction.
 async fn counted(databases: &[Database; 2]) -> anyhow::Result<[Counters; 2]> {
     tokio::time::sleep(TOLD).await;
     let [a, b] = databases.each_ref().map(Counters::of);
@@ -143,5 +144,5 @@ impl Cost {
 /// See [`counted`].
 const TOLD: Duration = Duration::from_secs(11);
 
-/// How long nothing is asked for, to see what happens all the same.
+/// Length of the idle period in which background activity is measured.
 const REST: Duration = Duration::from_secs(9);

@@ -1,6 +1,7 @@
-//! Graceful handovers between two clusters of eight processes each, on one PostgreSQL, while a host of one of them is killed.
+//! Graceful failovers between two eight-process clusters on one PostgreSQL server, while a host of one cluster is
+//! killed.
 //!
-//! The load goes through both clusters in turn; what came of it is compared between the two stores.
+//! The load alternates between the two clusters. Afterwards, the histories in the two stores are compared.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,40 +41,40 @@ pub(crate) struct Options {
     every: u64,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
-    /// Without anybody being killed.
+    /// The baseline, without killing a host.
     undisturbed: Moves,
-    /// By the service of the host that was killed.
+    /// Keyed by the service of the killed host.
     killed: BTreeMap<String, Moves>,
     workflows_finished: usize,
     workflow_p99_ms: f64,
     signals_acknowledged: usize,
     signals_lost: usize,
     signals_doubled: usize,
-    /// Histories that the two stores do not have alike, or that have something twice.
+    /// Histories that differ between the two stores, or that contain duplicates.
     histories_differing: usize,
     calls_repeated: usize,
-    /// Errors that reached a client or worker and that no SDK repeats or takes for a lost task.
+    /// Errors that reached a client or worker and that no SDK retries or treats as a lost task.
     errors_after_retry: Vec<String>,
 }
 
-/// Some moves of the namespace.
+/// Statistics for a set of failovers.
 #[derive(Debug, Serialize)]
 struct Moves {
     moves: usize,
-    /// Commands that were given again, because what became of one was not known or the namespace stayed where it was.
+    /// Commands that were retried because their outcome was unknown or the namespace did not fail over.
     repeated_commands: usize,
-    /// What those said, each once.
+    /// The distinct errors of those commands.
     refusals: BTreeSet<String>,
-    /// For how long writes were held back, of the moves whose command says it.
+    /// How long writes were paused, for the failovers whose command reported it.
     paused: Spread,
-    /// Of each move, the longest time in which a signalled run got no signal.
+    /// For each failover, the longest time that a signalled run went without a signal.
     client_gap: Spread,
 }
 
-/// Moves as they are counted.
+/// Accumulates the measurements of failovers.
 #[derive(Default)]
 struct Seen {
     moves: usize,
@@ -99,7 +100,7 @@ impl Seen {
 }
 
 impl Figures {
-    /// Whether nothing was lost, and no error reached anybody.
+    /// Check that nothing was lost and that no error reached a client.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or doubled");
         ensure!(self.histories_differing == 0, "histories differ");
@@ -108,7 +109,7 @@ impl Figures {
     }
 }
 
-/// Hand the namespace over, to and fro, and kill a host of one cluster each time.
+/// Fail the namespace over back and forth, killing a host of one cluster each time.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let services = ["frontend", "frontend", "history", "history", "history", "matching", "matching", "worker"];
     let database = scratch_postgres::Server::start(&[]);

@@ -1,4 +1,4 @@
-//! What a cluster keeps of runs that retention removed, while another cluster is away and may have old copies of some.
+//! The tombstones that a cluster keeps for runs removed by retention, while a peer that may have stale copies is down.
 
 use std::path::PathBuf;
 
@@ -33,30 +33,31 @@ pub(crate) struct Options {
     open: usize,
 }
 
-/// What was found, day by day.
+/// Benchmark results, per day.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     open_when_the_peer_left: usize,
     days: Vec<Day>,
 }
 
-/// When all that ended on a day has been removed.
+/// The state after all runs that closed on a day have been removed.
 #[derive(Debug, Serialize)]
 struct Day {
     day: u32,
-    /// Runs that were removed until then.
+    /// Total number of runs removed so far.
     removed: usize,
-    /// Rows that stand for removed runs, and the bytes in them.
+    /// The number of tombstone rows, and their size in bytes.
     rows: i64,
     bytes: i64,
-    /// What is told to the cluster that is away, should it come back soon.
+    /// Replication tasks retained for the peer, in case it returns soon.
     told_rows: i64,
-    /// Of the database file, without free pages.
+    /// Size of the database file, excluding free pages.
     used_bytes: i64,
 }
 
 impl Figures {
-    /// Whether it is as much on the last day as on the first, and no more than a row for each run that was open.
+    /// Check that the tombstones do not grow from the first day to the last, and that there is at most one per run that
+    /// was open.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let (Some(first), Some(last)) = (self.days.first(), self.days.last()) else { return Ok(()) };
         let most = i64::try_from(self.open_when_the_peer_left)?;
@@ -71,7 +72,7 @@ impl Figures {
     }
 }
 
-/// The peer leaves, and on each day runs end and those of the day before are removed.
+/// Stop the peer. Then, each day, close new runs and let retention remove those of the previous day.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [mut a, mut b] = pair::start("bench-removed", Keep::OnDisk);
     pair::join(&a, &b);
@@ -142,7 +143,7 @@ async fn end(mut client: Client, namespace: String, id: String) -> anyhow::Resul
     Ok(())
 }
 
-/// Do something with each of so many ids, many at a time.
+/// Run `act` concurrently for each of `runs` IDs.
 async fn in_lanes<F>(name: &str, runs: usize, act: impl Fn(String) -> F + Clone + Send + 'static) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<()>> + Send,
@@ -168,7 +169,7 @@ fn database(server: &Server, name: &str) -> PathBuf {
     server.folder().join(name)
 }
 
-/// The numbers in the first row of an answer: one or two.
+/// The one or two numbers in the first row of a query result.
 async fn count(database: &PathBuf, question: &str) -> anyhow::Result<[i64; 2]> {
     let options = SqliteConnectOptions::new().filename(database).read_only(true);
     let mut connection = SqliteConnection::connect_with(&options).await?;
@@ -178,10 +179,10 @@ async fn count(database: &PathBuf, question: &str) -> anyhow::Result<[i64; 2]> {
     Ok([row.try_get(0)?, second])
 }
 
-/// Queues, by the numbers that are stored with their rows.
+/// Task categories, as stored in the rows.
 const REPLICATION: u8 = 3;
 const TOMBSTONES: u8 = 18;
 
-/// Calls under way at a time.
+/// Number of concurrent calls.
 const LANES: usize = 50;
 const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(500);

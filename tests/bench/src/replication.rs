@@ -1,4 +1,4 @@
-//! Two clusters of Meridian, in memory, one process each: lag, cost of the standby, and a forced failover.
+//! Two in-memory, single-process Meridian clusters: replication lag, the cost of the standby, and forced failovers.
 
 use std::{
     sync::{
@@ -28,16 +28,16 @@ use crate::{
     worker::Place,
 };
 
-/// The namespace that both clusters have.
+/// The namespace that both clusters share.
 pub(crate) const NAMESPACE: &str = "bench";
 
-/// Between two starts whose lag is measured.
+/// Interval between the starts whose lag is measured.
 pub(crate) const START_EVERY: Duration = Duration::from_millis(50);
 
-/// Starts that come before those, and do not count.
+/// Warm-up starts, which are not measured.
 const FIRST_STARTS: usize = 20;
 
-/// Errors that SDKs retry by themselves.
+/// Errors that SDKs retry automatically.
 pub(crate) const RETRIED: [Code; 7] = [
     Code::Aborted,
     Code::DataLoss,
@@ -62,7 +62,7 @@ pub(crate) struct Options {
     failovers: usize,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     lag_p50_ms: f64,
@@ -72,24 +72,24 @@ pub(crate) struct Figures {
     failover: Failover,
 }
 
-/// What moving the namespace to and fro did.
+/// The results of failing the namespace over back and forth.
 #[derive(Debug, Serialize)]
 struct Failover {
-    /// Of each move: from the command to the first workflow task on the new side.
+    /// For each failover, the time from the command to the first workflow task in the new active cluster.
     to_first_task_ms: Vec<f64>,
     /// The longest time without an acknowledged signal, over all failovers.
     longest_gap_ms: f64,
-    /// Errors that reached the client and that no SDK retries by itself.
+    /// Errors that reached the client and that no SDK retries.
     fatal_errors: Vec<String>,
 }
 
-/// Measure everything, one thing after the other.
+/// Run the measurements sequentially.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [a, b] = pair::start("replication", Keep::InMemory);
     pair::join(&a, &b);
     register(&a, &b).await?;
 
-    // A new namespace begins with a full resend. A start that comes during it waits for the next beat.
+    // A new namespace begins with a resync. A start during the resync waits for the next heartbeat.
     lags(&a, &b, "first", FIRST_STARTS).await?;
     let idle = lags(&a, &b, "idle", options.starts).await?;
     let before = [Usage::of(a.process().id())?, Usage::of(b.process().id())?];
@@ -110,12 +110,12 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     })
 }
 
-/// A namespace of both, active in `a`, that `b` knows too.
+/// Register the shared namespace, active in `a`, and wait until `b` has it.
 pub(crate) async fn register(a: &Server, b: &Server) -> anyhow::Result<()> {
     register_as(NAMESPACE, &["a", "b"], a, b).await
 }
 
-/// A namespace of these clusters, active in `a`, that `b` knows too.
+/// Register a namespace in the given clusters, active in `a`, and wait until `b` has it.
 pub(crate) async fn register_as(name: &str, clusters: &[&str], a: &Server, b: &Server) -> anyhow::Result<()> {
     let clusters: Vec<_> = clusters.iter().map(|cluster| json!({"clusterName": cluster})).collect();
     let request = json!({
@@ -132,7 +132,7 @@ pub(crate) async fn register_as(name: &str, clusters: &[&str], a: &Server, b: &S
     Ok(())
 }
 
-/// From the answer of a start until the run is at the other side, at a steady rate; sorted.
+/// Start runs at a steady rate. Returns the time from each start's response until the standby has the run, sorted.
 pub(crate) async fn lags(a: &Server, b: &Server, name: &str, starts: usize) -> anyhow::Result<Vec<Duration>> {
     let mut active = connect(a.address(0)).await?;
     let standby = Raw::connect(b.address(0)).await?.without_redirection();
@@ -153,7 +153,7 @@ pub(crate) async fn lags(a: &Server, b: &Server, name: &str, starts: usize) -> a
     Ok(lags)
 }
 
-/// Ask for a run until it is there.
+/// Poll the standby until it has the run.
 async fn until_there(standby: Raw, id: String) -> Duration {
     let acknowledged = Instant::now();
     let request = json!({"namespace": NAMESPACE, "execution": {"workflowId": id}});
@@ -163,7 +163,7 @@ async fn until_there(standby: Raw, id: String) -> Duration {
     acknowledged.elapsed()
 }
 
-/// The lags while the activity load runs as long as they are measured.
+/// Measure the lags while the activity load is running.
 async fn under_load(a: &Server, b: &Server, starts: usize) -> anyhow::Result<Vec<Duration>> {
     let over = Arc::new(AtomicBool::new(false));
     let (address, stop) = (a.address(0).to_owned(), Arc::clone(&over));
@@ -183,7 +183,7 @@ async fn under_load(a: &Server, b: &Server, starts: usize) -> anyhow::Result<Vec
     lags
 }
 
-/// Move the namespace to and fro while a client signals and workers wait on both sides.
+/// Fail the namespace over back and forth while a client sends signals and workers poll both clusters.
 async fn fail_over(a: &Server, b: &Server, failovers: usize) -> anyhow::Result<Failover> {
     let clients = [Raw::connect(a.address(0)).await?, Raw::connect(b.address(0)).await?];
     let refused = |refusal: tests::raw::Refusal| anyhow::anyhow!("{refusal}");
@@ -206,10 +206,10 @@ async fn fail_over(a: &Server, b: &Server, failovers: usize) -> anyhow::Result<F
     Ok(Failover { to_first_task_ms: first_tasks, longest_gap_ms: milliseconds(longest_gap), fatal_errors })
 }
 
-/// Poll as a worker that is connected to one cluster, until a workflow task comes, and answer it.
+/// Poll one cluster as a worker until a workflow task arrives, and complete it.
 async fn first_task(client: Raw) -> anyhow::Result<()> {
     loop {
-        // Without redirection: only the cluster's own matching counts.
+        // Without redirection, so that only the cluster's own matching service is polled.
         let poll = json!({"namespace": NAMESPACE, "taskQueue": {"name": "moved"}});
         let Ok(task) = client.without_redirection().call("PollWorkflowTaskQueue", poll).await else { continue };
         if task["taskToken"].is_null() {
@@ -222,7 +222,8 @@ async fn first_task(client: Raw) -> anyhow::Result<()> {
     }
 }
 
-/// Signal all the time; answers the longest time between two acknowledgements and the errors that an SDK would hand on.
+/// Signal continuously. Returns the longest time between two acknowledgements, and the errors that an SDK would not
+/// retry.
 async fn signal(client: Raw, over: Arc<AtomicBool>) -> (Duration, Vec<String>) {
     let (mut longest, mut last, mut fatal) = (Duration::ZERO, Instant::now(), Vec::new());
     for number in 0.. {

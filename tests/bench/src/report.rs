@@ -1,4 +1,4 @@
-//! The table of both sides and their ratios.
+//! The table of both servers' results and their ratios.
 
 use std::fmt;
 
@@ -6,14 +6,14 @@ use serde::Serialize;
 
 use crate::side::{Figures, Level, Side};
 
-/// The figures of the sides that were measured.
+/// The results of the servers that were measured.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     temporal: Option<Figures>,
     meridian: Option<Figures>,
 }
 
-/// A row of the table: where the figure is and which way is better.
+/// A row of the table: how to read its value, and whether higher or lower is better.
 struct Row {
     name: &'static str,
     figure: fn(&Level) -> f64,
@@ -34,7 +34,7 @@ const ROWS: [Row; 5] = [
     Row { name: "start to close p99, ms", figure: |level| level.p99_ms, better: Better::Less },
 ];
 
-/// What must be reached: row, concurrency it is read at, how many times better.
+/// The goals: row index, concurrency, and the required improvement factor.
 const GOALS: [(usize, usize, f64); 3] = [(0, 50, 6.0), (2, 50, 8.0), (1, 50, 20.0)];
 
 impl Report {
@@ -45,14 +45,14 @@ impl Report {
         }
     }
 
-    /// Whether both sides were measured and every goal was reached.
+    /// Whether both servers were measured and every goal was met.
     pub(crate) fn goals_met(&self) -> bool {
         GOALS
             .iter()
             .all(|&(row, concurrency, times)| self.gain(&ROWS[row], concurrency).is_some_and(|gain| times <= gain))
     }
 
-    /// How many times better Meridian is.
+    /// Meridian's improvement factor over Temporal.
     fn gain(&self, row: &Row, concurrency: usize) -> Option<f64> {
         let [theirs, ours] = [&self.temporal, &self.meridian]
             .map(|side| side.as_ref()?.levels.iter().find(|level| level.concurrency == concurrency).map(row.figure));

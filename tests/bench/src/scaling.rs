@@ -1,5 +1,5 @@
-//! What a workflow, or a transition of one, costs the server in processor time as things grow: shards, open workflows, the history of
-//! a run, and its pending activities. What must be flat is time of the processor; how many were done in a second is shown.
+//! How the server's CPU time per workflow or state transition scales with shards, open workflows, history length and
+//! pending activities. CPU time must stay flat; throughput is only reported.
 
 use std::time::Instant;
 
@@ -71,16 +71,16 @@ pub(crate) enum Axis {
     Standby,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Figures {
-    /// A line for each size.
+    /// One row per size.
     rows: Vec<Row>,
-    /// For each thing that was measured along an axis, the most divided by the least.
+    /// For each operation measured along an axis, the highest cost divided by the lowest.
     spreads: Vec<(Axis, &'static str, f64)>,
 }
 
-/// What one thing costs at one size.
+/// The cost of one operation at one size.
 #[derive(Debug, Serialize)]
 struct Row {
     axis: Axis,
@@ -90,14 +90,14 @@ struct Row {
     cost: Cost,
 }
 
-/// What one of many things took.
+/// The average cost of an operation.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Cost {
     cpu_ms: f64,
     per_second: f64,
 }
 
-/// Measures a server from one moment to the next.
+/// Measures a server's CPU time and throughput over successive intervals.
 struct Meter<'a> {
     server: &'a Server,
     began: Instant,
@@ -109,7 +109,7 @@ impl<'a> Meter<'a> {
         Ok(Self { server, began: Instant::now(), used: used(server)? })
     }
 
-    /// So many things were done since the last look.
+    /// End the current interval, in which `done` operations ran, and start the next.
     #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
     fn look(&mut self, done: usize) -> anyhow::Result<Cost> {
         let (before, done) = (std::mem::replace(self, Self::start(self.server)?), done as f64);
@@ -135,7 +135,7 @@ impl Figures {
         }
     }
 
-    /// Whether all is flat.
+    /// Check that the cost is flat along every axis.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let steep: Vec<_> = self.spreads.iter().filter(|(_, _, spread)| *spread > FLAT).collect();
         anyhow::ensure!(steep.is_empty(), "more than {FLAT} times as much at one size as at another: {steep:?}");
@@ -189,7 +189,7 @@ async fn events(options: &Options, figures: &mut Figures) -> anyhow::Result<()> 
     let mut client = connect(server.address(0)).await?;
     let place = place("long");
     start(&mut client, &place, "long", input_of("long")).await?;
-    // Signals have a limit of their own, so the history grows by markers.
+    // The number of signals is limited, so the history is grown with markers.
     for (round, size) in options.events.iter().enumerate() {
         while last_event(&server, "long").await? < size.saturating_sub(options.calls) {
             note(&mut client, &place).await?;
@@ -201,7 +201,7 @@ async fn events(options: &Options, figures: &mut Figures) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Have a run write many markers, and want another workflow task.
+/// Complete a workflow task with many markers, and force a new workflow task.
 async fn note(client: &mut Client, place: &Place) -> anyhow::Result<()> {
     let task = client.poll_workflow_task_queue(workflow_poll(place)).await?.into_inner();
     let marker = || Command {
@@ -245,7 +245,7 @@ async fn activities(options: &Options, figures: &mut Figures) -> anyhow::Result<
         signal_all(&client, &id, 0..options.calls).await?;
         figures.add(Axis::Activities, *size, "signal", meter.look(options.calls)?);
         client.respond_activity_task_completed(work(task, &place)).await?;
-        // Fewer than are pending, and as many whatever the size.
+        // Fewer than are pending, and the same number for every size.
         let ended = options.activities.iter().min().map_or(0, |least| least - 1);
         for _ in 0..ended {
             let task = client.poll_activity_task_queue(activity_poll(&place)).await?.into_inner();
@@ -265,7 +265,7 @@ async fn standby(options: &Options, figures: &mut Figures) -> anyhow::Result<()>
         schedule(&mut client, &place, &id, *size).await?;
         signal_all(&client, &id, 0..1).await?;
         told(&a, &b, &id).await?;
-        // What is told costs so little that the kernel's clock needs more of it.
+        // Applying a replicated signal is so cheap that the kernel's CPU clock needs more calls to resolve it.
         let calls = 4 * options.calls;
         let mut meter = Meter::start(&b)?;
         signal_all(&client, &id, 1..calls + 1).await?;
@@ -275,7 +275,7 @@ async fn standby(options: &Options, figures: &mut Figures) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Wait until a cluster was told all that another one has of a run.
+/// Wait until `to` has received all events that `from` has of a run.
 async fn told(from: &Server, to: &Server, id: &str) -> anyhow::Result<()> {
     let expected = last_event(from, id).await?;
     tests::wait::until_async("the standby to have everything", async || {
@@ -286,7 +286,7 @@ async fn told(from: &Server, to: &Server, id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The last event of a run, as a cluster has it.
+/// The ID of a run's last event in a cluster.
 async fn last_event(server: &Server, id: &str) -> anyhow::Result<usize> {
     let client = Raw::connect(server.address(0)).await?.without_redirection();
     let request = json!({"namespace": NAMESPACE, "execution": {"workflowId": id}, "maximumPageSize": 1});
@@ -296,7 +296,7 @@ async fn last_event(server: &Server, id: &str) -> anyhow::Result<usize> {
     Ok(last.parse()?)
 }
 
-/// Start a run and have it schedule so many activities.
+/// Start a run and make it schedule `count` activities.
 async fn schedule(client: &mut Client, place: &Place, id: &str, count: usize) -> anyhow::Result<()> {
     start(client, place, id, input_of(id)).await?;
     let task = client.poll_workflow_task_queue(workflow_poll(place)).await?.into_inner();
@@ -323,7 +323,7 @@ async fn schedule(client: &mut Client, place: &Place, id: &str, count: usize) ->
     Ok(())
 }
 
-/// Signal a run, a few at a time.
+/// Send signals to a run, a few at a time.
 async fn signal_all(client: &Client, id: &str, numbers: std::ops::Range<usize>) -> anyhow::Result<()> {
     let mut lanes = JoinSet::new();
     for lane in 0..LANES {
@@ -350,7 +350,7 @@ async fn signal_all(client: &Client, id: &str, numbers: std::ops::Range<usize>) 
     Ok(())
 }
 
-/// What a workflow of one activity costs a server.
+/// The server's cost for a single-activity workflow.
 async fn workflow_cost(server: &Server, options: &Options) -> anyhow::Result<Cost> {
     let load = |queue: &str, workflows| Load { place: place(queue), workflows, concurrency: 10 };
     let number = used(server)?;
@@ -360,7 +360,7 @@ async fn workflow_cost(server: &Server, options: &Options) -> anyhow::Result<Cos
     meter.look(options.workflows)
 }
 
-/// A server of one cluster with so many shards.
+/// Start a single-cluster server with `shards` shards.
 async fn alone(shards: usize) -> anyhow::Result<Server> {
     let server = pair::alone_with_shards("bench-scaling", Keep::OnDisk, shards);
     let request = json!({"namespace": NAMESPACE, "workflowExecutionRetentionPeriod": "86400s"});
@@ -373,16 +373,16 @@ fn place(queue: &str) -> Place {
     Place { namespace: NAMESPACE.to_owned(), queue: queue.to_owned() }
 }
 
-/// Milliseconds of the processor so far.
+/// The server's CPU time so far, in milliseconds.
 fn used(server: &Server) -> anyhow::Result<f64> {
     Ok(Usage::of(server.process().id())?.cpu_seconds * 1e3)
 }
 
-/// Markers of one workflow task.
+/// Markers per workflow task.
 const MARKERS: usize = 500;
-/// Signals that are under way at a time.
+/// Number of concurrent signals.
 const LANES: usize = 4;
-/// Where shards are not what grows.
+/// The number of shards on all other axes.
 const SHARDS: usize = 4;
-/// The most that one size may cost, as a multiple of what another does.
+/// Maximum ratio between the costs at any two sizes.
 const FLAT: f64 = 1.5;

@@ -1,4 +1,4 @@
-//! What schedules cost while they act, and a batch job over many workflows, beside Temporal's dev server.
+//! The cost of schedule actions, and of a batch job over many workflows, compared with Temporal's dev server.
 
 use std::time::{Duration, Instant};
 
@@ -37,21 +37,21 @@ pub(crate) struct Options {
     their_batch: usize,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     meridian: Costs,
     temporal: Costs,
-    /// How many times as much processor time Temporal's dev server takes.
+    /// CPU time of Temporal's dev server, as a multiple of Meridian's.
     action_ratio: f64,
     batch_ratio: f64,
 }
 
-/// What one server took.
+/// The results for one server.
 #[derive(Debug, Serialize)]
 struct Costs {
     schedules: usize,
-    /// Workflows that schedules started in a second.
+    /// Workflows started by schedules, per second.
     actions_per_second: f64,
     cpu_ms_per_action: f64,
     batch: usize,
@@ -60,7 +60,7 @@ struct Costs {
 }
 
 impl Figures {
-    /// Whether schedules kept up, and nothing costs more than there.
+    /// Check that schedules kept up, and that nothing costs more than on Temporal's dev server.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let wanted = number(self.meridian.schedules) / 100.0;
         ensure!(self.meridian.actions_per_second > 0.95 * wanted, "schedules do not keep up");
@@ -94,7 +94,7 @@ async fn one(side: Side, schedules: usize, batch: usize, options: &Options) -> a
     let cpu_ms_per_action = 1e3 * used.cpu_seconds / actions;
     drop((client, server));
 
-    // Schedules would go on meanwhile.
+    // Use a new server, because the schedules would keep running.
     let server = block_in_place(|| on_disk(side));
     let client = Raw::connect(server.address(0)).await?;
     each(batch, &client, idle).await?;
@@ -130,7 +130,7 @@ async fn one(side: Side, schedules: usize, batch: usize, options: &Options) -> a
     })
 }
 
-/// A schedule that acts every hundred seconds, at a second of its own.
+/// A schedule that acts every hundred seconds, with its own phase.
 fn schedule(number: usize) -> (&'static str, Value) {
     let action = json!({"startWorkflow": {
         "workflowId": format!("by-{number}"), "workflowType": {"name": "scheduled"}, "taskQueue": {"name": "nobody"},
@@ -150,7 +150,7 @@ fn idle(number: usize) -> (&'static str, Value) {
     ("StartWorkflowExecution", request::start(&format!("idle-{number}"), "nobody"))
 }
 
-/// Make so many calls, some of them at once.
+/// Make `times` calls, several concurrently.
 async fn each(times: usize, client: &Raw, call: fn(usize) -> (&'static str, Value)) -> anyhow::Result<()> {
     let mut lanes = JoinSet::new();
     for lane in 0..LANES {
@@ -177,7 +177,7 @@ fn told(refusal: Refusal) -> anyhow::Error {
 async fn count(client: &Raw, about: &Value) -> anyhow::Result<usize> {
     let counted = client.call_patiently("CountWorkflowExecutions", about.clone()).await;
     let counted = counted.map_err(|refusal| anyhow::anyhow!("count: {refusal}"))?;
-    // JSON leaves out a zero.
+    // JSON omits a zero count.
     counted["count"].as_str().unwrap_or("0").parse().context("a count")
 }
 
@@ -186,5 +186,5 @@ fn number(count: usize) -> f64 {
     count as f64
 }
 
-/// Calls at the same time.
+/// Number of concurrent calls.
 const LANES: usize = 50;

@@ -1,4 +1,4 @@
-//! One server from its start to its end, and what it used.
+//! Runs one server from start to stop, and records its resource usage.
 
 use std::time::Duration;
 
@@ -22,18 +22,18 @@ pub(crate) enum Side {
     Temporal,
 }
 
-/// Figures of one side.
+/// The results for one server.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Figures {
-    /// From the start of the program to its first answer.
+    /// Time from the start of the process to its first response.
     pub(crate) first_answer_ms: f64,
-    /// Highest resident set of the server.
+    /// Peak resident set size of the server.
     pub(crate) peak_megabytes: f64,
     /// In the order measured.
     pub(crate) levels: Vec<Level>,
 }
 
-/// Figures at one concurrency.
+/// The results at one concurrency.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Level {
     pub(crate) concurrency: usize,
@@ -79,7 +79,7 @@ fn start(side: Side, options: &Options) -> Server {
     }
 }
 
-/// A server of one cluster, on an empty database on disk.
+/// Start a single-cluster server on an empty on-disk database.
 pub(crate) fn on_disk(side: Side) -> Server {
     match side {
         Side::Meridian => Server::meridian_on_disk("meridian", 1),

@@ -1,8 +1,8 @@
-//! A steady load that outlives hosts and failovers, and what came of it.
+//! A steady load that continues through host failures and failovers, and its outcome.
 //!
-//! Workflows of one activity are started at a steady rate, through two addresses in turn, with workers at both; beside them
-//! runs are signalled all the time, so that it shows at once when one of them does not go on. Every result is verified, every
-//! history is compared between the two addresses, and every acknowledged signal is looked for in it.
+//! Single-activity workflows start at a steady rate, alternating between two addresses, with workers at both. In
+//! addition, some runs are signalled continuously, so that a stall shows immediately. Every result is verified, every
+//! history is compared between the two addresses, and every acknowledged signal must appear in a history.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,7 @@ use crate::{
     worker::{self, Client, Place, result_for},
 };
 
-/// A load that goes on.
+/// A running load.
 pub(crate) struct Steady {
     addresses: [String; 2],
     place: Place,
@@ -38,37 +38,37 @@ pub(crate) struct Steady {
     starting: JoinHandle<anyhow::Result<Vec<(Instant, Duration)>>>,
 }
 
-/// What came of it.
+/// The outcome of the load.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    /// When each workflow began, and how long it took.
+    /// The start time and latency of each workflow.
     pub(crate) workflows: Vec<(Instant, Duration)>,
-    /// Signals that were acknowledged; of those the ones that are not in the histories, and that are there twice.
+    /// Acknowledged signals, and how many of them are missing from the histories or duplicated.
     pub(crate) acknowledged: usize,
     pub(crate) lost: usize,
     pub(crate) doubled: usize,
-    /// Histories that the two addresses do not have alike, or that have something twice.
+    /// Histories that differ between the two addresses, or that contain duplicates.
     pub(crate) differing: usize,
-    /// Calls of clients and workers that were repeated, as SDKs do by themselves.
+    /// Client and worker calls that were retried, as SDKs do automatically.
     pub(crate) repeated: usize,
     /// Workflows that were not found for a while after their start ([`Steady::wait_for_stranded`]).
     pub(crate) stranded: usize,
-    /// Errors that reached a client or worker and that no SDK repeats or takes for a lost task.
+    /// Errors that reached a client or worker and that no SDK retries or treats as a lost task.
     pub(crate) fatal: Vec<String>,
 }
 
-/// What clients and workers share while they run.
+/// State shared by the running clients and workers.
 struct Shared {
     over: AtomicBool,
     repeated: AtomicUsize,
-    /// `None`: a workflow that is not found is an error.
+    /// `None` if a workflow that is not found is an error.
     stranded: Mutex<Option<BTreeSet<usize>>>,
     fatal: Mutex<Vec<String>>,
-    /// When the first workflow task was taken under each failover version.
+    /// When the first workflow task was received under each failover version.
     first_tasks: Mutex<BTreeMap<i64, SystemTime>>,
-    /// Of the runs that are signalled.
+    /// The signalled runs, by workflow ID.
     runs: Mutex<BTreeMap<String, Run>>,
-    /// Between two signals of a run.
+    /// Delay between two signals of a run.
     pause: Duration,
 }
 
@@ -76,20 +76,20 @@ struct Shared {
 struct Run {
     /// Names of the signals that were acknowledged.
     signals: Vec<String>,
-    /// When the last of them was.
+    /// When the last signal was acknowledged.
     last: Instant,
-    /// The longest time between two of them since this was last asked.
+    /// The longest time between two acknowledgements since the last reset.
     longest: Duration,
 }
 
-/// How much is asked for.
+/// The intensity of the load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rate {
-    /// Workflows that are started each second.
+    /// Workflows started per second.
     pub(crate) per_second: f64,
     /// Workers of each kind at each address.
     pub(crate) workers: usize,
-    /// Between two signals of a run.
+    /// Delay between two signals of a run.
     pub(crate) pause: Duration,
 }
 
@@ -120,7 +120,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 impl Steady {
-    /// Begin. `runs` are there already, and take signals.
+    /// Start the load. `runs` must already exist; they receive the signals.
     pub(crate) async fn start(
         addresses: [String; 2],
         place: Place,
@@ -156,28 +156,28 @@ impl Steady {
         Ok(Self { addresses, place, shared, workers, signalling, starting })
     }
 
-    /// Clusters will be lost with workflows that no other one has. Count these, and wait until they are back.
+    /// Expect clusters to be lost with unreplicated workflows: count those workflows, and wait until they reappear.
     pub(crate) fn wait_for_stranded(&self) {
         lock(&self.shared.stranded).get_or_insert_default();
     }
 
-    /// From now on the longest time between two signals of a run counts.
+    /// Reset the longest time between two signals of each run.
     pub(crate) fn look_from_now_on(&self) {
         lock(&self.shared.runs).values_mut().for_each(|run| run.longest = Duration::ZERO);
     }
 
-    /// Of each run that is signalled, the longest time without one since then.
+    /// For each signalled run, the longest time without a signal since the last reset.
     pub(crate) fn standstills(&self) -> BTreeMap<String, Duration> {
         let runs = lock(&self.shared.runs);
         runs.iter().map(|(id, run)| (id.clone(), run.longest.max(run.last.elapsed()))).collect()
     }
 
-    /// Whether some run has had no signal for longer than a busy machine explains.
+    /// Whether any run has gone without a signal for longer than a busy machine would explain.
     pub(crate) fn stands_still(&self) -> bool {
         lock(&self.shared.runs).values().any(|run| run.last.elapsed() > self.shared.pause + Duration::from_millis(500))
     }
 
-    /// When the first workflow task was taken under a failover version; waits for it.
+    /// Wait for the first workflow task under a failover version. Returns when it was received.
     pub(crate) async fn first_task(&self, version: i64) -> SystemTime {
         loop {
             if let Some(first) = lock(&self.shared.first_tasks).get(&version).copied() {
@@ -187,7 +187,7 @@ impl Steady {
         }
     }
 
-    /// Start nothing more, wait until everything is finished, and look at what there is.
+    /// Stop the load, wait for all workflows to complete, and verify the histories.
     pub(crate) async fn end(mut self) -> anyhow::Result<Outcome> {
         self.shared.over.store(true, Ordering::Relaxed);
         while self.signalling.join_next().await.is_some() {}
@@ -204,22 +204,22 @@ impl Steady {
     }
 }
 
-/// How long each of these workflows took, in order of size.
+/// The latencies of these workflows, sorted.
 pub(crate) fn latencies<'a>(workflows: impl IntoIterator<Item = &'a (Instant, Duration)>) -> Vec<Duration> {
     let mut latencies: Vec<_> = workflows.into_iter().map(|(_, took)| *took).collect();
     latencies.sort_unstable();
     latencies
 }
 
-/// Start a run that nobody works on, so that all it does is to take signals.
+/// Start a run that has no worker, so that it only receives signals.
 pub(crate) async fn start_idle(client: &Raw, namespace: &str, id: &str) -> anyhow::Result<()> {
     let start = merged(request::start(id, "nobody"), json!({"namespace": namespace}));
     let started = client.call_patiently("StartWorkflowExecution", start).await;
     started.map(drop).map_err(|refusal| anyhow::anyhow!("start {id}: {refusal}"))
 }
 
-/// Start workflows at a steady rate through both clusters in turn until it is over, and wait for all of them. Answers when
-/// each began and how long it took.
+/// Start workflows at a steady rate, alternating between the clusters, until the load stops, and wait for all of them.
+/// Returns the start time and latency of each.
 async fn start_at(
     rate: f64,
     addresses: [String; 2],
@@ -266,7 +266,7 @@ async fn drive(mut client: Client, place: &Place, number: usize, shared: &Shared
     Ok(())
 }
 
-/// Takes workflow tasks until it is aborted: workflows that are under way need it to the last.
+/// Process workflow tasks until aborted, because workflows in progress need a worker until the end.
 async fn workflow_worker(mut client: Client, place: Place, shared: Arc<Shared>) {
     loop {
         let outcome =
@@ -274,7 +274,7 @@ async fn workflow_worker(mut client: Client, place: Place, shared: Arc<Shared>) 
             {
                 Ok(task) if task.task_token.is_empty() => continue,
                 Ok(task) => {
-                    // The event that says that it was started carries the version under which it was.
+                    // The `WorkflowTaskStarted` event carries the failover version under which the task started.
                     let started = task.history.as_ref().and_then(|history| history.events.last());
                     if let Some(version) = started.map(|event| event.version) {
                         lock(&shared.first_tasks).entry(version).or_insert_with(SystemTime::now);
@@ -312,7 +312,7 @@ async fn activity_worker(mut client: Client, place: Place, shared: Arc<Shared>) 
     }
 }
 
-/// Say what came of a task, and again for as long as SDKs do.
+/// Report the result of a task, retrying as SDKs do.
 async fn answered<F>(shared: &Shared, answer: impl Fn() -> F) -> Result<(), Status>
 where
     F: Future<Output = Result<(), Status>>,
@@ -328,7 +328,8 @@ where
     }
 }
 
-/// What SDKs repeat is waited out, and so is a task that moved while a worker had it; the rest is noted.
+/// Back off after an error. Errors that SDKs retry, and tasks lost while a worker had them, are tolerated; others are
+/// recorded as fatal.
 async fn survive(outcome: Result<(), Status>, shared: &Shared) {
     let Err(status) = outcome else { return };
     let is_lost_task = status.code() == Code::NotFound;
@@ -340,7 +341,7 @@ async fn survive(outcome: Result<(), Status>, shared: &Shared) {
     tokio::time::sleep(Duration::from_millis(20)).await;
 }
 
-/// Signal a run all the time, through one address and then the other.
+/// Signal a run continuously, alternating between the two addresses.
 async fn signal(clients: [Raw; 2], namespace: String, id: String, shared: Arc<Shared>) {
     for number in 0.. {
         if shared.is_over() {
@@ -374,12 +375,12 @@ async fn signal(clients: [Raw; 2], namespace: String, id: String, shared: Arc<Sh
     }
 }
 
-/// The workflow that takes a part of the signals that are meant for `id`.
+/// The ID of the workflow that receives part `number` of the signals for `id`.
 fn part(id: &str, number: usize) -> String {
     if number == 0 { id.to_owned() } else { format!("{id}, part {number}") }
 }
 
-/// A run's history as it is at an address: its bytes, and its events.
+/// A run's history at one address, as bytes and as events.
 async fn stored(client: &Raw, namespace: &str, id: &str) -> anyhow::Result<(Vec<u8>, Vec<Value>)> {
     let client = client.without_redirection();
     let (mut bytes, mut events) = (Vec::new(), Vec::new());
@@ -400,7 +401,7 @@ async fn stored(client: &Raw, namespace: &str, id: &str) -> anyhow::Result<(Vec<
     }
 }
 
-/// The history of a run once it is alike at both addresses; nothing when it does not become so.
+/// The history of a run once it is identical at both addresses; `None` if it does not converge.
 async fn alike(clients: &[Raw; 2], namespace: &str, id: &str) -> anyhow::Result<Option<Vec<Value>>> {
     for _ in 0..100 {
         if let (Ok(a), Ok(b)) = (stored(&clients[0], namespace, id).await, stored(&clients[1], namespace, id).await)
@@ -413,7 +414,7 @@ async fn alike(clients: &[Raw; 2], namespace: &str, id: &str) -> anyhow::Result<
     Ok(None)
 }
 
-/// How many of these runs are not alike at both, or did something twice.
+/// The number of these runs that differ between the addresses, or that did something twice.
 async fn differing(clients: &[Raw; 2], namespace: &str, ids: impl Iterator<Item = String>) -> anyhow::Result<usize> {
     let mut differing = 0;
     for id in ids {
@@ -426,7 +427,7 @@ async fn differing(clients: &[Raw; 2], namespace: &str, ids: impl Iterator<Item 
     Ok(differing)
 }
 
-/// Signals that were acknowledged, that are not in the histories, and that are in them more than once.
+/// Count the acknowledged signals, those missing from the histories, and the duplicates.
 async fn check_signals(clients: &[Raw; 2], namespace: &str, shared: &Shared) -> anyhow::Result<(usize, usize, usize)> {
     let (mut acknowledged, mut lost, mut doubled) = (0, 0, 0);
     let runs = std::mem::take(&mut *lock(&shared.runs));
@@ -446,8 +447,8 @@ async fn check_signals(clients: &[Raw; 2], namespace: &str, shared: &Shared) -> 
     Ok((acknowledged, lost, doubled))
 }
 
-/// A run refuses more than 10,000 signals. So another one takes its place before that.
+/// A run rejects more than 10,000 signals, so another run takes over before that limit.
 const SIGNALS_OF_A_RUN: usize = 9_000;
 
-/// As long as SDKs wait for an answer before they ask again.
+/// How long SDKs wait for a response before they retry.
 const PATIENCE: Duration = Duration::from_secs(10);

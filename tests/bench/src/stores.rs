@@ -1,4 +1,4 @@
-//! Workflows of one activity on each kind of database: how many a second, and what each costs there.
+//! Single-activity workflows on each kind of database: throughput, and database cost per workflow.
 
 use std::{
     collections::BTreeMap,
@@ -46,7 +46,7 @@ enum Kind {
     Cassandra,
 }
 
-/// What a database has counted so far.
+/// The current values of a database's counters.
 type Counters = anyhow::Result<Vec<(&'static str, f64)>>;
 
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Value> {
@@ -67,7 +67,7 @@ async fn of_kind(kind: Kind, options: &Options) -> anyhow::Result<Value> {
             let database = scratch_postgres::Server::start(&[]);
             let number = |query| database.ask("postgres", query).parse();
             levels(&start(&[&Datastore::postgres(&database)], "").await?, options, || {
-                // A connection tells what it did within ten seconds. Each statement is a transaction.
+                // A connection flushes its statistics within ten seconds. Each statement is a transaction.
                 std::thread::sleep(Duration::from_secs(11));
                 let statements = number("SELECT sum(xact_commit) FROM pg_stat_database")?;
                 Ok(vec![("statements", statements), ("log_bytes", number("SELECT wal_bytes FROM pg_stat_wal")?)])
@@ -103,7 +103,7 @@ async fn of_kind(kind: Kind, options: &Options) -> anyhow::Result<Value> {
     }
 }
 
-/// A cluster with the namespace `default`.
+/// Start a cluster with the namespace `default`.
 pub(crate) async fn start(stores: &[&Datastore], more: &str) -> anyhow::Result<Server> {
     let server = pair::on_stores("stores", "a", stores, more);
     let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
@@ -136,11 +136,11 @@ async fn levels(server: &Server, options: &Options, counters: impl Fn() -> Count
     Ok(levels)
 }
 
-/// From the answer to a start until a list has the run, beside so many workflows at a time.
+/// Time from a start's response until visibility lists the run, under a background load of `concurrency` workflows.
 async fn listed_after(server: &Server, concurrency: usize) -> anyhow::Result<Value> {
     let client = Client::connect(server.address(0)).await?;
     let probing = probe(&client, format!("probe-{concurrency}"), 200);
-    // The first search loads half of the search engine.
+    // Warm up: the first search loads much of the search engine.
     probe(&client, format!("first-{concurrency}"), 1).await?;
     let beside = load(&format!("beside-{concurrency}"), 1_000_000, concurrency);
     let mut times = tokio::select! {
@@ -151,7 +151,7 @@ async fn listed_after(server: &Server, concurrency: usize) -> anyhow::Result<Val
     Ok(json!({"p50_ms": milliseconds(percentile(&times, 50)), "p99_ms": milliseconds(percentile(&times, 99))}))
 }
 
-/// One list looks for all runs that are still missing, so that looking is not the main load of the search engine.
+/// A single query checks all runs that are still missing, so that polling is not the search engine's main load.
 async fn probe(client: &Client, name: String, runs: usize) -> anyhow::Result<Vec<Duration>> {
     let (tell, started) = mpsc::channel();
     let starting = async {

@@ -1,4 +1,4 @@
-//! Schedules of three SDKs that act every second, while their namespace moves between two clusters.
+//! Schedules created by three SDKs act every second while their namespace fails over between two clusters.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,28 +29,28 @@ pub(crate) struct Options {
     every: u64,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     handed_over: Actions,
     forced: Actions,
 }
 
-/// Actions of all schedules while the namespace moved in one way.
+/// The actions of all schedules during one kind of failover.
 #[derive(Debug, Default, Serialize)]
 struct Actions {
     moves: usize,
-    /// Times at which schedules had to act.
+    /// The number of scheduled times.
     times: usize,
-    /// Those for which there is no run.
+    /// Scheduled times without a run.
     lost: usize,
-    /// Runs beside the one that counts, and how many of these the report of diverged runs does not have.
+    /// Duplicate runs, and how many of them are missing from the conflict report.
     doubled: usize,
     unreported: usize,
 }
 
 impl Figures {
-    /// Whether each action is there, and once.
+    /// Check that no action was lost, and that only forced failovers duplicated any, each with a report.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.handed_over.lost + self.forced.lost == 0, "actions were lost");
         ensure!(self.handed_over.doubled == 0, "a graceful failover doubled actions");
@@ -59,7 +59,7 @@ impl Figures {
     }
 }
 
-/// Measure everything.
+/// Run the benchmark.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let server = block_in_place(|| Server::meridian_on_disk("timetable", 2));
     let addresses = [server.address(0).to_owned(), server.address(1).to_owned()];
@@ -106,7 +106,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     Ok(Figures { handed_over: figures.pop().context("two kinds of moves")?, forced })
 }
 
-/// Look for a run for each second from the first to the last action, in both clusters.
+/// Check that both clusters have a run for each second from the first to the last action.
 async fn count(addresses: &[String; 2], schedule: &str, actions: &mut Actions) -> anyhow::Result<()> {
     for (cluster, address) in addresses.iter().enumerate() {
         let client = Raw::connect(address).await?.without_redirection();
@@ -117,7 +117,7 @@ async fn count(addresses: &[String; 2], schedule: &str, actions: &mut Actions) -
         let (first, last) = times.first().zip(times.last()).context("it has not acted")?;
         let wanted = usize::try_from(last - first + 1)?;
         actions.lost += wanted - times.len();
-        // Both clusters have the same, so these are counted once.
+        // Both clusters have the same runs, so count these only once.
         if cluster == 1 {
             actions.times += wanted;
             for (id, count) in runs.iter().filter(|(_, count)| **count > 1) {
@@ -129,7 +129,7 @@ async fn count(addresses: &[String; 2], schedule: &str, actions: &mut Actions) -
     Ok(())
 }
 
-/// How many runs each workflow has that a schedule started, when all of them are over.
+/// The number of runs of each workflow that a schedule started, once all of them have closed.
 async fn closed_runs(client: &Raw, schedule: &str) -> anyhow::Result<BTreeMap<String, usize>> {
     let about = |query: String| json!({"namespace": "default", "query": query});
     loop {
@@ -156,7 +156,7 @@ async fn closed_runs(client: &Raw, schedule: &str) -> anyhow::Result<BTreeMap<St
     }
 }
 
-/// Workflows in the report of runs that diverged.
+/// The workflows in the conflict report.
 async fn reported(client: &Raw) -> anyhow::Result<BTreeSet<String>> {
     let (mut reported, mut token) = (BTreeSet::new(), json!(""));
     loop {
@@ -178,5 +178,5 @@ fn told(refusal: Refusal) -> anyhow::Error {
 const LANGUAGES: [(&str, Language); 3] =
     [("python", Language::Python), ("typescript", Language::TypeScript), ("go", Language::Go)];
 
-/// How long clusters get to tell each other everything.
+/// Time for replication to catch up.
 const CALM: Duration = Duration::from_secs(3);

@@ -1,4 +1,4 @@
-//! What a process has used, as the kernel counts it.
+//! The resource usage of a process, as reported by the kernel.
 
 use std::{fs, str::FromStr};
 
@@ -14,9 +14,9 @@ pub(crate) struct Usage {
     pub(crate) cpu_seconds: f64,
     /// Bytes sent to storage.
     pub(crate) bytes_written: f64,
-    /// Resident set now.
+    /// Current resident set size.
     pub(crate) resident_bytes: f64,
-    /// Highest resident set so far.
+    /// Peak resident set size.
     pub(crate) peak_bytes: f64,
 }
 
@@ -28,7 +28,7 @@ impl Usage {
             fs::read_to_string(&path).context(path)
         };
         let stat = read("stat")?;
-        // The second field is the program's name in parentheses, which may hold anything; state is the third.
+        // The second field is the process name in parentheses, which may contain anything; the state is the third.
         let (_, fields) = stat.rsplit_once(')').context("no name in stat")?;
         let ticks = fields.split_whitespace().skip(11).take(2).map(f64::from_str).sum::<Result<f64, _>>()?;
         Ok(Self {
@@ -39,7 +39,7 @@ impl Usage {
         })
     }
 
-    /// What was used since `earlier`; resident sets are as they are.
+    /// The usage since `earlier`. Resident set sizes are not subtracted.
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {
             cpu_seconds: self.cpu_seconds - earlier.cpu_seconds,

@@ -1,4 +1,4 @@
-//! How fast two clusters are compared: by shard when they are alike, and run by run when every shard differs.
+//! The speed of comparing two clusters: by shard when they are identical, and run by run when every shard differs.
 
 use clap::Args;
 use serde::Serialize;
@@ -22,20 +22,20 @@ pub(crate) struct Options {
     runs: usize,
 }
 
-/// What was found.
+/// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     runs: usize,
-    /// When both hold the same.
+    /// The rate when the clusters are identical.
     alike_runs_per_second: f64,
-    /// When a run of every shard differs, so that all are compared one by one.
+    /// The rate when every shard has a differing run, so that all runs are compared individually.
     one_by_one_runs_per_second: f64,
-    /// Differences found then, of those that were made.
+    /// The number of differences found, and the number introduced.
     found: usize,
     made: usize,
 }
 
-/// Measure both.
+/// Measure both cases.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [a, b] = pair::start("verification", Keep::OnDisk);
     let [to_a, to_b] = pair::join_by_links(&a, &b);
@@ -59,7 +59,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         if answer["same"] == true { Ok(answer) } else { Err(answer.to_string()) }
     })
     .await;
-    // Behind a cut link `a` goes on. `b` does not hear of it, but answers.
+    // With the link cut, `a` keeps writing. `b` does not receive the writes, but still responds.
     to_a.cut();
     let made = 64.min(options.runs);
     for number in 0..made {
@@ -87,7 +87,7 @@ fn id(number: usize) -> String {
     format!("run-{number}")
 }
 
-/// What `meridian replication verify` says.
+/// The output of `meridian replication verify`.
 fn verify(server: &Server, patience: u32) -> Value {
     let patience = format!("--patience={patience}");
     let command = ["replication", "verify", NAMESPACE, &patience, "-o", "json", "--address", server.address(0)];
@@ -100,5 +100,5 @@ fn rate(answer: &Value) -> f64 {
     runs / answer["seconds"].as_f64().unwrap_or(f64::INFINITY)
 }
 
-/// Starts that are under way at a time.
+/// Number of concurrent starts.
 const LANES: usize = 50;

@@ -1,4 +1,4 @@
-//! The raw worker: answers workflow tasks with one activity, then with its result.
+//! A raw gRPC worker. Its workflow schedules one activity, then completes with the activity's result.
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ use tonic::{
 
 use crate::replication::RETRIED;
 
-/// As long as SDKs poll.
+/// The long-poll timeout that SDKs use.
 const POLL: Duration = Duration::from_secs(70);
 
-/// A client of one connection.
+/// A client with its own connection.
 pub(crate) type Client = WorkflowServiceClient<InterceptedService<Channel, Bearer>>;
 
 /// Adds a token to calls, if there is one.
@@ -45,14 +45,14 @@ impl Interceptor for Bearer {
     }
 }
 
-/// What workers poll.
+/// The namespace and task queue that workers poll.
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
     pub(crate) namespace: String,
     pub(crate) queue: String,
 }
 
-/// So many pollers of workflow tasks and of activity tasks, until the set is dropped.
+/// Start `pollers` pollers each for workflow tasks and activity tasks. They run until the set is dropped.
 pub(crate) fn start(workflow: &Client, activity: &Client, place: &Place, pollers: usize) -> JoinSet<Status> {
     let mut workers = JoinSet::new();
     for _ in 0..pollers {
@@ -82,7 +82,7 @@ pub(crate) fn activity_poll(place: &Place) -> Request<PollActivityTaskQueueReque
     })
 }
 
-/// Ends only with an error that no worker survives.
+/// Returns only on a non-retryable error.
 async fn workflow_worker(mut client: Client, place: Place) -> Status {
     loop {
         let answered =
@@ -97,7 +97,7 @@ async fn workflow_worker(mut client: Client, place: Place) -> Status {
     }
 }
 
-/// Ends only with an error that no worker survives.
+/// Returns only on a non-retryable error.
 async fn activity_worker(mut client: Client, place: Place) -> Status {
     loop {
         let answered =
@@ -112,7 +112,7 @@ async fn activity_worker(mut client: Client, place: Place) -> Status {
     }
 }
 
-/// One activity with the workflow's input, whose result is the workflow's.
+/// Schedule one activity with the workflow's input, then complete the workflow with the activity's result.
 pub(crate) fn decide(task: PollWorkflowTaskQueueResponse, place: &Place) -> RespondWorkflowTaskCompletedRequest {
     let events = task.history.unwrap_or_default().events;
     let command = match events.iter().rev().find_map(activity_result) {
@@ -157,7 +157,7 @@ pub(crate) fn work(task: PollActivityTaskQueueResponse, place: &Place) -> Respon
     }
 }
 
-/// What the activity makes of its input: the same payloads, each with a mark behind its data.
+/// The activity's result: the input payloads, each with a suffix appended to its data.
 pub(crate) fn result_for(input: Payloads) -> Payloads {
     let mark = |payload: Payload| Payload { data: [&payload.data[..], b" done"].concat().into(), ..payload };
     Payloads { payloads: input.payloads.into_iter().map(mark).collect() }
@@ -188,7 +188,7 @@ pub(crate) fn with_deadline<T>(message: T) -> Request<T> {
     request
 }
 
-/// Pause after an error that SDKs retry, hand out any other.
+/// Back off after an error that SDKs retry; return any other error.
 pub(crate) async fn survive(answered: Result<(), Status>) -> Result<(), Status> {
     use tonic::Code::{Cancelled, DeadlineExceeded};
     match answered {

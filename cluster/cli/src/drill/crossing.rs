@@ -1,4 +1,4 @@
-//! One failover of a drill, and how a namespace is brought home.
+//! The failovers of a drill, and the failback to the original cluster.
 
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ use super::{
 };
 use crate::time::moment;
 
-/// Hand a namespace over, losing nothing.
+/// Fail a namespace over gracefully, without data loss.
 ///
 /// # Errors
 ///
-/// Why it is not there, as a sentence.
+/// A message that says why the namespace is not active in the target.
 pub(super) async fn hand_over(
     sites: &Sites,
     namespace: &str,
@@ -38,7 +38,7 @@ pub(super) async fn hand_over(
         max_pause: Some(proto_duration(max_pause)),
         ..HandOverRequest::default()
     };
-    // Others may not have heard yet that it is active there.
+    // Other clusters may not know yet that the namespace is active in `from`.
     let holder = sites.at(from).unwrap_or_else(|| sites.first());
     let stream = FailoverServiceClient::new(holder).hand_over(request).await;
     let mut stream = stream.map_err(|status| status.message().to_owned())?.into_inner();
@@ -60,7 +60,7 @@ pub(super) async fn hand_over(
     Err("the server stopped telling how the failover goes".to_owned())
 }
 
-/// Make another cluster the active one without asking the one that is.
+/// Force a failover, without coordinating with the active cluster.
 ///
 /// # Errors
 ///
@@ -87,11 +87,11 @@ pub(super) async fn force(sites: &Sites, namespace: &str, from: &str, to: &str) 
     })
 }
 
-/// See to it that a namespace is where it was before the drill, whatever is under way.
+/// Ensure that a namespace is active in its original cluster, aborting any handover in progress.
 ///
 /// # Errors
 ///
-/// Where it is instead, and why.
+/// A message that says why the failback did not succeed.
 pub(super) async fn bring_home(sites: &Sites, namespace: &str, home: &str) -> Result<Option<Crossing>, String> {
     let until = Instant::now() + PATIENCE;
     let mut crossing = None;
@@ -99,7 +99,7 @@ pub(super) async fn bring_home(sites: &Sites, namespace: &str, home: &str) -> Re
     while Instant::now() < until {
         let request = AbortHandoverRequest { namespace: namespace.to_owned() };
         let aborted = FailoverServiceClient::new(sites.first()).abort_handover(request).await;
-        // Only then nothing is under way.
+        // Only this error shows that no handover is in progress.
         let is_quiet = aborted.is_err_and(|status| status.code() == Code::FailedPrecondition);
         match sites.active(namespace).await {
             Ok(active) if active == home && is_quiet => return Ok(crossing),
@@ -115,7 +115,7 @@ pub(super) async fn bring_home(sites: &Sites, namespace: &str, home: &str) -> Re
     Err(format!("it could not be brought back to {home}: {last}"))
 }
 
-/// How long it may take to bring a namespace home.
+/// Timeout for failing a namespace back to its original cluster.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! What a drill leaves: for people, for programs, and as a page for auditors.
+//! The evidence that a drill records: as text, as JSON, and as an HTML report for auditors.
 
 use std::fmt;
 
@@ -7,43 +7,43 @@ use serde::{Deserialize, Serialize};
 
 use crate::{table::Table, text::Text, time::seconds};
 
-/// Everything about a drill.
+/// The complete record of a drill.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Evidence {
     pub(crate) id: String,
     pub(crate) state: State,
     pub(crate) began: String,
     pub(crate) ended: Option<String>,
-    /// Who carried it out, and who allowed it.
+    /// Who ran the drill, and who approved it.
     pub(crate) by: Text,
     pub(crate) approved_by: Text,
     pub(crate) reason: Text,
     pub(crate) to: Text,
     pub(crate) forced: bool,
-    /// Why it did not pass.
+    /// Why the drill did not pass.
     pub(crate) finding: Option<Text>,
     pub(crate) namespaces: Vec<Trial>,
 }
 
-/// How a drill stands.
+/// The state of a drill.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum State {
-    /// It is under way, or whoever carried it out is gone.
+    /// The drill is in progress, or the process that ran it is gone.
     Running,
-    /// Everything was as it must be.
+    /// All checks passed.
     Passed,
-    /// Something was not.
+    /// A check failed.
     Failed,
-    /// Somebody ended it.
+    /// An operator stopped the drill.
     Aborted,
 }
 
-/// What happened to one namespace.
+/// The result of a drill for one namespace.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Trial {
     pub(crate) namespace: Text,
-    /// The cluster that had it before.
+    /// The cluster in which the namespace was active before the drill.
     pub(crate) home: Text,
     pub(crate) wave: usize,
     pub(crate) checks: Vec<Check>,
@@ -54,7 +54,7 @@ pub(crate) struct Trial {
     pub(crate) finding: Option<Text>,
 }
 
-/// Something that was looked at before.
+/// A check made before the failover.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Check {
     pub(crate) check: Text,
@@ -62,7 +62,7 @@ pub(crate) struct Check {
     pub(crate) found: Text,
 }
 
-/// A failover.
+/// The record of one failover.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Crossing {
     pub(crate) at: String,
@@ -70,20 +70,20 @@ pub(crate) struct Crossing {
     pub(crate) to: Text,
     pub(crate) old_version: i64,
     pub(crate) new_version: i64,
-    /// Unknown when it was forced.
+    /// `None` for a forced failover.
     pub(crate) writes_paused_seconds: Option<f64>,
     pub(crate) workers: Vec<Worker>,
 }
 
-/// How workers of a task queue took the failover.
+/// How quickly the workers of a task queue recovered from the failover.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Worker {
     pub(crate) task_queue: Text,
-    /// From the end of the failover until one of them had a workflow task.
+    /// Time from the end of the failover until a worker received a workflow task.
     pub(crate) first_task_seconds: f64,
 }
 
-/// Signals that were sent to a workflow of the drill all the time.
+/// Counts of the signals sent to the probe workflow throughout the drill.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct Signals {
     pub(crate) acknowledged: usize,
@@ -91,7 +91,7 @@ pub(crate) struct Signals {
     pub(crate) doubled: usize,
 }
 
-/// Whether both clusters had the same afterwards.
+/// The result of comparing the two clusters after the drill.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct Compared {
     pub(crate) runs: i64,
@@ -99,7 +99,7 @@ pub(crate) struct Compared {
 }
 
 impl Evidence {
-    /// How many namespaces moved.
+    /// The number of namespaces in the drill, as text.
     fn what(&self) -> String {
         match self.namespaces.len() {
             1 => "1 namespace".to_owned(),
@@ -107,7 +107,7 @@ impl Evidence {
         }
     }
 
-    /// As a page that needs nothing else.
+    /// Render the evidence as a self-contained HTML page.
     pub(super) fn page(&self) -> String {
         Page { drill: self }.render().expect("the template writes plain data")
     }

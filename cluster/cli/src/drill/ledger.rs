@@ -1,4 +1,4 @@
-//! A workflow of the drill that gets numbered signals while its namespace moves. Afterwards they are counted.
+//! A probe workflow that receives numbered signals while its namespace fails over. The signals are counted afterwards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ use super::{
     sites::{Client, Sites},
 };
 
-/// The workflow. No worker has to know it.
+/// The probe workflow. No worker needs to register it.
 pub(super) struct Ledger<'a> {
     sites: &'a Sites,
     namespace: &'a str,
@@ -39,7 +39,7 @@ impl<'a> Ledger<'a> {
         Ok(Self { sites, namespace, execution: WorkflowExecution { workflow_id, run_id } })
     }
 
-    /// Send signals until `stop`. Answers those that were acknowledged.
+    /// Send signals until `stop` is cancelled. Returns the names of the acknowledged signals.
     pub(super) async fn fill(&self, stop: &CancellationToken) -> BTreeSet<String> {
         let mut acknowledged = BTreeSet::new();
         for number in 0..MOST {
@@ -58,7 +58,7 @@ impl<'a> Ledger<'a> {
                 };
                 Client::new(channel).signal_workflow_execution(request).await
             });
-            // One that nobody acknowledged may be lost.
+            // An unacknowledged signal is allowed to be lost.
             if signalled.await.is_ok() {
                 acknowledged.insert(name);
             }
@@ -67,14 +67,14 @@ impl<'a> Ledger<'a> {
         acknowledged
     }
 
-    /// Count what the workflow has of them, and end it.
+    /// Count lost and duplicated signals, then terminate the workflow.
     pub(super) async fn close(self, acknowledged: &BTreeSet<String>) -> Result<Signals, Status> {
         let until = Instant::now() + PATIENCE;
         let signals = loop {
             let found = self.read().await?;
             let lost = acknowledged.iter().filter(|name| !found.contains_key(*name)).count();
             let doubled = found.values().filter(|count| **count > 1).count();
-            // After a forced failover, what lost is applied again a moment later.
+            // After a forced failover, signals on the losing branch are reapplied shortly afterwards.
             if lost == 0 || until < Instant::now() {
                 break Signals { acknowledged: acknowledged.len(), lost, doubled };
             }
@@ -84,7 +84,7 @@ impl<'a> Ledger<'a> {
         Ok(signals)
     }
 
-    /// How often the workflow has each signal.
+    /// How many times each signal occurs in the workflow's history.
     async fn read(&self) -> Result<BTreeMap<String, usize>, Status> {
         let mut found = BTreeMap::new();
         let mut token = bytes::Bytes::new();
@@ -112,7 +112,7 @@ impl<'a> Ledger<'a> {
     }
 }
 
-/// Start a workflow of the drill. Answers its run.
+/// Start a drill workflow. Returns its run ID.
 pub(super) async fn start(sites: &Sites, namespace: &str, id: &str, queue: &str) -> Result<String, Status> {
     sites
         .anywhere(PATIENCE, async |channel| {
@@ -121,7 +121,7 @@ pub(super) async fn start(sites: &Sites, namespace: &str, id: &str, queue: &str)
                 workflow_id: id.to_owned(),
                 workflow_type: Some(WorkflowType { name: "meridian-drill".to_owned() }),
                 task_queue: Some(TaskQueue { name: queue.to_owned(), ..TaskQueue::default() }),
-                // Nobody has to clean up after a drill whose end was not seen.
+                // The timeout cleans up after a drill that never finishes.
                 workflow_execution_timeout: Some(proto_duration(LONGEST)),
                 request_id: id.to_owned(),
                 identity: IDENTITY.to_owned(),
@@ -132,7 +132,7 @@ pub(super) async fn start(sites: &Sites, namespace: &str, id: &str, queue: &str)
         .await
 }
 
-/// End a workflow of the drill. If that does not work, its timeout does.
+/// Terminate a drill workflow. If that fails, its execution timeout closes it.
 pub(super) async fn end(sites: &Sites, namespace: &str, execution: &WorkflowExecution) {
     let ended = sites.anywhere(PATIENCE, async |channel| {
         let request = TerminateWorkflowExecutionRequest {
@@ -149,14 +149,14 @@ pub(super) async fn end(sites: &Sites, namespace: &str, execution: &WorkflowExec
 
 const IDENTITY: &str = "meridian drill";
 
-/// How long a call may take, whatever happens meanwhile.
+/// Timeout for a call, including retries.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Between two signals.
+/// Interval between two signals.
 const SPACING: Duration = Duration::from_millis(50);
 
-/// Signals at most: a history has its limits.
+/// Maximum number of signals, because history size is limited.
 const MOST: usize = 5_000;
 
-/// How long workflows of a drill live at most.
+/// Execution timeout of drill workflows.
 const LONGEST: Duration = Duration::from_secs(6 * 3_600);

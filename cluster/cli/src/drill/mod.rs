@@ -1,7 +1,8 @@
-//! `meridian drill`: failovers that are practised, and the evidence that they leave.
+//! `meridian drill`: disaster recovery drills and the evidence that they record.
 //!
-//! The command carries a drill out (`run`), and any cluster keeps what it says. A drill moves namespaces away and back
-//! (`trial`, `crossing`). Meanwhile it sends signals to a workflow of its own in each, and counts them afterwards (`ledger`).
+//! The command runs the drill (`run`), and any cluster stores the evidence that it reports. A drill fails namespaces
+//! over and back (`trial`, `failovers`). Meanwhile it signals a probe workflow in each namespace, and counts the
+//! signals afterwards (`probe`).
 
 mod crossing;
 mod evidence;
@@ -63,7 +64,7 @@ pub struct Show {
 }
 
 impl Drill {
-    /// Do it.
+    /// Run the subcommand.
     ///
     /// # Errors
     ///
@@ -147,7 +148,7 @@ impl Show {
     }
 }
 
-/// What a drill left, as a page that needs nothing else.
+/// Render a drill's evidence as a self-contained HTML page.
 pub fn evidence_page(evidence: &[u8]) -> Result<String, serde_json::Error> {
     serde_json::from_slice::<Evidence>(evidence).map(|evidence| evidence.page())
 }
@@ -185,5 +186,5 @@ impl fmt::Display for Drills {
     }
 }
 
-/// How long whoever carries out a drill may take to abort it.
+/// How long to wait for the process that runs a drill to abort it.
 const LONGEST_ABORT: Duration = Duration::from_secs(120);

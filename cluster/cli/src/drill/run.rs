@@ -1,4 +1,4 @@
-//! `meridian drill run`: carries drills out, one or many, and says how each stands.
+//! `meridian drill run`: runs one or more drills and reports their progress.
 
 use std::{
     env,
@@ -72,7 +72,7 @@ pub struct Run {
     address: Address,
 }
 
-/// A drill that is under way.
+/// A drill in progress.
 pub(super) struct Course<'a> {
     pub(super) id: String,
     pub(super) plan: &'a Run,
@@ -81,11 +81,11 @@ pub(super) struct Course<'a> {
 }
 
 impl Run {
-    /// Carry out the drills.
+    /// Run the drills.
     ///
     /// # Errors
     ///
-    /// [`Failed`], also when one did not pass.
+    /// [`Failed`], including when a drill does not pass.
     pub(super) async fn run(&self, output: Output) -> Result<(), Failed> {
         let mut signals = Signals::listen();
         let (mut drills, mut failed) = (0, 0);
@@ -102,7 +102,7 @@ impl Run {
             let began = Instant::now();
             let evidence = match self.once(&mut signals).await {
                 Ok(evidence) => Some(evidence),
-                // The next one may begin.
+                // The next scheduled drill may still succeed.
                 Err(problem) if self.every.is_some() => {
                     write_note(&format!("meridian: {problem}"));
                     None
@@ -113,7 +113,7 @@ impl Run {
             drills += 1;
             failed += usize::from(evidence.as_ref().is_none_or(|evidence| evidence.state != State::Passed));
             let Some(every) = self.every.filter(|_| self.times.is_none_or(|times| drills < times)) else { break };
-            // Whoever interrupts one wants no other.
+            // An interrupt also cancels the remaining drills.
             if evidence.and_then(|evidence| evidence.finding).is_some_and(|finding| finding.as_str() == INTERRUPTED) {
                 break;
             }
@@ -176,7 +176,7 @@ impl Run {
 }
 
 impl Course<'_> {
-    /// Read the evidence, or change it.
+    /// Read or modify the evidence.
     pub(super) fn noted<T>(&self, look: impl FnOnce(&mut Evidence) -> T) -> T {
         look(&mut self.evidence.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -185,7 +185,7 @@ impl Course<'_> {
         self.noted(|evidence| note(&mut evidence.namespaces[index]));
     }
 
-    /// One wave after the other, until one does not pass. Answers why.
+    /// Run the waves in order until one fails. Returns the finding of the failed wave.
     async fn carry_out_waves(&self) -> Option<String> {
         let waves = self.noted(|evidence| evidence.namespaces.iter().map(|trial| trial.wave).max().unwrap_or(0));
         for wave in 1..=waves {
@@ -206,18 +206,18 @@ impl Course<'_> {
         None
     }
 
-    /// Say again and again how it stands, until somebody wants it to be aborted.
+    /// Report the drill's progress periodically until an abort is requested.
     async fn until_aborted(&self, began: Timestamp) {
         loop {
             sleep(TELL_EVERY).await;
-            // While clusters move, nobody may be there to hear it.
+            // A report may fail during a failover.
             if matches!(self.tell(began).await, Ok(true)) {
                 return;
             }
         }
     }
 
-    /// Bring home what is not there, and write down how it ended.
+    /// Fail back any namespace that is not in its original cluster, and record the result.
     async fn end(&self, began: Timestamp, state: State, finding: Option<String>) -> Evidence {
         let homes = self.noted(|evidence| {
             let all = evidence.namespaces.iter();
@@ -250,7 +250,7 @@ impl Course<'_> {
         self.noted(|evidence| evidence.clone())
     }
 
-    /// Have a cluster write down how the drill stands. Answers whether it is to be aborted.
+    /// Store the drill's progress in a cluster. Returns whether an abort has been requested.
     async fn tell(&self, began: Timestamp) -> Result<bool, Status> {
         let drill = self.noted(|evidence| Kept {
             id: evidence.id.clone(),
@@ -276,7 +276,7 @@ impl Course<'_> {
     }
 }
 
-/// End a drill that nobody carries out any more.
+/// Abort a drill whose process is gone.
 pub(super) async fn clean_up(address: &Address, evidence: Evidence) -> Result<(), Failed> {
     let sites = Sites::reach(address).await?;
     let plan = Run {
@@ -305,7 +305,7 @@ pub(super) async fn clean_up(address: &Address, evidence: Evidence) -> Result<()
     }
 }
 
-/// An id that sorts by time, and that no other drill has.
+/// A unique drill ID that sorts by time.
 fn new_id(began: Timestamp) -> String {
     let digits: String = moment(began).chars().filter(char::is_ascii_digit).collect();
     let (day, time) = digits.split_at(8.min(digits.len()));
@@ -314,11 +314,11 @@ fn new_id(began: Timestamp) -> String {
 
 const INTERRUPTED: &str = "it was interrupted";
 
-/// How often clusters hear how a drill stands.
+/// Interval between progress reports.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// For how long that is tried.
+/// How long a progress report is retried.
 const TELL_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Whoever carries out a drill and says nothing for so long is gone.
+/// The process that runs a drill is considered gone if it does not report for this long.
 pub(super) const SILENCE: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The clusters that a drill reaches. Any of them may be away for a moment, or not answer for a namespace.
+//! Connections to the clusters of a drill. Any cluster may be briefly unavailable, or may not serve a namespace.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use crate::{
     connection::{Address, Connection},
 };
 
-/// A client of one of them.
+/// A client for one cluster.
 pub(super) type Client = WorkflowServiceClient<Connection>;
 
-/// Ways to clusters, by their names. The first is the one that was named on the command line.
+/// Connections by cluster name. The first is the cluster given on the command line.
 pub(super) struct Sites(Vec<(String, Connection)>);
 
 impl Sites {
-    /// Connect to a cluster, and to those that it knows. One that is not reached from here is left out.
+    /// Connect to a cluster and to its peers. Unreachable peers are skipped.
     pub(super) async fn reach(address: &Address) -> Result<Self, Failed> {
         let channel = address.connect().await?;
         let failed = |status| address.failed("list the clusters", &status);
@@ -45,17 +45,17 @@ impl Sites {
         Ok(Self(sites))
     }
 
-    /// The cluster that was named.
+    /// The cluster given on the command line.
     pub(super) fn first(&self) -> Connection {
         self.0[0].1.clone()
     }
 
-    /// A cluster, if it is reached from here.
+    /// The connection to a cluster, if it is reachable.
     pub(super) fn at(&self, cluster: &str) -> Option<Connection> {
         self.0.iter().find(|(name, _)| name == cluster).map(|(_, channel)| channel.clone())
     }
 
-    /// Ask one after the other until one answers.
+    /// Try the clusters in turn until one responds.
     pub(super) async fn anywhere<T, F>(&self, patience: Duration, ask: impl Fn(Connection) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
@@ -78,7 +78,7 @@ impl Sites {
         }
     }
 
-    /// A namespace as a cluster has it.
+    /// Describe a namespace, using any cluster.
     pub(super) async fn describe(&self, namespace: &str) -> Result<DescribeNamespaceResponse, Status> {
         self.anywhere(PATIENCE, async |channel| {
             let request = DescribeNamespaceRequest { namespace: namespace.to_owned(), ..Default::default() };
@@ -87,24 +87,24 @@ impl Sites {
         .await
     }
 
-    /// Where a namespace is active.
+    /// The active cluster of a namespace.
     pub(super) async fn active(&self, namespace: &str) -> Result<String, Status> {
         Ok(self.describe(namespace).await?.replication_config.unwrap_or_default().active_cluster_name)
     }
 }
 
-/// Whether another cluster, or the same a moment later, would answer the same.
+/// Whether an error is non-retryable, on this cluster and on any other.
 fn is_final(code: Code) -> bool {
     matches!(code, Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented)
 }
 
 const MOST: i32 = 100;
 
-/// How long a cluster may take that has to be there.
+/// Timeout for connecting to a peer and for describing a namespace.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long one call may take. During a failover it waits.
+/// Timeout for a single call, which blocks during a failover.
 const LONGEST_CALL: Duration = Duration::from_secs(5);
 
-/// Between two rounds.
+/// Delay between two rounds of attempts.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! What a drill does with one namespace.
+//! The steps of a drill for one namespace.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -33,7 +33,7 @@ use super::{
 use crate::time::seconds;
 
 impl Course<'_> {
-    /// Move a namespace away and back, and note what happens. Its finding says why it did not pass.
+    /// Fail a namespace over and back, and record the evidence. If it does not pass, its finding says why.
     pub(super) async fn try_one(&self, index: usize) {
         let namespace = self.noted(|evidence| evidence.namespaces[index].namespace.as_str().to_owned());
         let outcome = self.carry_out(index, &namespace).await;
@@ -83,7 +83,7 @@ impl Course<'_> {
         self.after(index, namespace, back, "back", |trial, crossing| trial.back = Some(crossing)).await
     }
 
-    /// A namespace has moved: see whether workers take tasks.
+    /// Record a failover, then check that workers receive tasks.
     async fn after(
         &self,
         index: usize,
@@ -100,7 +100,7 @@ impl Course<'_> {
         Ok(())
     }
 
-    /// Give the workers of a task queue a task, and wait until one of them has it.
+    /// Schedule a workflow task on a task queue, and wait until a worker picks it up.
     async fn first_task(&self, namespace: &str, queue: &str, way: &str, moved: Instant) -> Result<Worker, String> {
         let workflow_id = format!("meridian-drill-{}-{way}-{queue}", self.id);
         let run_id = ledger::start(self.sites, namespace, &workflow_id, queue).await;
@@ -119,7 +119,7 @@ impl Course<'_> {
                 .pending_workflow_task
                 .as_ref()
                 .is_some_and(|task| task.state() == PendingWorkflowTaskState::Started || task.attempt > 1);
-            // A task that was completed or failed has left events.
+            // A task that completed or failed has added events to the history.
             let length = described.workflow_execution_info.map_or(0, |info| info.history_length);
             if is_started || length > EVENTS_OF_A_START {
                 break Ok(Worker { task_queue: queue.into(), first_task_seconds: moved.elapsed().as_secs_f64() });
@@ -133,7 +133,7 @@ impl Course<'_> {
         found
     }
 
-    /// What has to be so before anything moves.
+    /// Run the checks that must pass before the failover.
     async fn look(&self, namespace: &str, home: &str) -> Vec<Check> {
         let to = &self.plan.to;
         let request = PlanFailoverRequest { namespace: namespace.to_owned(), to_cluster: to.clone(), is_urgent: false };
@@ -166,7 +166,7 @@ impl Course<'_> {
             let said = said.join(", ");
             let found = match (at_home, there) {
                 (true, false) if keeps_polls => Err(format!("{said}, and {home} does not forward polls")),
-                // A worker whose cluster forwards polls would be seen at home, too.
+                // A worker whose cluster forwards polls would also be seen in the original cluster.
                 (false, _) => Err(said),
                 (true, _) => Ok(said),
             };
@@ -175,7 +175,7 @@ impl Course<'_> {
         checks
     }
 
-    /// How many workers poll a task queue at a cluster, if that is reached from here.
+    /// The number of pollers of a task queue in a cluster; `None` if the cluster is unreachable.
     async fn pollers(&self, cluster: &str, namespace: &str, queue: &str) -> Option<usize> {
         let mut request = Request::new(DescribeTaskQueueRequest {
             namespace: namespace.to_owned(),
@@ -183,13 +183,13 @@ impl Course<'_> {
             task_queue_type: TaskQueueType::Workflow.into(),
             ..DescribeTaskQueueRequest::default()
         });
-        // That cluster itself, wherever the namespace is active.
+        // Query that cluster itself, wherever the namespace is active.
         request.metadata_mut().insert("xdc-redirection", MetadataValue::from_static("false"));
         let answer = Client::new(self.sites.at(cluster)?).describe_task_queue(request).await;
         answer.ok().map(|answer| answer.into_inner().pollers.len())
     }
 
-    /// Compare what both clusters have.
+    /// Compare the namespace's data in the two clusters.
     async fn compare(&self, namespace: &str, home: &str) -> Result<Compared, String> {
         let words = |status: tonic::Status| format!("the clusters cannot be compared: {}", status.message());
         let here = self.sites.at(home).ok_or_else(|| format!("{home} is not reached from here"))?;
@@ -202,7 +202,7 @@ impl Course<'_> {
             VerificationServiceClient::new(here).verify_namespace(request).await.map_err(words)?.into_inner();
         while let Some(answer) = stream.message().await.map_err(words)? {
             if let Some(Found::Summary(summary)) = answer.found {
-                // What is still changing may be the way from one to the other.
+                // Runs that are still changing may differ only because replication is in flight.
                 return Ok(Compared { runs: summary.runs_here, different: summary.different - summary.moving });
             }
         }
@@ -216,11 +216,11 @@ fn check(name: &str, found: Result<String, String>) -> Check {
     Check { check: name.into(), passed, found: found.into() }
 }
 
-/// Events of a workflow that nobody has worked on: it is started, and a task is scheduled.
+/// History length of a workflow that no worker has touched: it has started, and a workflow task is scheduled.
 const EVENTS_OF_A_START: i64 = 2;
 
-/// How far the other cluster may be behind.
+/// Maximum replication lag of the target cluster.
 const MOST_LAG: Duration = Duration::from_secs(10);
 
-/// How long workers and clusters may take.
+/// Timeout for workers to pick up a task, and for clusters to respond.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -1,22 +1,22 @@
-//! When drills may begin: hours of some days of the week, in UTC.
+//! The time window in which drills may start: a range of hours on selected weekdays, in UTC.
 
 use std::time::Duration;
 
 use replicator_types::time::Timestamp;
 
-/// Hours of some days.
+/// A range of hours on selected weekdays.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Window {
-    /// From Monday on.
+    /// Indexed from Monday.
     days: [bool; 7],
     /// Seconds after midnight.
     opens: i64,
-    /// How long it is open, also over midnight.
+    /// Length of the window in seconds. It may extend past midnight.
     length: i64,
 }
 
 impl Window {
-    /// A window as an option has it: `02:00-04:00`, or `Sat,Sun/22:00-02:00`.
+    /// Parse a window: `02:00-04:00`, or `Sat,Sun/22:00-02:00`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let read = || {
             let (days, hours) = text.split_once('/').map_or((None, text), |(days, hours)| (Some(days), hours));
@@ -32,11 +32,11 @@ impl Window {
         read().ok_or_else(|| "a window is written like 02:00-04:00 or Sat,Sun/22:00-02:00, in UTC".to_owned())
     }
 
-    /// How long it takes until it is open; zero: it is.
+    /// Time until the window opens; zero if it is open.
     pub(super) fn opens_in(&self, now: Timestamp) -> Duration {
         let now = now.seconds();
         let today = now.div_euclid(DAY);
-        // It may be open since yesterday.
+        // Yesterday's window may still be open.
         let next = (today - 1..=today + 7).filter(|day| {
             // The first day of the epoch was a Thursday.
             let weekday = usize::try_from((day + 3).rem_euclid(7)).unwrap_or(0);
@@ -47,7 +47,7 @@ impl Window {
     }
 }
 
-/// Seconds after midnight.
+/// Parse `HH:MM` as seconds after midnight.
 fn clock(text: &str) -> Option<i64> {
     let (hours, minutes) = text.split_once(':')?;
     let number = |text: &str, end: i64| -> Option<i64> {

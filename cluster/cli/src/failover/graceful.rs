@@ -1,4 +1,4 @@
-//! A graceful failover: the active cluster carries it out, and the command shows how it goes.
+//! Graceful failover: the active cluster coordinates it, and the command shows its progress.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use tonic::{Code, Streaming};
 use super::{Failover, Moved};
 use crate::{Failed, answer::write_note, connection::Connection, time::seconds};
 
-/// A client of the cluster that was called.
+/// A client for the cluster given on the command line.
 type Client = FailoverServiceClient<Connection>;
 
 impl Failover {
-    /// Hand the namespace over, and wait for what becomes of it.
+    /// Start the handover and wait for its outcome.
     pub(super) async fn hand_over(&self, channel: Connection, from: String, to: &str) -> Result<Moved, Failed> {
         let doing = format!("hand namespace {} over to {to}", self.namespace);
         let mut client = Client::new(channel);
@@ -55,7 +55,7 @@ impl Failover {
         }
     }
 
-    /// Let a namespace that is being handed over stay where it is.
+    /// Abort a handover in progress, so that the namespace stays in its active cluster.
     pub(super) async fn call_off(&self, channel: Connection) -> Result<(), Failed> {
         let doing = format!("abort the handover of namespace {}", self.namespace);
         match abort(&mut Client::new(channel), &self.namespace).await {
@@ -65,7 +65,8 @@ impl Failover {
         }
     }
 
-    /// Follow the handover until it is over. A signal to stop aborts the handover; the command still waits for its end.
+    /// Follow the handover until it ends. A stop signal aborts the handover, but the command still waits for the
+    /// outcome.
     async fn follow(
         &self,
         mut client: Client,
@@ -124,7 +125,7 @@ async fn abort(client: &mut Client, namespace: &str) -> Result<bool, tonic::Stat
     Ok(client.abort_handover(request).await?.into_inner().in_time)
 }
 
-/// What is waited for.
+/// Describe what a handover is waiting for.
 pub fn progress(stage: &Stage, to: &str) -> String {
     let shards = |waiting: &Waiting| match waiting.shards.len() {
         1 => format!("shard {}", waiting.shards[0]),
@@ -144,7 +145,7 @@ pub fn progress(stage: &Stage, to: &str) -> String {
     }
 }
 
-/// A handover that is over sooner needs no note.
+/// Delay before the first progress message. A faster handover prints none.
 const FIRST_NOTE: Duration = Duration::from_secs(1);
 const NEXT_NOTE: Duration = Duration::from_secs(3);
 

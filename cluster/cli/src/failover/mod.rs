@@ -1,4 +1,4 @@
-//! `meridian failover`: make another cluster the active one of a namespace, or say what that would cost.
+//! `meridian failover`: makes another cluster active for a namespace, or reports what that would lose.
 
 mod graceful;
 mod plan;
@@ -67,7 +67,7 @@ pub struct Failover {
     address: Address,
 }
 
-/// What became of the namespace.
+/// The result of a failover.
 #[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct Moved {
     namespace: Text,
@@ -76,20 +76,20 @@ pub(crate) struct Moved {
     old_version: i64,
     new_version: i64,
     forced: bool,
-    /// How long writes waited; nothing when it was forced.
+    /// How long writes were paused; `None` for a forced failover.
     #[serde(skip_serializing_if = "Option::is_none")]
     writes_paused_seconds: Option<f64>,
-    /// What the new side did not have when it was forced, if that is known.
+    /// The data that the target lacked at a forced failover, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     lost: Option<Exposure>,
 }
 
 impl Failover {
-    /// Do what was asked.
+    /// Run, plan or abort the failover.
     ///
     /// # Errors
     ///
-    /// [`Failed`]; the namespace is where it was, or the text says where it is.
+    /// [`Failed`]. The namespace is still in its original cluster, unless the message says otherwise.
     pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
         let channel = self.address.connect().await?;
         let Some(to) = self.to.as_deref() else {
@@ -131,7 +131,7 @@ impl Failover {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// The active cluster, if the namespace can be moved as told.
+    /// Check that the namespace can fail over to `to`. Returns its active cluster.
     fn check<'a>(&self, to: &str, namespace: &'a DescribeNamespaceResponse) -> Result<&'a str, Failed> {
         let name = &self.namespace;
         if !namespace.is_global_namespace {
@@ -148,7 +148,7 @@ impl Failover {
         Ok(&replication.active_cluster_name)
     }
 
-    /// Say what would be lost, and go on only if that is wanted. Answers what would be lost, if that is known.
+    /// Show the potential data loss and ask for confirmation. Returns the unreplicated data, if known.
     async fn ask_person(
         &self,
         channel: Connection,
@@ -223,7 +223,7 @@ impl fmt::Display for Moved {
     }
 }
 
-/// Exit code of a plan that says that it is not safe now.
+/// Exit code of `--plan` when a failover is not safe now.
 const UNSAFE: u8 = 3;
 
 #[cfg(test)]

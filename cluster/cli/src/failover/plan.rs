@@ -1,5 +1,4 @@
-//! Before somebody pushes the button: what moving a namespace at once would lose, and what stands in the way of losing
-//! nothing.
+//! The failover plan: the data that a forced failover would lose (RPO), and what blocks a graceful failover.
 
 use std::{fmt, time::Duration};
 
@@ -13,44 +12,44 @@ use tonic::Status;
 use super::Failover;
 use crate::{connection::Connection, table::Table, text::Text, time::seconds};
 
-/// What was found.
+/// The plan for failing over one namespace.
 #[derive(Debug, Serialize)]
 pub(super) struct Plan {
     namespace: Text,
     from: Text,
     to: Text,
     failover_version: i64,
-    /// Whether a graceful failover would lose nothing and begin at once.
+    /// Whether a graceful failover could start immediately, without data loss.
     pub(super) safe: bool,
-    /// What a forced one would lose if the active cluster never came back.
+    /// The data that a forced failover would lose if the active cluster never recovered.
     pub(super) would_lose: Exposure,
-    /// What stands in the way of losing nothing.
+    /// What blocks a graceful failover.
     blockers: Vec<Text>,
-    /// Shards that are behind, or not connected.
+    /// Shards that are lagging or disconnected.
     shards: Vec<Shard>,
-    /// Set when the active cluster does not answer: what a forced failover would lose is not known then.
+    /// Set if the active cluster does not respond. The data loss of a forced failover is then unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) outage: Option<Outage>,
 }
 
-/// What the new side has heard of an active cluster that does not answer.
+/// What the target knows about an active cluster that does not respond.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Outage {
-    /// How long ago it last heard it; nothing: not since it was started.
+    /// Time since the target's last contact with it; `None` if there has been none since the target started.
     last_heard_seconds: Option<f64>,
-    /// When the newest of what it was told was written; nothing: it was told nothing since it was started.
+    /// Time of the newest write that the target received; `None` if it has received none since it started.
     newest_write: Option<String>,
 }
 
-/// What the new side does not have.
+/// Data that has not been replicated to the target.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Exposure {
     pub(super) events: i64,
     workflows: i64,
     bytes: i64,
-    /// Age of the oldest of it.
+    /// Age of the oldest unreplicated data.
     seconds: f64,
-    /// There is more than was counted.
+    /// Whether the counts are lower bounds.
     at_least: bool,
 }
 
@@ -65,7 +64,7 @@ struct Shard {
 }
 
 impl Failover {
-    /// Ask what would be lost.
+    /// Request the failover plan from the server.
     pub(super) async fn ask_plan(&self, channel: Connection, to: &str) -> Result<Plan, Status> {
         let request =
             PlanFailoverRequest { namespace: self.namespace.clone(), to_cluster: to.to_owned(), is_urgent: self.force };
@@ -73,7 +72,8 @@ impl Failover {
         Ok(Plan::of(plan.into_inner()))
     }
 
-    /// Why not even a forced failover would do: another namespace has the name there.
+    /// Describe the name collision that blocks even a forced failover: the target has a different namespace of this
+    /// name.
     pub(super) async fn collision(&self, channel: Connection, to: &str) -> Option<String> {
         let status = StatusServiceClient::new(channel).get_replication_status(GetReplicationStatusRequest {}).await;
         let mut found = status.ok()?.into_inner().collisions.into_iter();
@@ -110,7 +110,7 @@ impl Plan {
 }
 
 impl Plan {
-    /// What a forced failover would lose, in a sentence.
+    /// Describe the data that a forced failover would lose.
     pub(super) fn loss(&self) -> String {
         let Self { from, to, would_lose, .. } = self;
         let Some(outage) = &self.outage else { return format!("{to} would lack {would_lose}") };
@@ -143,7 +143,7 @@ impl Exposure {
         }
     }
 
-    /// Whether there is anything.
+    /// Whether any data is unreplicated.
     pub(super) fn is_any(&self) -> bool {
         self.events > 0 || self.bytes > 0 || self.at_least
     }

@@ -1,4 +1,4 @@
-//! Lists of runs by two search attributes of an application.
+//! Visibility queries on two custom search attributes.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use super::pollers;
 use crate::worker::{Client, queue_named};
 
-/// Start so many runs, with a customer and an amount each, and wait until lists have them.
+/// Start `runs` runs, each with a customer and an amount, and wait until visibility has all of them.
 pub(super) async fn fill(client: &Client, address: &str, runs: usize) -> anyhow::Result<()> {
     let channel = Channel::from_shared(format!("http://{address}"))?.connect().await?;
     let types = [("Customer", IndexedValueType::Keyword), ("Amount", IndexedValueType::Int)];
@@ -51,7 +51,7 @@ pub(super) async fn fill(client: &Client, address: &str, runs: usize) -> anyhow:
     anyhow::bail!("lists do not have all {runs} runs after a minute")
 }
 
-/// Ask for so many lists, one after the other.
+/// Run `lists` queries sequentially.
 pub(super) async fn run(client: &Client, lists: usize, runs: usize) -> anyhow::Result<()> {
     let mut client = client.clone();
     for number in 0..lists {
@@ -86,12 +86,12 @@ fn start(number: usize) -> StartWorkflowExecutionRequest {
     }
 }
 
-/// Amounts of each customer are spread evenly.
+/// The amounts of each customer are evenly distributed.
 fn amount(number: usize) -> usize {
     number / CUSTOMERS % 100
 }
 
 const CUSTOMERS: usize = 100;
 const HALF: usize = 50;
-/// The real server looks again for new attributes after this time.
+/// Temporal's server refreshes its search attribute cache after this time.
 const CACHED: Duration = Duration::from_secs(2);

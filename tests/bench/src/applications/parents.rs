@@ -1,4 +1,4 @@
-//! Parents that start ten children at once, and end when all have ended.
+//! Parent workflows that start ten children concurrently, and complete when all of them have completed.
 
 use anyhow::{Context, ensure};
 use proto::temporal::api::{
@@ -19,7 +19,7 @@ use crate::{
     worker::{Client, Place, queue_named, result_for, workflow_poll},
 };
 
-/// Run so many parents, ten at a time.
+/// Run `parents` parent workflows, ten at a time.
 pub(super) async fn run(client: &Client, queue: &str, parents: usize) -> anyhow::Result<()> {
     let place = Place { namespace: "default".to_owned(), queue: queue.to_owned() };
     let mut workers = JoinSet::new();
@@ -45,7 +45,7 @@ async fn drive(mut client: Client, place: Place, numbers: Vec<usize>) -> anyhow:
     Ok(())
 }
 
-/// Work for parents and children alike, until it is dropped.
+/// Process the workflow tasks of both parents and children, until the future is dropped.
 async fn work(mut client: Client, place: Place) -> anyhow::Result<()> {
     loop {
         let task = client.poll_workflow_task_queue(workflow_poll(&place)).await?.into_inner();

@@ -1,4 +1,4 @@
-//! Runs that answer a hundred updates each, one after the other.
+//! Runs that each handle a hundred sequential updates.
 
 use anyhow::ensure;
 use prost_types::Any;
@@ -22,16 +22,16 @@ use crate::{
     worker::{Client, Place, queue_named, result_for, with_deadline, workflow_poll},
 };
 
-/// Updates of each run.
+/// Updates per run.
 pub(super) const EACH: usize = 100;
 
-/// Update so many runs, all at the same time.
+/// Update `runs` runs concurrently.
 pub(super) async fn run(client: &Client, queue: &str, runs: usize) -> anyhow::Result<()> {
     let place = Place { namespace: "default".to_owned(), queue: queue.to_owned() };
     let mut workers = JoinSet::new();
     for client in pollers(client) {
         workers.spawn(work(client.clone(), queue_named(queue), place.clone()));
-        // As SDKs do, a worker keeps the run, and gets its next tasks by a queue of its own, without the history.
+        // Like an SDK, the worker caches the run and receives its next tasks on a sticky queue, without the history.
         workers.spawn(work(client, sticky(queue), place.clone()));
     }
     let mut drivers = JoinSet::new();
@@ -77,7 +77,7 @@ async fn drive(mut client: Client, place: Place, id: String) -> anyhow::Result<(
     Ok(())
 }
 
-/// Accept and complete each update with the task that brings it, until it is dropped.
+/// Accept and complete each update in the task that delivers it, until the future is dropped.
 async fn work(mut client: Client, polls: TaskQueue, place: Place) -> anyhow::Result<()> {
     loop {
         let mut poll = workflow_poll(&place);
@@ -126,7 +126,7 @@ fn answer(task: PollWorkflowTaskQueueResponse, place: &Place) -> anyhow::Result<
     })
 }
 
-/// The command that says where a message takes effect.
+/// The command that marks where a protocol message takes effect.
 fn in_place(message: &Message) -> Command {
     let attributes = ProtocolMessageCommandAttributes { message_id: message.id.clone() };
     Command {
