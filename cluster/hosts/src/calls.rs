@@ -1,27 +1,26 @@
-//! Traces of calls from host to host, if the program was built for that (feature `otel` of the crate `cluster`).
+//! Tracing of calls between hosts, if the binary was built with it (feature `otel` of the crate `cluster`).
 //!
-//! The spans have a target of their own, [`TARGET`], which no log uses. So without tracing, a span costs no more than
-//! reading a flag.
+//! The spans have their own target, [`TARGET`], which no log uses. With tracing disabled, a span therefore costs only a
+//! flag check.
 
 use std::sync::OnceLock;
 
 use tonic::metadata::MetadataMap;
 use tracing::{Level, Span, info_span};
 
-/// Target of the spans of calls.
+/// Tracing target of call spans.
 pub const TARGET: &str = "calls";
 
 /// Writes the context of the current span into the headers of a call.
 pub type Propagator = fn(&mut MetadataMap);
 
-/// One for the whole process, as there is one collector of spans: a call is traced through all of its clusters or
-/// through none.
+/// Process-wide, like the span collector: a call is traced through all of the process's clusters or through none.
 static PROPAGATOR: OnceLock<Propagator> = OnceLock::new();
 
-/// From now on, calls to other hosts name the trace that they belong to. Only the first call in a process has an
+/// Installs the propagator that adds trace context to calls to other hosts. Only the first call in a process has an
 /// effect.
 pub fn propagate_by(propagator: Propagator) {
-    // An earlier propagator stays.
+    // A propagator that is already installed is kept.
     let _second = PROPAGATOR.set(propagator);
 }
 
@@ -31,7 +30,7 @@ pub fn are_followed() -> bool {
     tracing::enabled!(target: TARGET, Level::INFO)
 }
 
-/// A span for a call that goes on to another host, and whose headers name it.
+/// Creates a span for a call to another host, and injects its context into the call's headers.
 #[must_use]
 pub fn hop(method: &str, to: &str, headers: &mut MetadataMap) -> Span {
     let span = info_span!(target: TARGET, "hop", otel.name = method, otel.kind = "client", server.address = to);

@@ -6,7 +6,7 @@ use tonic::{
     codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
 
-/// Leaves messages as they are.
+/// Passes messages through unchanged.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BytesCodec;
 
@@ -44,8 +44,8 @@ impl Decoder for BytesCodec {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        // A part of a buffer keeps the whole buffer in memory: here that of a connection, which is many times as large
-        // as most messages. The message may live long, so copy it once.
+        // A slice keeps its whole buffer alive, and the connection's buffer is many times larger than most messages.
+        // The message may be long-lived, so copy it once.
         let mut message = Vec::with_capacity(buffer.remaining());
         message.put(buffer);
         Ok(Some(message.into()))

@@ -1,4 +1,4 @@
-//! Another host, and calls to it.
+//! A remote host, and calls to it.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -11,13 +11,14 @@ use tracing::Instrument;
 
 use crate::{calls, codec::BytesCodec, trouble::Trouble};
 
-/// Gives a channel to a host. It connects when it is first used.
+/// Creates a channel to a host. The channel connects on first use.
 pub type Dial = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 
-/// The public methods, as hosts forward them to each other. They must be answered there, and are not forwarded again.
+/// The service under which hosts forward public methods to each other. The receiver must serve these calls itself and
+/// never forwards them again.
 pub const WORKFLOW_SERVICE: &str = "meridian.internal.v1.WorkflowService";
 
-/// Another host, for as long as it lives.
+/// One process incarnation of a remote host.
 #[derive(Clone)]
 pub struct Host {
     pub(crate) member: Member,
@@ -26,19 +27,19 @@ pub struct Host {
 }
 
 impl Host {
-    /// Who it is.
+    /// The host's membership record.
     #[must_use]
     pub fn member(&self) -> &Member {
         &self.member
     }
 
-    /// The channel for calls that are forwarded as they are.
+    /// The channel for calls that are forwarded unchanged.
     #[must_use]
     pub fn channel(&self) -> Channel {
         self.channel.clone()
     }
 
-    /// Forward a call as it came: the same bytes to the same method.
+    /// Forwards a call unchanged: the same bytes to the same method.
     ///
     /// # Errors
     ///
@@ -90,7 +91,7 @@ impl Host {
         self.ask(answer).instrument(span).await
     }
 
-    /// Wait for the host's answer, for as long as the host lives.
+    /// Waits for the host's response, for as long as the host remains a member.
     ///
     /// # Errors
     ///
@@ -103,7 +104,7 @@ impl Host {
         }
     }
 
-    /// Wait until the host is no longer a member. After a restart it counts as another host.
+    /// Waits until the host is no longer a member. A restarted host counts as a different host.
     pub async fn gone(&self) {
         let is_gone = |view: &Arc<View>| view.at(&self.member.address).is_none_or(|now| now.id != self.member.id);
         let mut views = self.views.clone();
@@ -118,5 +119,5 @@ fn short_name<T>() -> &'static str {
     std::any::type_name::<T>().rsplit(':').next().unwrap_or_default()
 }
 
-/// The header has no room for more.
+/// The largest timeout that the header can carry.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(99_999_999);

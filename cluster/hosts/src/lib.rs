@@ -1,9 +1,9 @@
-//! This crate answers no call and decides none. It says which host of the cluster has a workflow, a task queue or a
-//! duty, and sends calls there: as the same bytes to the same method, like calls between clusters, or as one of the few
-//! internal calls ([`proto::meridian::internal::v1`]).
+//! Routing between the hosts of a cluster. This crate serves no call and makes no decision about one. It finds the host
+//! that owns a workflow, a task queue or a singleton job, and sends calls there: either as the same bytes to the same
+//! method, like calls between clusters, or as one of the few internal calls ([`proto::meridian::internal::v1`]).
 //!
-//! The members come from [`membership`], which may be wrong for a moment. So a host that is called by mistake says so
-//! ([`Trouble`]), and the caller looks up the owner and tries again.
+//! The member list comes from [`membership`] and may be briefly stale. A host that receives a misrouted call therefore
+//! rejects it ([`Trouble`]), and the caller looks up the owner and retries.
 
 pub mod calls;
 mod codec;

@@ -1,9 +1,9 @@
-//! Partitions of task queues.
+//! Task queue partitions.
 //!
-//! A task queue is divided among several hosts. The hosts are ordered by their claim on the queue, and get its
-//! partitions in turn. Partition 0, the root, is on the host that would have the whole queue if there were no
-//! partitions. No host has two partitions while another one has none. All partitions of a queue on one host form one
-//! part.
+//! A task queue is spread over several hosts. The hosts are ranked by their score for the queue and are assigned its
+//! partitions round-robin. Partition 0, the root, is on the host that would own the queue if it were not partitioned.
+//! No host has two partitions while another has none. All partitions of a queue on one host are served as a single
+//! local queue.
 
 use std::sync::Arc;
 
@@ -17,14 +17,14 @@ use crate::{
     rings::{Hosts, Owner},
 };
 
-/// The present number of partitions of the task queues of a name in a namespace.
+/// Returns the current partition counts of the task queues with a given name in a namespace.
 pub type Partitions = Arc<dyn Fn(NamespaceId, &str) -> PartitionCounts + Send + Sync>;
 
-/// How many partitions a task queue has; at least one. Hosts may disagree for a while. That does no harm: a partition
-/// that only some of them know works like any other.
+/// The number of partitions of a task queue; at least one. Hosts may disagree temporarily, which is harmless: a
+/// partition that only some of them know works like any other.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PartitionCounts {
-    /// Partitions at which pollers wait.
+    /// Partitions that pollers poll.
     pub read: u32,
     /// Partitions to which tasks are offered.
     pub write: u32,
@@ -36,11 +36,11 @@ impl Default for PartitionCounts {
     }
 }
 
-/// The root of every task queue. A sticky queue has no other partition.
+/// The root partition of every task queue. A sticky queue has no other partition.
 pub const ROOT: u32 = 0;
 
 impl Hosts {
-    /// The partition for a task, the same at each offer.
+    /// The partition for a task. Every offer of the task gets the same one.
     #[must_use]
     pub fn write_partition(&self, queue: &str, run: &RunKey, scheduled: EventId) -> u32 {
         let (high, low) = run.run.0.as_u64_pair();
@@ -54,7 +54,7 @@ impl Hosts {
         pick(turn, (self.partitions)(namespace, queue).read)
     }
 
-    /// The host that has a partition of the task queues of a name.
+    /// The owner of a partition of the task queues with this name.
     #[must_use]
     pub fn of_partition(&self, namespace: NamespaceId, queue: &str, partition: u32) -> Owner {
         let view = self.view();
@@ -63,21 +63,21 @@ impl Hosts {
         member.map_or(Owner::Nobody, |member| self.way_to(&view, member))
     }
 
-    /// Whether this host has a partition.
+    /// Whether this host owns a partition.
     #[must_use]
     pub fn is_my_partition(&self, namespace: NamespaceId, queue: &str, partition: u32) -> bool {
         matches!(self.of_partition(namespace, queue, partition), Owner::Here)
     }
 
-    /// Whether this host has any partition of the task queues of a name.
+    /// Whether this host owns any partition of the task queues with this name.
     #[must_use]
     pub fn is_my_queue(&self, namespace: NamespaceId, queue: &str) -> bool {
         let counts = (self.partitions)(namespace, queue);
         self.rank(&self.view(), namespace, queue).is_some_and(|rank| rank < counts.read.max(counts.write) as usize)
     }
 
-    /// This host's part of a rate that is meant for the whole queue, by the partitions at which pollers wait. It is
-    /// never zero, because pollers with an older view may still wait here.
+    /// This host's fraction of a queue-wide rate limit, in proportion to its read partitions. Never zero, because
+    /// pollers with a stale view may still poll here.
     #[must_use]
     pub fn share(&self, namespace: NamespaceId, queue: &str) -> f64 {
         let view = self.view();
@@ -90,7 +90,7 @@ impl Hosts {
         mine.max(1) as f64 / f64::from(read)
     }
 
-    /// The other hosts that have partitions of the task queues of a name.
+    /// The other hosts that own partitions of the task queues with this name.
     #[must_use]
     pub fn other_parts(&self, namespace: NamespaceId, queue: &str) -> Vec<Host> {
         let view = self.view();
@@ -100,7 +100,7 @@ impl Hosts {
         parts.filter(|member| member.id != view.me().id).map(|member| self.host(member)).collect()
     }
 
-    /// The hosts of all partitions at which pollers wait, by number. Empty when no host runs matching.
+    /// The owners of all read partitions, by partition number. Empty when no host runs matching.
     #[must_use]
     pub fn owners_of_partitions(&self, namespace: NamespaceId, queue: &str) -> Vec<Member> {
         let view = self.view();
@@ -115,38 +115,39 @@ impl Hosts {
         self.view().me().id
     }
 
-    /// Wait until a process says that it is about to stop, or is gone.
+    /// Waits until a process announces that it is about to stop, or is gone.
     pub async fn leaves(&self, id: Uuid) {
         let presence = |view: &View| view.all().find(|member| member.id == id).map(|member| member.presence);
         let mut views = self.membership().watch();
-        // A host's call may come before gossip has announced it. If the channel is closed, this host stops as well.
+        // A call from a host may arrive before gossip has announced that host. If the channel is closed, this host is
+        // stopping too.
         let _ = views.wait_for(|view| presence(view).is_some()).await;
         let _ = views.wait_for(|view| presence(view).is_none_or(|now| now == Presence::Leaving)).await;
     }
 
-    /// The host with this process, if it is there.
+    /// The host with this process id, if it is a member.
     #[must_use]
     pub fn of_life(&self, id: Uuid) -> Option<Owner> {
         let view = self.view();
         view.all().find(|member| member.id == id).map(|member| self.way_to(&view, member))
     }
 
-    /// The place of this host in the order of owners of the task queues of a name. `None` if it does not run matching,
-    /// or is about to stop.
+    /// This host's rank among the owners of the task queues with this name. `None` if it does not run matching, is
+    /// draining, or is about to stop.
     fn rank(&self, view: &View, namespace: NamespaceId, queue: &str) -> Option<usize> {
         let owners = view.owners(Service::Matching, &keys::queue(namespace, queue));
         owners.iter().position(|member| member.id == view.me().id)
     }
 }
 
-/// The place in the order of `owners` hosts that has a partition.
+/// The rank, among `owners` hosts, of the host that owns a partition.
 fn place(partition: u32, owners: usize) -> usize {
     (partition as usize).checked_rem(owners).unwrap_or_default()
 }
 
-/// One of `count` numbers, all about equally often.
+/// Maps `number` to one of `count` values, about uniformly.
 fn pick(number: u64, count: u32) -> u32 {
-    // Without the addition, 0 would always give 0.
+    // Without the addition, 0 would always map to 0.
     let z = stir(number.wrapping_add(0x9e37_79b9_7f4a_7c15));
     u32::try_from(z % u64::from(count.max(1))).expect("less than the count")
 }

@@ -1,4 +1,4 @@
-//! Which host has what.
+//! Ownership of shards, task queues and singleton jobs.
 
 use std::{
     collections::BTreeMap,
@@ -16,37 +16,37 @@ use crate::{
     partitions::{PartitionCounts, Partitions, ROOT},
 };
 
-/// The hosts of a cluster, with channels to them. Clones share everything.
+/// The hosts of a cluster, with channels to them. Clones share all state.
 #[derive(Clone)]
 pub struct Hosts {
     membership: Membership,
     shards: u32,
     dial: Dial,
     pub(crate) partitions: Partitions,
-    /// By process, so that a restarted host gets a new channel.
+    /// Keyed by process id, so that a restarted host gets a new channel.
     channels: Arc<Mutex<BTreeMap<Uuid, Channel>>>,
 }
 
-/// The host that has something.
+/// The host that owns a key.
 #[derive(Clone)]
 pub enum Owner {
     /// This host.
     Here,
     /// Another host.
     There(Host),
-    /// None: no host runs the service for it.
+    /// No host runs the required service.
     Nobody,
 }
 
 impl Hosts {
-    /// The hosts of a cluster of so many shards.
+    /// The hosts of a cluster with `shards` shards.
     #[must_use]
     pub fn new(membership: Membership, shards: u32, dial: Dial) -> Self {
         let partitions: Partitions = Arc::new(|_, _| PartitionCounts::default());
         Self { membership, shards, dial, partitions, channels: Arc::default() }
     }
 
-    /// The same, with a function that says how many partitions task queues have.
+    /// Sets the function that returns the partition counts of task queues.
     #[must_use]
     pub fn with_partitions(self, partitions: Partitions) -> Self {
         Self { partitions, ..self }
@@ -58,56 +58,57 @@ impl Hosts {
         &self.membership
     }
 
-    /// The members now.
+    /// The current membership view.
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         self.membership.view()
     }
 
-    /// Whether this host has a shard.
+    /// Whether this host owns a shard.
     #[must_use]
     pub fn is_my_shard(&self, shard: ShardId) -> bool {
         self.view().is_mine(Service::History, &keys::shard(shard))
     }
 
-    /// All shards of this host.
+    /// All shards that this host owns.
     pub fn my_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         let view = self.view();
         (1..=self.shards).map(ShardId).filter(move |shard| view.is_mine(Service::History, &keys::shard(*shard)))
     }
 
-    /// Whether this host does something that one host does for the whole cluster.
+    /// Whether this host owns a singleton job, which one host runs for the whole cluster.
     #[must_use]
     pub fn is_my_duty(&self, duty: &str) -> bool {
         let view = self.view();
         view.is_mine(dutiful(&view), duty.as_bytes())
     }
 
-    /// The host that does something for the whole cluster.
+    /// The owner of a singleton job.
     #[must_use]
     pub fn of_duty(&self, duty: &str) -> Owner {
         self.owner(dutiful(&self.view()), duty.as_bytes())
     }
 
-    /// The host that has a shard.
+    /// The owner of a shard.
     #[must_use]
     pub fn of_shard(&self, shard: ShardId) -> Owner {
         self.owner(Service::History, &keys::shard(shard))
     }
 
-    /// The member that has a shard; `None` when no host runs history.
+    /// The member that owns a shard; `None` when no host runs history.
     #[must_use]
     pub fn member_of_shard(&self, shard: ShardId) -> Option<Member> {
         self.view().owner(Service::History, &keys::shard(shard)).cloned()
     }
 
-    /// The host that has a workflow.
+    /// The owner of a workflow.
     #[must_use]
     pub fn of_workflow(&self, workflow: &WorkflowKey) -> Owner {
         self.of_shard(shard_of(workflow.namespace, &workflow.workflow, self.shards))
     }
 
-    /// The host that has the root of the task queues of a name. Queries wait there, and so does work for sticky queues.
+    /// The owner of the root partition of the task queues with this name. Queries wait there, as does work for sticky
+    /// queues.
     #[must_use]
     pub fn of_queue(&self, namespace: NamespaceId, normal: &str) -> Owner {
         self.of_partition(namespace, normal, ROOT)
@@ -156,9 +157,8 @@ impl Hosts {
     }
 }
 
-/// The service whose hosts do what one host does for the whole cluster. That is the worker service. A cluster often has
-/// only one host with it. When that one is gone, hosts with history take over, because otherwise nobody would receive
-/// changes of peers.
+/// The service whose hosts run singleton jobs: normally the worker service. A cluster often has only one worker host.
+/// When that host is gone, history hosts take over, because otherwise no host would receive changes from peers.
 fn dutiful(view: &View) -> Service {
     let has_takers = view.members(Service::Worker).any(|member| !member.is_draining());
     if has_takers { Service::Worker } else { Service::History }

@@ -1,25 +1,25 @@
-//! Why another host did not answer a call.
+//! Errors of calls to other hosts.
 
 use std::error::Error;
 
 use tonic::{Code, ConnectError, Status};
 use uuid::Uuid;
 
-/// Why another host did not answer a call, by what the caller may do next.
+/// Why a call to another host failed, classified by what the caller may do next.
 #[derive(Debug)]
 pub enum Trouble {
-    /// It answered, with this.
+    /// The host responded with this status.
     Refused(Status),
-    /// It does not have what the call is about, and did nothing. Look up the owner, and ask again.
+    /// The host does not own the call's target and did nothing. Look up the owner and retry.
     Moved,
-    /// It could not be reached, so it did nothing either.
+    /// The host could not be reached, so the call had no effect.
     NotReached,
-    /// It was reached and has not answered. The outcome is unknown.
+    /// The host was reached but did not respond. The outcome is unknown.
     Lost,
 }
 
 impl Trouble {
-    /// Why a call failed.
+    /// Classifies the status of a failed call.
     #[must_use]
     pub fn of(status: Status) -> Self {
         // A status that came from the other host has no source.
@@ -31,14 +31,14 @@ impl Trouble {
         }
     }
 
-    /// Whether it is certain that nothing was done.
+    /// Whether the call certainly had no effect.
     #[must_use]
     pub fn is_harmless(&self) -> bool {
         matches!(self, Self::Moved | Self::NotReached)
     }
 }
 
-/// Whether a status says that the host does not have what the call is about.
+/// Whether a status says that the host does not own the call's target.
 #[must_use]
 pub fn is_moved(status: &Status) -> bool {
     status.code() == Code::Unavailable && status.metadata().contains_key(MOVED)
@@ -48,16 +48,16 @@ fn is_about_the_way(error: &(dyn Error + 'static)) -> bool {
     error.is::<ConnectError>() || error.source().is_some_and(is_about_the_way)
 }
 
-/// The process that wants a poll, if a status names one.
+/// The process to which a status redirects a poll, if any.
 #[must_use]
 pub fn wanted_at(status: &Status) -> Option<Uuid> {
     status.metadata().get(WANTED_AT)?.to_str().ok()?.parse().ok()
 }
 
-/// Metadata of a status that ends a poll: this process has work for it.
+/// Metadata key of a status that ends a poll. The value is the process that has work for the poller.
 pub const WANTED_AT: &str = "meridian-wanted-at";
 
-/// Metadata of a status: the host does not have what the call is about, and did nothing.
+/// Metadata key of a status: the host does not own the call's target and did nothing.
 pub const MOVED: &str = "meridian-moved";
 
 #[cfg(test)]

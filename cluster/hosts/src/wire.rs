@@ -1,4 +1,4 @@
-//! Internal messages between hosts about single tasks. Everything else is forwarded as it came.
+//! Internal messages between hosts about individual tasks. Everything else is forwarded unchanged.
 
 use proto::meridian::internal::v1::{self as wire, Kind, change};
 use replicator_types::{
@@ -8,14 +8,14 @@ use replicator_types::{
     time::Timestamp,
 };
 
-/// A field of another host's message that makes no sense.
+/// An invalid field in a message from another host.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Malformed(
-    /// Its name.
+    /// The field's name.
     pub &'static str,
 );
 
-/// A run in its message form.
+/// Converts a run to its wire form.
 #[must_use]
 pub fn run(run: &RunKey) -> wire::Run {
     wire::Run {
@@ -25,7 +25,7 @@ pub fn run(run: &RunKey) -> wire::Run {
     }
 }
 
-/// Read the message form of a run.
+/// Parses the wire form of a run.
 ///
 /// # Errors
 ///
@@ -40,7 +40,7 @@ pub fn read_run(run: Option<wire::Run>) -> Result<RunKey, Malformed> {
     Ok(RunKey { workflow, run: RunId::parse(&run.run_id).map_err(|_| Malformed("run.run_id"))? })
 }
 
-/// A task that is offered to a partition of its queue.
+/// The message that offers a task to a partition of its queue.
 #[must_use]
 pub fn offered(dispatch: &Dispatch, partition: u32) -> wire::Change {
     let (kind, queue, normal) = match &dispatch.queue {
@@ -71,23 +71,23 @@ pub fn offered(dispatch: &Dispatch, partition: u32) -> wire::Change {
     wire::Change { change: Some(change::Change::Offered(task)) }
 }
 
-/// A task that was withdrawn.
+/// The message that withdraws a task.
 #[must_use]
 pub fn withdrawn(of: &RunKey, scheduled: EventId) -> wire::Change {
     let task = wire::Task { run: Some(run(of)), scheduled_event_id: scheduled.0, ..wire::Task::default() };
     wire::Change { change: Some(change::Change::Withdrawn(task)) }
 }
 
-/// A change of a task.
+/// A change to a task.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// It waits for a worker, in this partition of its queue.
+    /// The task waits for a worker in this partition of its queue.
     Offered(Dispatch, u32),
-    /// It was withdrawn.
+    /// The task was withdrawn.
     Withdrawn(RunKey, EventId),
 }
 
-/// Read the message form of a change.
+/// Parses the wire form of a change.
 ///
 /// # Errors
 ///
@@ -118,22 +118,22 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
     }
 }
 
-/// Pollers that a host's part of a queue lacks.
+/// The demand for pollers at one host's partitions of a queue.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Want {
     /// Namespace of the queue.
     pub namespace: NamespaceId,
-    /// What waits in it.
+    /// The kind of the queue.
     pub kind: Kind,
-    /// Its name.
+    /// The name of the queue.
     pub queue: String,
-    /// The version of its workers.
+    /// The worker version.
     pub version: Option<Version>,
-    /// How many more would get work there at once.
+    /// How many more pollers would get work there immediately.
     pub pollers: u32,
 }
 
-/// The message form of lacking pollers.
+/// Converts poller demand to its wire form.
 #[must_use]
 pub fn want(want: Want) -> wire::Want {
     wire::Want {
@@ -145,7 +145,7 @@ pub fn want(want: Want) -> wire::Want {
     }
 }
 
-/// Read the message form of lacking pollers.
+/// Parses the wire form of poller demand.
 ///
 /// # Errors
 ///
@@ -154,7 +154,7 @@ pub fn read_want(want: wire::Want) -> Result<Want, Malformed> {
     let namespace = NamespaceId::parse(&want.namespace_id).map_err(|_| Malformed("namespace_id"))?;
     let kind = match want.kind() {
         kind @ (Kind::Workflow | Kind::Activity | Kind::Nexus) => kind,
-        // A sticky queue has no parts.
+        // A sticky queue is not partitioned.
         Kind::Sticky | Kind::Unspecified => return Err(Malformed("kind")),
     };
     if want.queue.is_empty() {

@@ -1,7 +1,8 @@
-//! The tasks that wait in a queue, in the order in which they are handed out.
+//! The backlog of a queue, in dispatch order.
 //!
-//! The lowest priority key goes first. Within a priority each fairness key has a lane, and lanes take turns in proportion
-//! to their weights (self-clocked fair queueing). Within a lane the oldest task goes first. Each step is logarithmic.
+//! The lowest priority key goes first. Within a priority each fairness key has a lane, and lanes take turns in
+//! proportion to their weights (self-clocked fair queueing). Within a lane the oldest task goes first. Each step takes
+//! logarithmic time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +17,7 @@ use crate::{
     task_queues::{Serial, TaskName},
 };
 
-/// What a task's priority means in its queue.
+/// A task's effective priority, fairness key and weight in its queue.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Rank {
     /// From 1 to 5.
@@ -38,44 +39,44 @@ impl Rank {
 /// Orders the tasks of a lane.
 pub(crate) type Age = (Timestamp, Serial);
 
-/// No level and no lane is empty.
+/// Invariant: no level and no lane is empty.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     levels: BTreeMap<i32, Level>,
 }
 
-/// Each lane is in `turns` or in `rests`, as its `wait` says.
+/// Each lane is in either `turns` or `rests`, according to its `wait`.
 #[derive(Debug, Default)]
 struct Level {
     lanes: BTreeMap<Arc<str>, Lane>,
     turns: BTreeMap<Turn, Arc<str>>,
     rests: BTreeSet<(Timestamp, Arc<str>)>,
-    /// The last turn that was taken.
+    /// Virtual time of the last turn that was taken.
     clock: u128,
-    /// How many turns were given.
+    /// The number of turns issued.
     given: u64,
-    /// All tasks, and those of lanes that rest.
+    /// The number of all tasks, and of those in throttled lanes.
     len: usize,
     resting: usize,
-    /// Tasks of higher priorities that were handed out since its last one.
+    /// The number of higher-priority tasks dispatched since this level's last dispatch.
     passed_over: u32,
 }
 
-/// When by the level's clock, and in which order among equals.
+/// Virtual time on the level's clock, and a sequence number that breaks ties.
 type Turn = (u128, u64);
 
 #[derive(Debug, Default)]
 struct Lane {
-    /// With their weights.
+    /// The tasks, with their weights.
     tasks: BTreeMap<Age, (TaskName, f32)>,
-    /// `None` only while it is changed.
+    /// `None` only while the lane is being updated.
     wait: Option<Wait>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Wait {
     Turn(Turn),
-    /// Its key has used up its rate.
+    /// The lane's fairness key has exhausted its rate limit.
     Until(Timestamp),
 }
 
@@ -107,7 +108,7 @@ impl Backlog {
         Some(name)
     }
 
-    /// The task whose turn it is.
+    /// The next task in dispatch order.
     pub(crate) fn peek(&self) -> Option<(Rank, Age)> {
         let ready = || self.levels.iter().filter(|(_, level)| !level.turns.is_empty());
         let (number, level) = ready().find(|(_, level)| PATIENCE <= level.passed_over).or_else(|| ready().next())?;
@@ -116,7 +117,7 @@ impl Backlog {
         Some((Rank { level: *number, key: key.clone(), weight: *weight }, *age))
     }
 
-    /// Take the next task that `permit` lets go. Lanes that it holds back rest.
+    /// Takes the next task that `permit` allows. Lanes that it denies are throttled.
     pub(crate) fn pop(&mut self, mut permit: impl FnMut(&Rank) -> Permit) -> Option<(i32, Serial, TaskName)> {
         loop {
             let (rank, age) = self.peek()?;
@@ -140,7 +141,7 @@ impl Backlog {
         }
     }
 
-    /// Lanes whose rest is over take turns again.
+    /// Reschedules the lanes whose throttling has expired.
     pub(crate) fn wake(&mut self, now: Timestamp) {
         for level in self.levels.values_mut() {
             while let Some((_, key)) = level.rests.first().filter(|(until, _)| *until <= now).cloned() {
@@ -149,7 +150,7 @@ impl Backlog {
         }
     }
 
-    /// When the next rest is over.
+    /// When the throttling of a lane next expires.
     pub(crate) fn next_wake(&self) -> Option<Timestamp> {
         let ends = self.levels.values().filter_map(|level| level.rests.first());
         ends.map(|(until, _)| *until).min().filter(|until| *until < Timestamp::MAX)
@@ -159,12 +160,12 @@ impl Backlog {
         self.levels.values().map(|level| level.len).sum()
     }
 
-    /// How many tasks do not rest.
+    /// The number of tasks that are not throttled.
     pub(crate) fn ready(&self) -> usize {
         self.levels.values().map(|level| level.len - level.resting).sum()
     }
 
-    /// Each priority, with the number of its tasks and the time of the oldest. This looks at every lane.
+    /// Each priority, with its task count and the time of its oldest task. Scans every lane.
     pub(crate) fn levels(&self) -> impl Iterator<Item = (i32, usize, Timestamp)> {
         self.levels.iter().filter_map(|(number, level)| {
             let (oldest, _) = level.lanes.values().filter_map(|lane| lane.tasks.keys().next()).min()?;
@@ -179,7 +180,7 @@ impl Backlog {
 }
 
 impl Level {
-    /// Give a lane its next turn, if it is there.
+    /// Schedules a lane's next turn, if the lane exists.
     fn line_up(&mut self, key: Arc<str>) {
         self.step_out(&key);
         let Some(lane) = self.lanes.get_mut(&key) else { return };
@@ -211,11 +212,11 @@ impl Level {
     }
 }
 
-/// The priority of tasks that name none.
+/// The priority of tasks that specify none.
 pub const USUAL_PRIORITY: i32 = 3;
 
-/// After so many tasks of higher priorities, one of a lower priority goes.
+/// After this many higher-priority tasks, one task of a lower priority is dispatched.
 const PATIENCE: u32 = 100;
 
-/// Between two turns of a lane of weight 1.
+/// Virtual time between two turns of a lane of weight 1.
 const STRIDE: f64 = 1e9;

@@ -9,20 +9,20 @@ use replicator_types::{
     routing::Version,
 };
 
-/// Identifies a task queue. Workers and workflows meet at it.
+/// Identifies a task queue.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct QueueKey {
     /// Namespace of the queue.
     pub namespace: NamespaceId,
-    /// What waits in it. Queues of one name and different kinds are independent.
+    /// The kind of the queue. Queues with the same name and different kinds are independent.
     pub kind: QueueKind,
-    /// Its name there.
+    /// The name of the queue within its namespace.
     pub name: Arc<str>,
-    /// Each version of workers has a queue of its own.
+    /// Each worker version has its own queue.
     pub version: Option<Version>,
 }
 
-/// What waits in a queue.
+/// The kind of work that a queue holds.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum QueueKind {
     /// Workflow tasks and queries, for any worker.
@@ -31,7 +31,7 @@ pub enum QueueKind {
     Sticky,
     /// Activities.
     Activity,
-    /// Requests to Nexus handlers. They wait like queries: only for as long as their callers do.
+    /// Requests to Nexus handlers. Like queries, they wait only as long as their callers do.
     Nexus,
 }
 
@@ -56,25 +56,25 @@ impl From<TaskQueueType> for QueueKind {
 }
 
 impl QueueKey {
-    /// The queue of this name.
+    /// The unversioned queue with this name.
     #[must_use]
     pub fn new(namespace: NamespaceId, kind: QueueKind, name: impl Into<Arc<str>>) -> Self {
         Self { namespace, kind, name: name.into(), version: None }
     }
 
-    /// The same queue for the workers of a version.
+    /// The same queue for a given worker version.
     #[must_use]
     pub fn for_version(&self, version: Option<Version>) -> Self {
         Self { version, name: self.name.clone(), ..*self }
     }
 
-    /// Whether other hosts may have parts of it. The queue of a single worker is only on the host where the worker
+    /// Whether other hosts may own partitions of the queue. A sticky queue exists only on the host that its worker
     /// polls.
     pub(crate) fn is_shared(&self) -> bool {
         self.kind != QueueKind::Sticky
     }
 
-    /// The queue for `dispatch`, and for a sticky queue also the one to fall back to.
+    /// The queue for `dispatch` and, for a sticky queue, the normal queue to fall back to.
     pub(crate) fn of(dispatch: &Dispatch) -> (Self, Option<Self>) {
         let namespace = dispatch.run.workflow.namespace;
         let key = |kind, name: &String| Self::new(namespace, kind, name.as_str());
@@ -88,5 +88,5 @@ impl QueueKey {
     }
 }
 
-/// The longest name of a queue.
+/// Maximum length of a queue name.
 pub const MAX_NAME_BYTES: usize = 1000;

@@ -1,13 +1,13 @@
-//! This crate stores nothing, sends nothing over the network, and decides nothing about workflows. It only brings a
-//! task together with a worker that waits for one. It may forget everything and lose nothing: the row of a task stays
-//! in the store until a worker's start of it is durable, and a shard that starts again offers its tasks again.
+//! Matches tasks with waiting workers. This crate stores nothing, sends nothing over the network, and decides nothing
+//! about workflows. Its state can be discarded without losing work: a task's row stays in the store until a worker's
+//! start of it is durable, and a restarted shard offers its tasks again.
 //!
-//! [`TaskQueues`] matches tasks and workers. It is a plain struct: no runtime, no lock, and time is an argument.
-//! [`Matching`] is the handle for the rest of a cluster. It keeps the struct behind a lock, answers a poll when there
-//! is a match, and offers a task again when its caller has gone.
+//! [`TaskQueues`] does the matching. It is a plain struct: no runtime, no lock, and time is an argument. [`Matching`]
+//! is the handle for the rest of a cluster. It keeps the struct behind a lock, completes a poll when there is a match,
+//! and requeues a task when the poll's caller has gone.
 //!
-//! A task is in one of three places: in the backlog of a queue, deferred until a moment, or handed out. When it is
-//! handed out, it is a [`MatchedTask`], which goes back to its queue when it is dropped. Only [`MatchedTask::taken`]
+//! A task is in one of three states: in the backlog of a queue, deferred until a given time, or dispatched. A
+//! dispatched task is a [`MatchedTask`], which returns to its queue when it is dropped. Only [`MatchedTask::taken`]
 //! prevents that.
 
 mod backlog;

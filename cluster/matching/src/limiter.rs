@@ -1,28 +1,28 @@
-//! How many tasks a queue may hand out in a second.
+//! The rate limiter for task dispatch.
 
 use std::time::Duration;
 
 use replicator_types::time::Timestamp;
 
-/// A token bucket: tokens come at `per_second`, and a task takes one.
+/// A token bucket: tokens accrue at `per_second`, and each task takes one.
 ///
-/// `0 ≤ tokens ≤ burst`. The burst is what comes in one second, but at least one token.
+/// `0 ≤ tokens ≤ burst`. The burst is one second's worth of tokens, but at least one.
 #[derive(Clone, Debug)]
 pub(crate) struct Limiter {
     per_second: f64,
     tokens: f64,
-    /// When `tokens` was right.
+    /// When `tokens` was last updated.
     filled: Timestamp,
 }
 
-/// Whether a task may go.
+/// Whether a task may be dispatched.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Permit {
-    /// Now; its token has been taken.
+    /// Immediately; its token has been taken.
     Now,
-    /// Not before this moment.
+    /// Not before this time.
     At(Timestamp),
-    /// Not before somebody changes the rate.
+    /// Not until the rate changes.
     Never,
 }
 
@@ -33,7 +33,7 @@ impl Limiter {
         Self { per_second, tokens: burst(per_second), filled: now }
     }
 
-    /// Change the rate. Saved tokens stay, up to the new burst.
+    /// Changes the rate. Accrued tokens are kept, up to the new burst.
     pub(crate) fn set(&mut self, per_second: f64, now: Timestamp) {
         if per_second != self.per_second {
             self.fill(now);
@@ -54,18 +54,18 @@ impl Limiter {
             return Permit::Now;
         }
         let seconds = (1.0 - self.tokens) / self.per_second;
-        // One nanosecond more, so that rounding does not wake us too early.
+        // One extra nanosecond, so that rounding cannot cause an early wakeup.
         let wait =
             Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX).saturating_add(Duration::from_nanos(1));
         Permit::At(now + wait)
     }
 
-    /// A token that was taken was not used after all.
+    /// Returns an unused token to the bucket.
     pub(crate) fn give_back(&mut self) {
         self.tokens = (self.tokens + 1.0).min(burst(self.per_second));
     }
 
-    /// Whether it has all the tokens that it can have.
+    /// Whether the bucket is full.
     pub(crate) fn is_full(&mut self, now: Timestamp) -> bool {
         self.fill(now);
         burst(self.per_second) <= self.tokens
@@ -82,7 +82,7 @@ fn burst(per_second: f64) -> f64 {
     per_second.max(1.0)
 }
 
-/// A whole token, but for what rounding may have lost.
+/// One token, less a tolerance for rounding errors.
 const ALMOST_ONE: f64 = 1.0 - 1e-9;
 
 #[cfg(test)]
@@ -93,7 +93,7 @@ mod tests {
         Timestamp::from_millis(millis)
     }
 
-    /// How many tokens there are at once.
+    /// Takes all available tokens and returns their number.
     fn drain(limiter: &mut Limiter, now: Timestamp) -> usize {
         std::iter::from_fn(|| (limiter.take(now) == Permit::Now).then_some(())).take(10_000).count()
     }

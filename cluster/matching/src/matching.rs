@@ -35,15 +35,15 @@ use crate::{
     wants::HostId,
 };
 
-/// Tells the time.
+/// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// A worker's answer to a query.
+/// A worker's response to a query.
 pub type QueryAnswer = Box<RespondQueryTaskCompletedRequest>;
 
-/// Matches tasks and queries with the polls of workers. Clones share everything.
+/// Matches tasks and queries with the polls of workers. Clones share all state.
 ///
-/// [`run`](Self::run) must run all the time: rate-limited and deferred tasks wait for it.
+/// [`run`](Self::run) must always be running: rate-limited and deferred tasks depend on it.
 #[derive(Clone)]
 pub struct Matching {
     shared: Arc<Shared>,
@@ -52,25 +52,25 @@ pub struct Matching {
 struct Shared {
     now: Clock,
     state: Mutex<State>,
-    /// `run` has to wake earlier than planned.
+    /// Signals that `run` must wake earlier than planned.
     earlier: Notify,
-    /// Other hosts have to be told how many pollers a queue lacks.
+    /// Signals that a queue's poller demand must be announced to other hosts.
     untold: Notify,
 }
 
 #[derive(Default)]
 struct State {
     queues: TaskQueues,
-    /// Where the answer of each poll goes. These are the polls that wait in `queues`.
+    /// The response channel of each poll that waits in `queues`.
     polls: BTreeMap<PollerId, oneshot::Sender<Found>>,
-    /// Each query, and where its answer goes. These are the queries in `queues`.
+    /// Each query in `queues`, with its response channel.
     queries: BTreeMap<QueryId, PendingQuery>,
     /// When `run` wakes next.
     armed: Option<Timestamp>,
     is_shut_down: bool,
 }
 
-/// The end of a poll's wait.
+/// The result of a poll's wait.
 type Found = Result<Match, PollRefused>;
 
 struct PendingQuery {
@@ -79,7 +79,7 @@ struct PendingQuery {
     answer: oneshot::Sender<Result<Answer, QueryError>>,
 }
 
-/// What a worker answers.
+/// A worker's response.
 enum Answer {
     Query(QueryAnswer),
     Nexus(Box<NexusAnswer>),
@@ -88,21 +88,22 @@ enum Answer {
 /// A query for a worker.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Question {
-    /// This query, about this run.
+    /// A query about a run.
     Run(WorkflowQuery, Box<DirectQuery>),
-    /// One that another host has encoded for the worker.
+    /// A query that another host has already encoded for the worker.
     Written {
         /// An encoded `PollWorkflowTaskQueueResponse` without its token.
         response: Bytes,
         /// The queue that the run was started on.
         normal: String,
     },
-    /// A request to a Nexus handler, whose caller waits until then.
+    /// A request to a Nexus handler, with its caller's deadline.
     Nexus(Box<NexusRequest>, Timestamp),
 }
 
 impl Question {
-    /// The queue that the run was started on, whose host has the query. Empty if it is about no run.
+    /// The queue that the run was started on, whose owning host holds the query. Empty if the request is not about a
+    /// run.
     #[must_use]
     pub fn normal(&self) -> &str {
         match self {
@@ -122,29 +123,29 @@ pub enum Match {
     Query(QueryTask),
 }
 
-/// Why a query has no answer.
+/// Why a query got no response.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum QueryError {
-    /// No worker has polled the queue lately.
+    /// No worker has polled the queue recently.
     NoPoller,
-    /// No answer came in time.
+    /// No response arrived in time.
     Timeout,
     /// The queue is on another host.
     Moved,
 }
 
 impl Matching {
-    /// Without any task or poller.
+    /// Creates an instance with no tasks or pollers.
     #[must_use]
     pub fn new(now: Clock) -> Self {
-        // Answers to queries may come long after a restart. So ids of this process are higher than those of every
-        // earlier one.
+        // Query responses may arrive long after a restart, so this process's ids start above those of every earlier
+        // process.
         let queues = TaskQueues::starting_at(u64::try_from(now().0).unwrap_or(0));
         let state = Mutex::new(State { queues, ..State::default() });
         Self { shared: Arc::new(Shared { now, state, earlier: Notify::new(), untold: Notify::new() }) }
     }
 
-    /// Wake polls and tasks that wait for a moment. Never ends.
+    /// Drives the timers of polls and tasks. Never returns.
     pub async fn run(&self) {
         loop {
             let next = {
@@ -163,17 +164,17 @@ impl Matching {
         }
     }
 
-    /// A shard offers a task for a worker, and says which partition of its queue gets it. Offers may repeat.
+    /// Offers a shard's task to a partition of its queue. Offers may be repeated.
     pub fn offer(&self, dispatch: Dispatch, partition: u32) {
         self.change(|state, now| state.queues.offer(now, dispatch, partition));
     }
 
-    /// A shard withdraws a task.
+    /// Withdraws a shard's task.
     pub fn withdraw(&self, run: RunKey, scheduled: EventId) {
         self.change(|state, _| state.queues.withdraw(&TaskName { run, scheduled }));
     }
 
-    /// Task queues have moved between hosts: see [`TaskQueues::keep`].
+    /// Handles a change of task queue ownership: see [`TaskQueues::keep`].
     pub fn keep(
         &self,
         is_task_kept: impl Fn(NamespaceId, &str, u32) -> bool,
@@ -183,17 +184,18 @@ impl Matching {
         self.change(|state, _| state.queues.keep(is_task_kept, is_kept, is_host_kept));
     }
 
-    /// Whether other hosts also have parts of the queues: see [`TaskQueues::share`].
+    /// Sets whether other hosts also own partitions of the queues: see [`TaskQueues::share`].
     pub fn share(&self, is_shared: bool) {
         self.change(|state, _| state.queues.share(is_shared));
     }
 
-    /// Tell other hosts again which pollers are lacking here, because the set of hosts has changed.
+    /// Announces the local poller demand to other hosts again, because the set of hosts has changed.
     pub fn tell_again(&self) {
         self.change(|state, _| state.queues.tell_again());
     }
 
-    /// Wait until other hosts have to be told how many pollers queues [lack](Self::lacking). Answers which queues.
+    /// Waits until the [poller demand](Self::lacking) of some queues must be announced to other hosts. Returns those
+    /// queues.
     pub async fn untold(&self) -> Vec<Arc<QueueKey>> {
         loop {
             let untold: Vec<_> = {
@@ -207,27 +209,27 @@ impl Matching {
         }
     }
 
-    /// How many more pollers of a queue would get work here at once.
+    /// How many more pollers of a queue would get work here immediately.
     #[must_use]
     pub fn lacking(&self, queue: &QueueKey) -> usize {
         self.lock().queues.lacking(queue)
     }
 
-    /// A queue on another host lacks so many pollers.
+    /// Records the poller demand of a queue on another host.
     pub fn want(&self, queue: QueueKey, host: HostId, count: usize) {
         self.change(|state, now| state.queues.want(now, queue, host, count));
     }
 
-    /// Wait for work from a queue until `deadline`, or until the poll is `called_back`. `None` when none came, the
-    /// worker shuts down, or this host does.
+    /// Waits for work from a queue until `deadline`, or until `called_back` completes. Returns `None` if no work
+    /// arrived, or if the worker or this host is shutting down.
     ///
-    /// If work was found just before the poll was called back, it is still the answer.
+    /// Work that was matched just before the poll was cancelled is still returned.
     ///
-    /// If the future is dropped, nothing is lost: what it was about to return is offered again.
+    /// Cancel-safe: if the future is dropped, whatever it was about to return is requeued.
     ///
     /// # Errors
     ///
-    /// [`PollRefused`], at once or when the queue moves to another host.
+    /// [`PollRefused`], immediately or when the queue moves to another host.
     pub async fn poll(
         &self,
         queue: QueueKey,
@@ -235,7 +237,7 @@ impl Matching {
         deadline: Timestamp,
         called_back: impl Future<Output = ()>,
     ) -> Result<Option<Match>, PollRefused> {
-        // Declared first and so dropped last: the poller has left before what is in it goes back.
+        // Declared first and so dropped last: the poller has left the queue before a match in the channel is requeued.
         let (sender, mut receiver) = oneshot::channel();
         let key = queue.clone();
         let id = self.change(|state, now| {
@@ -262,23 +264,22 @@ impl Matching {
                     state.polls.remove(&id);
                     state.queues.leave(now, id)
                 });
-                // Otherwise the answer has left `queues` and is about to arrive.
+                // Otherwise the response has left `queues` and is about to arrive.
                 if still_waited { caller.stays(); return Ok(None) }
                 receiver.await
             }
         };
         caller.stays();
-        // If our end was dropped, there is no answer.
+        // If the sender was dropped, there is no work.
         answer.ok().transpose()
     }
 
-    /// Send a query to the workers of one queue, and wait for the answer until `deadline`. A worker may still come,
-    /// after a restart of it or of this host. So the caller is told only shortly before the deadline that there is
-    /// none.
+    /// Sends a query to the workers of one queue, and waits for the response until `deadline`. A worker may still
+    /// appear after it or this host has restarted, so a missing poller is reported only shortly before the deadline.
     ///
     /// # Errors
     ///
-    /// [`QueryError`]. After a timeout a worker may still be working on the query. Its answer is then dropped.
+    /// [`QueryError`]. After a timeout a worker may still be processing the query. Its response is then dropped.
     pub async fn query(
         &self,
         queue: QueueKey,
@@ -291,7 +292,7 @@ impl Matching {
         }
     }
 
-    /// The same for a request to a Nexus handler.
+    /// Like [`Self::query`], for a request to a Nexus handler.
     ///
     /// # Errors
     ///
@@ -335,12 +336,12 @@ impl Matching {
         }
     }
 
-    /// A worker answers a query of a namespace. Returns whether a caller waited for it.
+    /// Delivers a worker's response to a query in a namespace. Returns whether a caller was waiting for it.
     pub fn answer_query(&self, namespace: NamespaceId, id: QueryId, answer: QueryAnswer) -> bool {
         self.answer(namespace, id, Answer::Query(answer))
     }
 
-    /// The same for a request to a Nexus handler.
+    /// Like [`Self::answer_query`], for a request to a Nexus handler.
     pub fn answer_dispatch(&self, namespace: NamespaceId, id: QueryId, answer: NexusAnswer) -> bool {
         self.answer(namespace, id, Answer::Nexus(Box::new(answer)))
     }
@@ -354,12 +355,12 @@ impl Matching {
         })
     }
 
-    /// The worker of a sticky queue shuts down: what waits there moves to the normal queues at once.
+    /// Handles the shutdown of a sticky queue's worker: its backlog moves to the normal queues immediately.
     pub fn shutdown_worker(&self, namespace: NamespaceId, sticky: &str) {
         self.change(|state, now| state.queues.shutdown_worker(now, namespace, sticky));
     }
 
-    /// This host shuts down: every poll ends without work, and every query without a worker.
+    /// Handles the shutdown of this host: every poll ends without work, and every query fails for lack of a poller.
     pub fn shutdown(&self) {
         self.change(|state, _| {
             state.is_shut_down = true;
@@ -367,7 +368,7 @@ impl Matching {
         });
     }
 
-    /// What an operator sees of a queue.
+    /// Describes a queue for operators.
     #[must_use]
     pub fn describe(&self, queue: &QueueKey) -> Description {
         self.change(|state, now| state.queues.describe(now, queue))
@@ -379,30 +380,30 @@ impl Matching {
         self.lock().queues.versions(queue)
     }
 
-    /// A namespace has another routing: see [`TaskQueues::route`].
+    /// Updates the routing of a namespace: see [`TaskQueues::route`].
     pub fn route(&self, namespace: NamespaceId, routing: Arc<Routing>) {
         self.change(|state, now| state.queues.route(now, namespace, routing));
     }
 
-    /// How many queues are loaded, how many polls wait, and how many tasks wait or are handed out; for metrics.
+    /// The numbers of loaded queues, of waiting polls, and of waiting or dispatched tasks; for metrics.
     #[must_use]
     pub fn counts(&self) -> (usize, usize, usize) {
         let state = self.lock();
         (state.queues.loaded(), state.queues.pending_polls(), state.queues.pending_tasks())
     }
 
-    /// The present time, by the clock of the deadlines.
+    /// The current time, on the clock that deadlines use.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         (self.shared.now)()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic under the lock leaves nothing half changed, except for the caller's own wait.
+        // A panic under the lock leaves nothing half updated, except the caller's own wait.
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Change the state, then carry out what follows from it.
+    /// Mutates the state, then processes the resulting outputs.
     fn change<R>(&self, change: impl FnOnce(&mut State, Timestamp) -> R) -> R {
         let now = self.now();
         let mut answers = Vec::new();
@@ -425,7 +426,7 @@ impl Matching {
         if is_earlier {
             self.shared.earlier.notify_one();
         }
-        // After the lock is released: an answer that nobody takes is dropped here, and goes back to its queue.
+        // Sent after the lock is released, because an undeliverable response is dropped here, which requeues its work.
         for (poll, answer) in answers {
             drop(poll.send(answer));
         }
@@ -434,7 +435,7 @@ impl Matching {
 }
 
 impl State {
-    /// The caller of an output. Callers without a result learn that when their channel is dropped.
+    /// Resolves an output to the waiting caller. Callers that get no result find out when their channel is dropped.
     fn address(&mut self, output: Output, matching: &Matching) -> Option<(oneshot::Sender<Found>, Found)> {
         match output {
             Output::NoPoller(id) => {
@@ -466,7 +467,7 @@ impl State {
     }
 }
 
-/// A poll that waits. If it is dropped, it leaves the queue.
+/// Guards a waiting poll. Dropping it removes the poll from the queue.
 struct Caller<'a> {
     matching: &'a Matching,
     id: PollerId,
@@ -474,7 +475,7 @@ struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// The poll got its answer.
+    /// Disarms the guard, because the poll has completed.
     fn stays(mut self) {
         self.key = None;
     }
@@ -491,7 +492,7 @@ impl Drop for Caller<'_> {
     }
 }
 
-/// A caller that waits for the answer to a query.
+/// Guards a caller's wait for a query response.
 struct Asker<'a> {
     matching: &'a Matching,
     id: QueryId,
@@ -506,8 +507,7 @@ impl Drop for Asker<'_> {
     }
 }
 
-/// A task that was handed out. If it is dropped, it is offered again. So call one of its methods when the outcome is
-/// known.
+/// A dispatched task. Dropping it requeues the task, so call one of its methods once the outcome is known.
 pub struct MatchedTask {
     matching: Matching,
     handed: HandedTask,
@@ -521,13 +521,13 @@ impl MatchedTask {
         &self.handed
     }
 
-    /// The run it belongs to.
+    /// The run that the task belongs to.
     #[must_use]
     pub fn run(&self) -> &RunKey {
         &self.handed.name.run
     }
 
-    /// The event that scheduled it.
+    /// The event that scheduled the task.
     #[must_use]
     pub fn scheduled(&self) -> EventId {
         self.handed.name.scheduled
@@ -539,26 +539,26 @@ impl MatchedTask {
         self.handed.attempt
     }
 
-    /// The queue it came through.
+    /// The queue that the task was dispatched from.
     #[must_use]
     pub fn queue(&self) -> &QueueKey {
         &self.handed.queue
     }
 
-    /// The worker's start of it is durable.
+    /// Reports that the worker's start of the task is durable.
     pub fn taken(mut self) {
         self.is_ours = false;
         self.matching.change(|state, now| state.queues.let_go(now, &self.handed, true));
     }
 
-    /// The task's shard says that it is over, or that another worker has it. It does not count against the queue's rate
-    /// limit.
+    /// Reports that, according to its shard, the task is finished or held by another worker. The task does not count
+    /// against the queue's rate limit.
     pub fn stale(mut self) {
         self.is_ours = false;
         self.matching.change(|state, now| state.queues.let_go(now, &self.handed, false));
     }
 
-    /// The task's shard cannot answer now. Offer the task again after `after`.
+    /// Requeues the task after `after`, because its shard cannot respond at the moment.
     pub fn put_off(mut self, after: Duration) {
         self.is_ours = false;
         self.matching.change(|state, now| state.queues.give_back(now, &self.handed, after));
@@ -579,7 +579,7 @@ impl fmt::Debug for MatchedTask {
     }
 }
 
-/// A query that was handed out. If it is dropped, another worker gets it.
+/// A dispatched query. If it is dropped, another worker gets it.
 pub struct QueryTask {
     matching: Matching,
     id: QueryId,
@@ -589,13 +589,14 @@ pub struct QueryTask {
 }
 
 impl QueryTask {
-    /// Its id for [`Matching::answer_query`].
+    /// The query's id for [`Matching::answer_query`].
     #[must_use]
     pub fn id(&self) -> QueryId {
         self.id
     }
 
-    /// The queue it came through. A sticky worker needs no history; any other worker needs all of it.
+    /// The queue that the query was dispatched from. A sticky worker needs no history; any other worker needs all of
+    /// it.
     #[must_use]
     pub fn queue(&self) -> &QueueKey {
         &self.queue
@@ -607,7 +608,7 @@ impl QueryTask {
         &self.asked
     }
 
-    /// A worker has it.
+    /// Reports that a worker has received the query.
     pub fn taken(mut self) {
         self.is_ours = false;
     }
@@ -627,5 +628,5 @@ impl fmt::Debug for QueryTask {
     }
 }
 
-/// How long before the deadline a caller is told that there is no worker. Otherwise it would only see a timeout.
+/// How long before its deadline a caller is notified that there is no poller. Otherwise it would only see a timeout.
 const LAST_WORD: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Who has polled a queue lately.
+//! The recent pollers of a queue.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,20 +9,20 @@ use std::{
 use proto::temporal::api::{common::v1::WorkerVersionCapabilities, deployment::v1::WorkerDeploymentOptions};
 use replicator_types::time::Timestamp;
 
-/// What a poller says about itself.
+/// What a poller reports about itself.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Poller {
-    /// Who it is.
+    /// The poller's identity.
     pub identity: String,
-    /// The rate of activities a second that it wants for the whole queue; zero pauses the queue.
+    /// The requested limit of activities per second for the whole queue; zero pauses the queue.
     pub max_tasks_per_second: Option<f64>,
-    /// The part of that rate for the partitions on this host, from 0 to 1; `None`: all of it.
+    /// The fraction of that limit for this host's partitions, from 0 to 1; `None` means all of it.
     pub share: Option<f64>,
-    /// Its deployment.
+    /// The worker's deployment.
     pub deployment: Option<WorkerDeploymentOptions>,
-    /// Its version, as workers without deployments report it.
+    /// The worker's version, as reported by workers without deployments.
     pub version: Option<WorkerVersionCapabilities>,
-    /// For the poller of a sticky queue: the normal queue to fall back to, whose host also has the sticky one.
+    /// For the poller of a sticky queue: the normal queue to fall back to, whose host also owns the sticky queue.
     pub normal: Option<String>,
 }
 
@@ -31,13 +31,13 @@ pub struct Poller {
 pub struct SeenPoller {
     /// When it last polled.
     pub last_access: Timestamp,
-    /// What it said.
+    /// What the poller reported.
     pub poller: Poller,
 }
 
 /// The pollers of one queue, by identity.
 ///
-/// `by_age` holds each of `by_identity` once; there are at most [`MAX_POLLERS`].
+/// `by_age` has exactly one entry for each entry of `by_identity`; there are at most [`MAX_POLLERS`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pollers {
     by_identity: BTreeMap<Arc<str>, SeenPoller>,
@@ -45,7 +45,7 @@ pub(crate) struct Pollers {
 }
 
 impl Pollers {
-    /// A poller came.
+    /// Records a poll.
     pub(crate) fn see(&mut self, now: Timestamp, poller: Poller) {
         let (identity, before) = match self.by_identity.remove_entry(poller.identity.as_str()) {
             Some((identity, before)) => (identity, Some(before)),
@@ -62,7 +62,7 @@ impl Pollers {
         self.forget_old(now);
     }
 
-    /// Those that were seen lately, by identity.
+    /// The recently seen pollers, by identity.
     pub(crate) fn list(&mut self, now: Timestamp) -> Vec<SeenPoller> {
         self.forget_old(now);
         self.by_identity.values().cloned().collect()
@@ -87,7 +87,7 @@ impl Pollers {
 /// How long a poller is remembered.
 const MEMORY: Duration = Duration::from_secs(300);
 
-/// Clients choose identities, so their number has to be limited here.
+/// Clients choose identities, so their number must be bounded here.
 const MAX_POLLERS: usize = 1000;
 
 #[cfg(test)]

@@ -20,64 +20,63 @@ use crate::{
 /// Work and polls of one queue. Both wait at the same time only while the rate limiter holds tasks back.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// Polls that wait, and since when. Ids grow, so the first has waited longest.
+    /// Waiting polls, with their arrival times. Ids increase, so the first has waited longest.
     waiting: BTreeMap<PollerId, Timestamp>,
-    /// Tasks that wait.
+    /// Waiting tasks.
     pub(crate) backlog: Backlog,
-    /// Queries that wait, oldest first.
+    /// Waiting queries, oldest first.
     queries: BTreeSet<(Timestamp, QueryId)>,
     limiter: Option<Limiter>,
     pollers: Pollers,
-    /// Tasks that came and went, by priority.
+    /// Rates of added and dispatched tasks, by priority.
     added: BTreeMap<i32, Rate>,
     dispatched: BTreeMap<i32, Rate>,
-    /// Until then no worker is advised to poll more.
+    /// No worker is advised to scale up its pollers before this time.
     quiet_until: Timestamp,
-    /// When work was last handed out.
+    /// When work was last dispatched.
     last_served: Option<Timestamp>,
-    /// When a poller was last there. `None`: none was, or the last one has gone for good.
+    /// When a poller was last seen. `None` if there never was one, or the last one is permanently gone.
     last_polled: Option<Timestamp>,
-    /// When the rate limiter allows the next task, if something waits for that.
+    /// When the rate limiter allows the next task, if anything is waiting for that.
     pub(crate) wake: Option<Timestamp>,
-    /// When anything last happened here.
+    /// The time of the last activity on this queue.
     pub(crate) last_used: Timestamp,
-    /// The normal queue of this sticky one, if its poller has named it.
+    /// For a sticky queue, its normal queue, if a poller has named it.
     pub(crate) normal: Option<String>,
-    /// How many pollers are lacking here, as other hosts were last told.
+    /// The poller demand that was last announced to other hosts.
     pub(crate) told: usize,
-    /// The rate of tasks that pollers want for the whole queue, if they named one. `limiter` has this host's part of
-    /// it.
+    /// The rate limit that pollers requested for the whole queue, if any. `limiter` enforces this host's share of it.
     rate_limit: Option<f64>,
-    /// This host's part of rates, as the last poll said.
+    /// This host's share of rate limits, according to the last poll.
     pub(crate) share: Option<f64>,
 }
 
-/// What an operator sees of a queue.
+/// The description of a queue, for operators.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Description {
-    /// Who polled it lately, by identity.
+    /// Recent pollers, by identity.
     pub pollers: Vec<SeenPoller>,
-    /// Its tasks, by priority.
+    /// Task statistics, by priority.
     pub loads: BTreeMap<i32, Load>,
-    /// The rate limit, if pollers named one.
+    /// The rate limit, if pollers requested one.
     pub rate_limit: Option<f64>,
 }
 
-/// How many tasks come, wait and go.
+/// Backlog and throughput statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
-    /// Tasks that wait.
+    /// The number of waiting tasks.
     pub backlog: usize,
-    /// How long the oldest of them has waited.
+    /// The age of the oldest waiting task.
     pub backlog_age: Duration,
-    /// Tasks offered in a second, lately.
+    /// Recent rate of offered tasks, per second.
     pub add_rate: f32,
-    /// Tasks handed out in a second, lately.
+    /// Recent rate of dispatched tasks, per second.
     pub dispatch_rate: f32,
 }
 
 impl Description {
-    /// Of all priorities together.
+    /// The totals over all priorities.
     #[must_use]
     pub fn load(&self) -> Load {
         self.loads.values().fold(Load::default(), |sum, load| Load {
@@ -89,16 +88,16 @@ impl Description {
     }
 }
 
-/// What can be done in a queue now.
+/// The next action of a queue.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Hand the task to the poller, who came at the given moment; both no longer wait.
+    /// Dispatch the task to the poller, which arrived at the given time. Both have been dequeued.
     Task(PollerId, Timestamp, TaskName, Serial),
-    /// Hand the query to the poller; both no longer wait.
+    /// Dispatch the query to the poller. Both have been dequeued.
     Query(PollerId, QueryId),
-    /// Nothing until this moment.
+    /// Nothing to do until this time.
     At(Timestamp),
-    /// Nothing until something changes.
+    /// Nothing to do until something changes.
     Nothing,
 }
 
@@ -124,11 +123,11 @@ impl Queue {
         }
     }
 
-    /// A poller begins to wait.
+    /// Adds a waiting poll.
     pub(crate) fn enter(&mut self, now: Timestamp, id: PollerId, poller: Poller) {
         self.last_polled = Some(now);
         self.last_used = now;
-        // Rates that make no sense are ignored.
+        // Invalid rates are ignored.
         if let Some(rate) = poller.max_tasks_per_second.filter(|rate| rate.is_finite() && 0.0 <= *rate) {
             self.rate_limit = Some(rate);
             let part = rate * poller.share.filter(|share| (0.0..=1.0).contains(share)).unwrap_or(1.0);
@@ -143,22 +142,22 @@ impl Queue {
         self.waiting.insert(id, now);
     }
 
-    /// A poller stops waiting, without work.
+    /// Removes a poll that got no work.
     pub(crate) fn leave(&mut self, now: Timestamp, id: PollerId) {
         self.waiting.remove(&id);
         self.last_polled = Some(now);
         self.last_used = now;
     }
 
-    /// The connection of a sticky queue's poller broke. That also happens when a worker dies. If no other poll waits,
-    /// none is expected: any worker can take these tasks, and a living worker polls again at once.
+    /// Handles a broken connection of a sticky queue's poller, which also happens when a worker dies. If no other poll
+    /// is waiting, none is expected: any worker can take these tasks, and a live worker polls again immediately.
     pub(crate) fn lose(&mut self) {
         if self.waiting.is_empty() {
             self.last_polled = None;
         }
     }
 
-    /// How many polls wait without any work for them, not even work that the rate limiter holds back.
+    /// The number of waiting polls for which there is no work, not even rate-limited work.
     pub(crate) fn spare(&self) -> usize {
         self.waiting.len().saturating_sub(self.backlog.ready() + self.queries.len())
     }
@@ -168,25 +167,25 @@ impl Queue {
         if self.waiting.is_empty() { self.backlog.ready() + self.queries.len() } else { 0 }
     }
 
-    /// Whether the number of lacking pollers has changed enough to tell other hosts.
+    /// Whether the poller demand has changed enough to announce it to other hosts.
     pub(crate) fn is_worth_telling(&self) -> bool {
         let (told, lacking) = (self.told, self.lacking());
         (told == 0) != (lacking == 0) || told.saturating_mul(2) < lacking || lacking < told / 2
     }
 
-    /// The polls that have waited longest leave, to wait on another host.
+    /// Removes the longest-waiting polls, to redirect them to another host.
     pub(crate) fn send_away(&mut self, now: Timestamp, count: usize) -> Vec<PollerId> {
         self.last_used = now;
         std::iter::from_fn(|| self.waiting.pop_first()).take(count).map(|(id, _)| id).collect()
     }
 
-    /// All polls leave, and none is expected.
+    /// Removes all polls. No further poll is expected.
     pub(crate) fn evict(&mut self) -> Vec<PollerId> {
         self.last_polled = None;
         std::mem::take(&mut self.waiting).into_keys().collect()
     }
 
-    /// Whether a poller is there, or was so lately that it may come back to a queue of this kind.
+    /// Whether a poller is waiting, or was seen recently enough that it may return to a queue of this kind.
     pub(crate) fn is_polled(&self, now: Timestamp, kind: QueueKind) -> bool {
         let hope = if kind == QueueKind::Sticky { STICKY_HOPE } else { QUERY_HOPE };
         !self.waiting.is_empty() || self.last_polled.is_some_and(|seen| now.since(seen) <= hope)
@@ -197,12 +196,12 @@ impl Queue {
         self.backlog.insert(rank, age, name);
     }
 
-    /// A task of this priority was offered.
+    /// Counts an offered task of this priority.
     pub(crate) fn count(&mut self, now: Timestamp, level: i32) {
         self.added.entry(level).or_insert_with(Rate::new).count(now);
     }
 
-    /// Take out every task that waits.
+    /// Removes and returns all waiting tasks.
     pub(crate) fn take_backlog(&mut self) -> impl Iterator<Item = TaskName> + use<> {
         std::mem::take(&mut self.backlog).into_names()
     }
@@ -220,19 +219,20 @@ impl Queue {
         self.queries.remove(&(arrived, id));
     }
 
-    /// Take out every query that waits.
+    /// Removes and returns all waiting queries.
     pub(crate) fn take_queries(&mut self) -> impl Iterator<Item = QueryId> + use<> {
         std::mem::take(&mut self.queries).into_iter().map(|(_, id)| id)
     }
 
-    /// A task that was handed out reached no worker.
+    /// Refunds the rate limit token of a dispatched task that reached no worker.
     pub(crate) fn unused(&mut self, throttle: &mut Throttle) {
         if let Some(limiter) = throttle.whole.as_mut().or(self.limiter.as_mut()) {
             limiter.give_back();
         }
     }
 
-    /// Match the oldest poll with the next task, or with a query that is older. The rate of workers holds back only tasks.
+    /// Matches the oldest poll with the next task, or with an older query. The rate limit that workers request applies
+    /// only to tasks.
     pub(crate) fn step(&mut self, now: Timestamp, throttle: &mut Throttle) -> Step {
         self.backlog.wake(now);
         let mut held = Permit::Now;
@@ -261,7 +261,7 @@ impl Queue {
             }
         }
         match held {
-            // Versions share the limiter of a throttle. The one that was served last asks last.
+            // All versions share the throttle's limiter. The most recently served version retries last.
             Permit::At(moment) if throttle.whole.is_some() => {
                 let waited = self.last_served.map_or(Duration::MAX, |served| moment.since(served));
                 Step::At(moment + Duration::from_millis(1).saturating_sub(waited / 100_000))
@@ -271,8 +271,8 @@ impl Queue {
         }
     }
 
-    /// Whether a worker may be advised to poll more. Each hears that ten times a second at most, and none while a rate
-    /// limit holds tasks back.
+    /// Whether a worker may be advised to scale up its pollers. Each worker gets that advice at most ten times per
+    /// second, and never while a rate limit holds tasks back.
     pub(crate) fn may_advise(&mut self, now: Timestamp) -> bool {
         let may = self.quiet_until <= now;
         if may {
@@ -302,17 +302,17 @@ impl Queue {
         Description { pollers: self.pollers.list(now), loads, rate_limit: self.rate_limit }
     }
 
-    /// Whether nothing waits here.
+    /// Whether no poll, task or query is waiting.
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.backlog.len() == 0 && self.queries.is_empty()
     }
 }
 
-/// A sticky queue is given up when its worker has not polled for so long.
+/// A sticky queue is abandoned when its worker has not polled for this long.
 const STICKY_HOPE: Duration = Duration::from_secs(10);
 
-/// A waiting query ends without an answer when no worker has polled for so long.
+/// A waiting query fails when no worker has polled for this long.
 const QUERY_HOPE: Duration = Duration::from_secs(20);
 
-/// For so long after a rate limit has held a task back, more polls would not help.
+/// For this long after a rate limit has held a task back, more polls would not help.
 const QUIET: Duration = Duration::from_secs(1);

@@ -1,10 +1,10 @@
-//! How often something has happened lately.
+//! A sliding-window rate counter.
 
 use replicator_types::time::Timestamp;
 
-/// Counts what happened in each of the last seconds.
+/// Counts events in one-second slots.
 ///
-/// `newest` is the second that was counted last; the slot of second `s` is `s mod WINDOW`, and slots of seconds in
+/// `newest` is the last second counted; the slot of second `s` is `s mod WINDOW`, and slots of seconds in
 /// `(newest - WINDOW, newest]` are current.
 #[derive(Clone, Debug)]
 pub(crate) struct Rate {
@@ -17,21 +17,21 @@ impl Rate {
         Self { counts: [0; WINDOW], newest: i64::MIN }
     }
 
-    /// It happened once more.
+    /// Counts one event.
     pub(crate) fn count(&mut self, now: Timestamp) {
         let second = self.advance(now);
         let slot = &mut self.counts[slot(second)];
         *slot = slot.saturating_add(1);
     }
 
-    /// How often it happened in a second, on average over the window.
+    /// Events per second, averaged over the window.
     pub(crate) fn per_second(&mut self, now: Timestamp) -> f32 {
         self.advance(now);
         let total: u64 = self.counts.iter().map(|count| u64::from(*count)).sum();
         total as f32 / WINDOW as f32
     }
 
-    /// Clear the slots of seconds that have passed. If time goes backwards, the newest second counts.
+    /// Clears the slots of elapsed seconds. If time goes backwards, the newest second is used.
     fn advance(&mut self, now: Timestamp) -> i64 {
         let second = now.0.div_euclid(1_000_000_000).max(self.newest);
         let oldest = second - (WINDOW as i64 - 1);
@@ -44,11 +44,11 @@ impl Rate {
 }
 
 fn slot(second: i64) -> usize {
-    // A remainder of a positive divisor fits.
+    // The remainder of a positive divisor always fits.
     second.rem_euclid(WINDOW as i64) as usize
 }
 
-/// Seconds in the average.
+/// The length of the window, in seconds.
 const WINDOW: usize = 30;
 
 #[cfg(test)]

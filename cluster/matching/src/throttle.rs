@@ -1,4 +1,4 @@
-//! The rates that an operator has set for a task queue. All versions of its workers share them.
+//! The rate limits that an operator has set for a task queue. All worker versions share them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,23 +10,23 @@ use crate::{
     limiter::{Limiter, Permit},
 };
 
-/// This host's part of those rates.
+/// This host's share of those limits.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
-    /// For all tasks. It replaces what workers ask for.
+    /// The limit for all tasks. It overrides the limit that workers request.
     pub(crate) whole: Option<Limiter>,
-    /// The rate of a fairness key of weight 1.
+    /// The rate limit of a fairness key of weight 1.
     each: Option<f64>,
-    /// Keys that had tasks lately.
+    /// The limiters of fairness keys that had tasks recently.
     keys: BTreeMap<Arc<str>, Limiter>,
-    /// With so many keys, those are forgotten whose limiters are like new ones.
+    /// Above this number of keys, those with full buckets are evicted, since they equal new ones.
     crowd: usize,
-    /// This host's part, from 0 to 1.
+    /// This host's share, from 0 to 1.
     share: Option<f64>,
 }
 
 impl Throttle {
-    /// Follow a configuration. Without a `share` the last one stays.
+    /// Applies a configuration. Without a `share`, the previous one is kept.
     pub(crate) fn set(&mut self, now: Timestamp, config: &TaskQueueConfig, share: Option<f64>) {
         self.share = share.or(self.share);
         let share = self.share.unwrap_or(1.0);
@@ -41,7 +41,7 @@ impl Throttle {
         }
     }
 
-    /// Whether the key of a task lets it go.
+    /// Whether the rate limit of a task's fairness key allows its dispatch.
     pub(crate) fn permit(&mut self, now: Timestamp, rank: &Rank) -> Permit {
         let Some(rate) = self.each.map(|each| each * f64::from(rank.weight)) else { return Permit::Now };
         if self.crowd < self.keys.len() {

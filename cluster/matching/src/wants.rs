@@ -1,8 +1,9 @@
-//! Pollers that other hosts want.
+//! The poller demand of other hosts.
 //!
-//! Each host of a cluster has its own part of a task queue. A host that has work and no poller tells the others: it
-//! *wants* so many pollers. Hosts with idle pollers send them there. A want stays until its host changes it. Pollers
-//! that were sent count for a moment. If the want is still there afterwards, they were lost on the way.
+//! Each host of a cluster owns its own partitions of a task queue. A host that has work but no poller announces to the
+//! others how many pollers it needs: its *demand*. Hosts with idle pollers redirect them there. A demand stands until
+//! its host changes it. Redirected pollers count against it for a short time. If the demand remains after that, they
+//! were lost in transit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,36 +15,36 @@ use replicator_types::time::Timestamp;
 
 use crate::key::QueueKey;
 
-/// One life of a host of the cluster.
+/// Identifies one process incarnation of a host.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct HostId(pub u128);
 
-/// The pollers that other hosts want.
+/// The poller demand of other hosts.
 ///
-/// `due` holds each want that has `again` once, under that moment.
+/// `due` has exactly one entry for each demand whose `again` is set, under that time.
 #[derive(Debug, Default)]
 pub(crate) struct Wants {
-    /// Queues without wants are not in it.
+    /// Queues without demand have no entry.
     by_queue: BTreeMap<Arc<QueueKey>, BTreeMap<HostId, Want>>,
     due: BTreeSet<(Timestamp, Arc<QueueKey>, HostId)>,
-    /// Numbers the times that pollers were sent.
+    /// The sequence number of the last redirection.
     turns: u64,
 }
 
-/// `0 ≤ left ≤ count` and `1 ≤ count`; `again` is there exactly while `left < count`.
+/// `0 ≤ left ≤ count` and `1 ≤ count`; `again` is set exactly while `left < count`.
 #[derive(Debug)]
 struct Want {
     count: usize,
-    /// Pollers that still have to be sent.
+    /// Pollers that still have to be redirected.
     left: usize,
-    /// The number of the last time that pollers were sent there; 0: never.
+    /// The sequence number of the last redirection to this host; 0 if there was none.
     served: u64,
-    /// When the pollers that were sent no longer count.
+    /// When the redirected pollers stop counting against the demand.
     again: Option<Timestamp>,
 }
 
 impl Wants {
-    /// A host wants so many pollers for its part of a queue; 0 ends the want.
+    /// Sets a host's poller demand for its partitions of a queue; 0 removes the demand.
     pub(crate) fn put(&mut self, key: &Arc<QueueKey>, host: HostId, count: usize) {
         if count == 0 {
             self.forget(key, host);
@@ -51,7 +52,7 @@ impl Wants {
         }
         let wants = self.by_queue.entry(key.clone()).or_default();
         let want = wants.entry(host).or_insert(Want { count, left: count, served: 0, again: None });
-        // If it wants fewer now, that many have arrived.
+        // A decrease in demand means that as many pollers have arrived.
         let sent = (want.count - want.left).saturating_sub(want.count.saturating_sub(count)).min(count);
         (want.count, want.left) = (count, count - sent);
         if sent == 0
@@ -61,7 +62,7 @@ impl Wants {
         }
     }
 
-    /// The host that gets some of `most` pollers, and how many: the one that has waited longest for any.
+    /// Picks the least recently served host, and how many of up to `most` pollers it gets.
     pub(crate) fn take(&mut self, now: Timestamp, key: &Arc<QueueKey>, most: usize) -> Option<(HostId, usize)> {
         let wants = self.by_queue.get_mut(key)?;
         let open = wants.iter_mut().filter(|(_, want)| 0 < want.left);
@@ -77,7 +78,7 @@ impl Wants {
         Some((*host, count))
     }
 
-    /// Drop wants for queues, and of hosts, that are not kept.
+    /// Drops the demand for queues, and of hosts, that are not kept.
     pub(crate) fn keep(&mut self, is_queue_kept: impl Fn(&QueueKey) -> bool, is_host_kept: impl Fn(HostId) -> bool) {
         let all = self.by_queue.iter().flat_map(|(key, wants)| wants.keys().map(|host| (key.clone(), *host)));
         let gone: Vec<_> = all.filter(|(key, host)| !is_queue_kept(key) || !is_host_kept(*host)).collect();
@@ -86,7 +87,7 @@ impl Wants {
         }
     }
 
-    /// A queue with wants whose pollers did not arrive in time.
+    /// Returns a queue with a demand whose redirected pollers did not arrive in time.
     pub(crate) fn poll_due(&mut self, now: Timestamp) -> Option<Arc<QueueKey>> {
         if now < self.poll_timeout()? {
             return None;
@@ -112,8 +113,8 @@ impl Wants {
     }
 }
 
-/// After this time a poller that was sent has arrived, or is lost. New work may have to wait as long for a poller from
-/// another host.
+/// After this time a redirected poller has either arrived or is lost. New work may have to wait this long for a poller
+/// from another host.
 const ON_THE_WAY: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

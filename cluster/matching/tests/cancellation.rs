@@ -1,4 +1,4 @@
-//! Nothing is lost by whoever goes away, whenever that is.
+//! No work is lost when a caller goes away, at whatever point.
 
 #![allow(clippy::disallowed_methods, reason = "a test brings its own world")]
 
@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 const NAMESPACE: NamespaceId = NamespaceId(Uuid::from_u128(1));
 
-/// A handle whose clock is the runtime's, and something that keeps it running.
+/// A handle that uses the runtime's clock, with a task that drives it.
 fn matching() -> Matching {
     let start = Instant::now();
     let clock: Clock = Arc::new(move || Timestamp::from_millis(1_000_000) + start.elapsed());
@@ -346,8 +346,8 @@ async fn shutting_down_answers_polls_with_nothing_and_keeps_tasks() {
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
 
-/// Another host joins, and is given the queue. Whoever waits at it is told to wait there; what waits is forgotten, for its
-/// shard offers it there.
+/// Another host joins and becomes the queue's owner. Waiting callers are redirected there. Waiting tasks are dropped,
+/// because their shard offers them to the new owner.
 #[tokio::test(start_paused = true)]
 async fn a_queue_goes_to_another_host() {
     let matching = matching();

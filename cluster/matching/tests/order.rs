@@ -66,7 +66,7 @@ impl World {
         std::iter::from_fn(|| self.queues.poll_output()).map(name).collect()
     }
 
-    /// Polls that get nothing go on waiting.
+    /// Polls that get nothing keep waiting.
     fn poll(&mut self, version: &str, count: usize) -> String {
         for _ in 0..count {
             self.queues.poll(self.now, queue(version), Poller::default()).unwrap();

@@ -1,6 +1,6 @@
-//! Parts of one task queue on several hosts, joined by a false network that delivers in any order and loses what hosts and
-//! workers that go were about to hear. Whatever happened before, in the end no worker waits on one host while there is work
-//! on another.
+//! Partitions of one task queue on several hosts, connected by a fake network that reorders messages and loses those
+//! addressed to departing hosts and workers. Whatever happened before, eventually no worker waits on one host while
+//! there is work on another.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,39 +22,39 @@ const NAMESPACE: NamespaceId = NamespaceId(Uuid::from_u128(1));
 /// Partitions of the queue.
 const PARTITIONS: u32 = 4;
 
-/// One life of a host: its part of the queue, and what it believes.
+/// One process incarnation of a host: its partitions of the queue, and its view of the cluster.
 struct Host {
     queues: TaskQueues,
-    /// All hosts, as it has heard last.
+    /// All hosts, according to the last membership update.
     view: Vec<HostId>,
-    /// Which worker a poll is of.
+    /// The worker of each poll.
     polls: BTreeMap<PollerId, usize>,
-    /// Which question a query is about.
+    /// The index in `questions` of each query.
     queries: BTreeMap<QueryId, usize>,
-    /// Of which queues which host is still to be told.
+    /// For each other host, the queues whose poller demand must still be announced to it.
     untold: BTreeMap<HostId, BTreeSet<Arc<QueueKey>>>,
-    /// Who is just being told.
+    /// Hosts to which an announcement is in flight.
     busy: BTreeSet<HostId>,
 }
 
-/// What is on its way.
+/// A message in flight.
 #[derive(Debug)]
 enum Message {
-    /// There are other hosts now.
+    /// A membership update for a host.
     News(HostId),
-    /// The shard has heard it.
+    /// A membership update for the shard.
     NewsOfShard,
-    /// What the shard says of tasks reaches each host in order; this lets the next of it arrive.
+    /// The shard's task changes reach each host in order; this delivers the next one.
     Change(HostId),
-    /// From a host to another one.
+    /// Poller demand, from one host to another.
     Want(HostId, HostId, Arc<QueueKey>, usize),
-    /// A worker comes to poll.
+    /// A worker's poll.
     Poll(usize, HostId),
-    /// A question is put.
+    /// A query.
     Query(usize, HostId),
 }
 
-/// What the shard says.
+/// A task change from the shard.
 #[derive(Debug)]
 enum Change {
     Offer(usize, u32),
@@ -78,14 +78,14 @@ struct World {
     shard_view: Vec<HostId>,
     changes: BTreeMap<HostId, std::collections::VecDeque<Change>>,
     tasks: Vec<Task>,
-    /// Whether a question has its answer.
+    /// Whether each query has its response.
     questions: Vec<bool>,
     workers: usize,
-    /// Workers that wait for work at the moment.
+    /// Workers that are currently waiting for work.
     idle: BTreeSet<usize>,
-    /// Whether hosts come or go in this world, and workers go.
+    /// Whether hosts join and leave in this world, and workers die.
     is_stormy: bool,
-    /// Tasks that somebody got though they had been started.
+    /// Tasks that were dispatched although they had already been started.
     twice: usize,
 }
 
@@ -98,7 +98,7 @@ fn name(task: usize) -> TaskName {
     TaskName { run: RunKey { workflow, run: RunId(Uuid::from_u128(2)) }, scheduled: EventId(5) }
 }
 
-/// The same order on every host that knows the same ones.
+/// The owner of a partition. Hosts with the same view agree on it.
 fn home(view: &[HostId], partition: u32) -> HostId {
     view[partition as usize % view.len()]
 }
@@ -123,7 +123,7 @@ impl World {
         for _ in 0..2 + world.below(3) {
             world.host_comes();
         }
-        // They begin as one.
+        // All hosts start with the same view.
         while let Some(news) = world.network.pop() {
             world.deliver(news);
         }
@@ -157,7 +157,7 @@ impl World {
         self.news();
     }
 
-    /// It dies. Its workers, and whoever asked something there, come again elsewhere.
+    /// Kills a host. Its workers and query callers retry elsewhere.
     fn host_goes(&mut self, id: HostId) {
         let host = self.hosts.remove(&id).unwrap();
         self.changes.remove(&id);
@@ -200,7 +200,7 @@ impl World {
         self.say(home(&self.shard_view, partition), Change::Offer(task, partition));
     }
 
-    /// Something happens that nobody planned.
+    /// Generates a random event.
     fn happen(&mut self) {
         match self.below(10) {
             0..4 => {
@@ -225,7 +225,7 @@ impl World {
                 self.ask(self.questions.len() - 1);
             }
             8 if self.one_in(3) => {
-                // A worker dies where it waits.
+                // A worker dies while polling.
                 let id = self.any_host();
                 let host = self.hosts.get_mut(&id).unwrap();
                 if let Some((poll, worker)) = host.polls.pop_first() {
@@ -245,7 +245,7 @@ impl World {
         }
     }
 
-    /// Time passes everywhere.
+    /// Advances time on all hosts.
     fn pass(&mut self, until: Timestamp) {
         self.now = until;
         for id in self.hosts.keys().copied().collect::<Vec<_>>() {
@@ -254,7 +254,8 @@ impl World {
         }
     }
 
-    /// One of the messages arrives, or in a stormy world is lost with a worker or for a moment.
+    /// Delivers one message. With churn, a poll may be lost along with its worker, and an announcement may fail and be
+    /// retried.
     fn step(&mut self) {
         if self.network.is_empty() {
             return;
@@ -311,7 +312,7 @@ impl World {
                         };
                         host.queues.offer(now, dispatch, partition);
                     }
-                    // It is not taken, and goes where the shard believes then.
+                    // The offer is rejected, and is sent again according to the shard's current view.
                     Change::Offer(task, _) if self.tasks[task] == Task::Wanted => self.offer(task),
                     Change::Offer(..) => {}
                     Change::Withdraw(task) => host.queues.withdraw(&name(task)),
@@ -331,7 +332,7 @@ impl World {
                 self.settle(to);
             }
             Message::Poll(worker, to) => match self.hosts.get_mut(&to) {
-                // Others are told in a moment that it is not the place to wait.
+                // A host that owns no partition redirects the poll.
                 Some(host) if (0..PARTITIONS).any(|partition| home(&host.view, partition) == to) => {
                     let poll = host.queues.poll(now, key(), Poller::default()).unwrap();
                     host.polls.insert(poll, worker);
@@ -351,13 +352,13 @@ impl World {
         }
     }
 
-    /// Carry out what came out of a host, and tell others what is lacking there.
+    /// Processes a host's outputs, and announces its poller demand to the others.
     fn settle(&mut self, id: HostId) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let mut outputs = Vec::new();
         loop {
             outputs.extend(std::iter::from_fn(|| host.queues.poll_output()));
-            // The shard knows at once whether a task is still to be started.
+            // The shard knows immediately whether a task still has to be started.
             let handed = outputs.iter_mut().find_map(|output| match output {
                 Output::Answer(_, Matched::Task(handed)) if self.tasks[number(&handed.name)] == Task::Wanted => {
                     Some(handed.clone())
@@ -414,13 +415,13 @@ impl World {
             }
         }
         again.into_iter().for_each(|worker| self.poll_somewhere(worker));
-        // What was let go may have let something else come.
+        // Releasing a task may have caused further changes.
         if self.hosts[&id].queues.has_untold() {
             self.settle(id);
         }
     }
 
-    /// Everything arrives, and what is lost is given up.
+    /// Runs until quiescent: all messages are delivered, and lost ones time out.
     fn rest(&mut self) {
         self.is_stormy = false;
         for _ in 0..100_000 {
@@ -438,13 +439,13 @@ impl World {
         panic!("it does not come to rest");
     }
 
-    /// Tasks and questions that no worker has got.
+    /// Tasks and queries that no worker has received.
     fn waiting(&self) -> usize {
         let tasks = self.tasks.iter().filter(|task| **task == Task::Wanted).count();
         tasks + self.questions.iter().filter(|is_answered| !**is_answered).count()
     }
 
-    /// As many workers come as there is work.
+    /// Adds as many workers as there are waiting tasks and queries.
     fn finish(&mut self) {
         for _ in 0..self.waiting() {
             self.workers += 1;

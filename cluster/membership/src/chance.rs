@@ -1,11 +1,11 @@
-//! Random numbers in the form that the gossip library needs.
+//! Adapts `Entropy` to the random number interface of the gossip library.
 
 use std::convert::Infallible;
 
 use rand::TryRng;
 use replicator_types::entropy::Entropy;
 
-/// Draws random numbers from a seed.
+/// Generates random numbers from a seed.
 #[derive(Debug)]
 pub(crate) struct Chance(pub(crate) Entropy);
 

@@ -1,4 +1,4 @@
-//! Moves values between gossip and the world, and decides nothing.
+//! Performs the I/O of gossip. Makes no decisions.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -21,11 +21,11 @@ use crate::{
     wire::MAX_DATAGRAM,
 };
 
-/// A change of this host's own state.
+/// A change to this host's own state.
 pub(crate) enum Command {
-    /// Its presence has changed. Answered when the others were sent that.
+    /// Changes this host's presence. Acknowledged once the change was sent to the other members.
     SetPresence(Presence, oneshot::Sender<()>),
-    /// It leaves. Answered when the others were sent that. Nothing follows.
+    /// Leaves the cluster. Acknowledged once that was sent to the other members. No command follows.
     Leave(oneshot::Sender<()>),
 }
 
@@ -40,11 +40,11 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Run until this host leaves, or nobody needs to know the members any more.
+    /// Runs until this host leaves, or all membership handles are dropped.
     pub(crate) async fn run(mut self) {
         let begin = Instant::now();
         let socket = self.socket.clone();
-        // One byte more than our largest datagram, so that a longer one is noticed.
+        // One byte more than our largest datagram, to detect oversized ones.
         let mut buffer = vec![0; MAX_DATAGRAM + 1];
         loop {
             self.publish();
@@ -97,7 +97,7 @@ impl Driver {
         }
     }
 
-    /// Send what must be sent, and publish the members.
+    /// Sends pending datagrams, and publishes the membership view.
     fn publish(&mut self) {
         let mut sent = 0;
         while let Some((to, datagram)) = self.gossip.poll_datagram() {
@@ -119,7 +119,7 @@ impl Driver {
     }
 }
 
-/// Log who came and went.
+/// Logs membership changes.
 fn tell(before: &View, after: &View) {
     for member in after.all().filter(|member| before.at(&member.address).map(|known| known.id) != Some(member.id)) {
         let Member { host, address, services, .. } = member;
@@ -138,5 +138,5 @@ fn tell(before: &View, after: &View) {
     }
 }
 
-/// How long to wait after the system could not receive.
+/// Backoff after a socket receive error.
 const RECOVERY: Duration = Duration::from_millis(10);

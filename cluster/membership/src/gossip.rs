@@ -1,12 +1,12 @@
-//! Which members there are, by gossip (SWIM): no socket, no clock, no task.
+//! Gossip-based membership (SWIM), without a socket, clock or task.
 //!
-//! Input comes through `handle_*`, with the time as a duration since some start. Datagrams to be sent come out of
-//! [`Gossip::poll_datagram`], and [`Gossip::timeout`] says when to come back even if nothing happens. Members probe
-//! each other, directly and through others, and add what they know to every message. A member that does not answer is
-//! suspected, and counts as dead if it does not deny that in time. One that was only paused learns that it was declared
+//! Input arrives through `handle_*`, with the time as a duration since an arbitrary start. [`Gossip::poll_datagram`]
+//! returns the datagrams to send, and [`Gossip::timeout`] the next deadline. Members probe each other, directly and
+//! indirectly, and piggyback what they know on every message. A member that does not respond is suspected, and is
+//! declared dead unless it refutes the suspicion in time. A member that was only paused learns that it was declared
 //! dead, and announces itself again.
 //!
-//! A host that knows of no other member keeps calling those that it was told of, because any message may be lost.
+//! A host that knows no other member keeps announcing itself to its seeds, because any message may be lost.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,7 +27,7 @@ use crate::{
     wire::{self, Codec, Foreign, MAX_PAYLOAD},
 };
 
-/// A moment, as a duration since some start.
+/// A point in time, as a duration since an arbitrary start.
 pub type Moment = Duration;
 
 /// The members, as far as this host knows.
@@ -36,27 +36,27 @@ pub struct Gossip {
     codec: Codec,
     cluster: Uuid,
     world: World,
-    /// Members to call while no other one is known; never this host.
+    /// Members to announce to while no other member is known; never includes this host.
     seeds: Vec<Member>,
-    /// How long to wait before calling them again.
+    /// The interval between announcements to the seeds.
     patience: Duration,
-    /// When to call them next, while no other member is known.
+    /// When to announce next, while no other member is known.
     next_call: Moment,
 }
 
-/// The result of a datagram.
+/// The outcome of handling a datagram.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Heard {
-    /// It was from this cluster.
+    /// The datagram was from this cluster.
     Taken,
-    /// It was from another cluster.
+    /// The datagram was from another cluster.
     Foreign,
-    /// It was unreadable.
+    /// The datagram could not be parsed.
     Malformed,
 }
 
 impl Gossip {
-    /// Gossip that knows of nobody else yet. `detection` is after about how long a dead member is noticed.
+    /// Creates an instance that knows no other member yet. `detection` is the approximate time to detect a dead member.
     #[must_use]
     pub fn new(me: Member, cluster: Uuid, detection: Duration, entropy: Entropy) -> Self {
         let codec = Codec::default();
@@ -65,7 +65,7 @@ impl Gossip {
         Self { foca, codec, cluster, world: World::default(), seeds: Vec::new(), patience, next_call: Moment::ZERO }
     }
 
-    /// The members now.
+    /// The current membership view.
     #[must_use]
     pub fn view(&self) -> View {
         let others = self.foca.iter_members().map(|known| known.id().member.clone());
@@ -89,7 +89,7 @@ impl Gossip {
         self.world.deaths
     }
 
-    /// There may be other members. Those that are not known are called.
+    /// Updates the seeds, and announces this host to those that are not known members.
     pub fn handle_seeds(&mut self, now: Moment, seeds: Vec<Member>) {
         self.world.now = now;
         let here = self.foca.identity().member.gossip;
@@ -102,7 +102,7 @@ impl Gossip {
         self.next_call = now + self.patience;
     }
 
-    /// A datagram came.
+    /// Handles a received datagram.
     pub fn handle_datagram(&mut self, now: Moment, datagram: &[u8]) -> Heard {
         self.world.now = now;
         let payload = match wire::unpack(self.cluster, datagram) {
@@ -119,14 +119,14 @@ impl Gossip {
         if handled.is_ok() { Heard::Taken } else { Heard::Malformed }
     }
 
-    /// The moment has come that [`Self::timeout`] named.
+    /// Handles the deadline that [`Self::timeout`] returned.
     pub fn handle_timeout(&mut self, now: Moment) {
         self.world.now = now;
         while let Some(timer) = self.world.due(now) {
             if self.is_denied(&timer) {
                 continue;
             }
-            // If this host was paused, a timer may come too late. The next one makes up for it.
+            // If this host was paused, a timer may fire too late. The next one makes up for it.
             let _ = self.foca.handle_timer(timer, &mut self.world);
         }
         if !self.has_company() && self.next_call <= now {
@@ -136,15 +136,16 @@ impl Gossip {
         self.note_known();
     }
 
-    /// Whether a timer would declare a member dead that has denied it. Foca keeps such a member, but still tells it
-    /// that it is dead, and so it announces itself again. Without this check, every lost datagram would cause that.
+    /// Whether a timer would declare a member dead that has refuted the suspicion. Foca keeps such a member, but still
+    /// notifies it that it is dead, so it announces itself again. Without this check, every lost datagram would cause
+    /// that.
     fn is_denied(&self, timer: &Timer<Identity>) -> bool {
         let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = timer else { return false };
         let suspect = foca::Member::new(member_id.clone(), *incarnation, State::Suspect);
         !self.foca.iter_members().any(|known| *known == suspect)
     }
 
-    /// When to come back.
+    /// The next deadline.
     #[must_use]
     pub fn timeout(&self) -> Option<Moment> {
         let knows_nobody = self.seeds.is_empty() && self.foca.iter_membership_state().len() == 0;
@@ -152,13 +153,13 @@ impl Gossip {
         self.world.timers.keys().next().map(|(due, _)| *due).into_iter().chain(call).min()
     }
 
-    /// The next datagram to be sent, and where to.
+    /// The next datagram to send, and its destination.
     pub fn poll_datagram(&mut self) -> Option<(SocketAddr, Vec<u8>)> {
         let (to, payload) = self.world.payloads.pop_front()?;
         Some((to, wire::pack(self.cluster, &payload)))
     }
 
-    /// This host's presence has changed. Once it is about to stop, nothing else counts.
+    /// Changes this host's presence. Once the host is leaving, further changes are ignored.
     pub fn set_presence(&mut self, now: Moment, presence: Presence) {
         self.world.now = now;
         let identity = self.foca.identity();
@@ -171,24 +172,24 @@ impl Gossip {
         self.tell_everybody();
     }
 
-    /// This host leaves.
+    /// Leaves the cluster.
     pub fn leave(&mut self, now: Moment) {
         self.world.now = now;
         let _ = self.foca.leave_cluster(&mut self.world);
-        // Each time a few random members are told.
+        // Each round notifies a few random members.
         for _ in 0..FAREWELLS {
             let _ = self.foca.gossip(&mut self.world);
         }
     }
 
-    /// Tell every member what this host is now, and ask for the members that they know.
+    /// Announces this host's current identity to every member, and requests the members that they know.
     fn tell_everybody(&mut self) {
         for other in self.foca.iter_members().map(|known| known.id().clone()).collect::<Vec<_>>() {
             self.call(other);
         }
     }
 
-    /// Call every member that this host ever knew.
+    /// Announces this host to every member that it has ever known.
     fn call_anybody(&mut self) {
         let mut others: BTreeMap<SocketAddr, Identity> =
             self.seeds.iter().map(|seed| (seed.gossip, Identity::first(seed.clone()))).collect();
@@ -209,15 +210,15 @@ impl Gossip {
     }
 }
 
-/// What gossip needs from the world.
+/// The runtime for Foca: collects its timers, payloads and notifications.
 #[derive(Default)]
 struct World {
     now: Moment,
     payloads: VecDeque<(SocketAddr, Vec<u8>)>,
-    /// By moment, and then in the order in which they were set.
+    /// Ordered by deadline, then by submission order.
     timers: BTreeMap<(Moment, u64), Timer<Identity>>,
     next_timer: u64,
-    /// The timer at which a dead member is forgotten, by its address: only the last one counts.
+    /// The timer that removes a dead member, by the member's address. Only the latest one counts.
     forgetting: BTreeMap<SocketAddr, (Moment, u64)>,
     is_changed: bool,
     deaths: u64,
@@ -264,8 +265,8 @@ impl foca::Runtime<Identity> for World {
     }
 }
 
-/// How members watch each other, so that a dead one is noticed after about `detection`. On average a sixth of that
-/// passes until it is probed, and as much until the prober gives up.
+/// Configures failure detection so that a dead member is detected after about `detection`. On average, a sixth of that
+/// passes until the member is probed, and another sixth until the probe fails.
 fn config(detection: Duration) -> foca::Config {
     let every = |frequency, num_members| Some(PeriodicParams { frequency, num_members });
     foca::Config {
@@ -283,14 +284,14 @@ fn config(detection: Duration) -> foca::Config {
     }
 }
 
-/// How many others are asked to probe a member that does not answer, and how many are sent news at a time.
+/// The number of members that are asked for an indirect probe, and that are sent updates in each round.
 const WITNESSES: NonZeroUsize = const { NonZeroUsize::new(3).unwrap() };
 
-/// How often a host repeats news. Three members at a time, ten times, reach thousands.
+/// How often a host transmits an update. Three members per round for ten rounds reach thousands.
 const TELLINGS: NonZeroU8 = const { NonZeroU8::new(10).unwrap() };
 
-/// How often a host that leaves tells a few members.
+/// The number of gossip rounds in which a leaving host announces its departure.
 const FAREWELLS: usize = 3;
 
-/// How long a dead member is still called, in case it was only unreachable.
+/// How long a dead member is still contacted, in case it was only unreachable.
 const REMEMBERED: Duration = Duration::from_secs(600);

@@ -17,25 +17,25 @@ use crate::{
 const DETECTION: Duration = Duration::from_secs(1);
 const CLUSTER: Uuid = Uuid::from_u128(77);
 
-/// Hosts and a network that is none.
+/// Hosts on a simulated network.
 struct World {
     now: Moment,
     entropy: Entropy,
     hosts: BTreeMap<SocketAddr, Host>,
-    /// By moment of arrival.
+    /// Ordered by arrival time.
     under_way: BTreeMap<(Moment, u64), (SocketAddr, SocketAddr, Vec<u8>)>,
     sent: u64,
-    /// Of a thousand.
+    /// Datagrams lost per thousand.
     loss: u64,
-    /// Hosts that reach only each other.
+    /// Hosts that are partitioned from the rest.
     island: BTreeSet<SocketAddr>,
-    /// Everything that ever arrived, folded.
+    /// A hash of every datagram delivered.
     digest: u64,
 }
 
 struct Host {
     gossip: Gossip,
-    /// What waits for a host that does not run.
+    /// Datagrams queued for a paused host.
     paused: Option<VecDeque<Vec<u8>>>,
 }
 
@@ -78,7 +78,7 @@ impl World {
         world
     }
 
-    /// A host begins a life, and is told of those that are there.
+    /// Starts a new process incarnation of a host, with the running hosts as its seeds.
     fn start(&mut self, number: u8) {
         let others = self.hosts.values().map(|host| host.gossip.view().me().clone()).collect();
         let me = member(number, self.now);
@@ -96,7 +96,7 @@ impl World {
         self.host(number).paused = Some(VecDeque::new());
     }
 
-    /// The host goes on: first with what waited for it.
+    /// Resumes a paused host, first delivering its queued datagrams.
     fn resume(&mut self, number: u8) {
         let waited = self.host(number).paused.take().expect("it was paused");
         for datagram in waited {
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Take what a host sends.
+    /// Collects the datagrams that a host sends.
     fn collect(&mut self, from: SocketAddr) {
         while let Some((to, datagram)) = self.hosts.get_mut(&from).expect("it lives").gossip.poll_datagram() {
             assert!(datagram.len() <= wire::MAX_DATAGRAM);
@@ -159,7 +159,7 @@ impl World {
         }
     }
 
-    /// The hosts that a host sees, `!` for those that drain.
+    /// The hosts in a host's view; `!` marks draining ones.
     fn seen_by(&self, number: u8) -> Vec<String> {
         let name = |member: &Member| {
             let mark = match member.presence {
@@ -188,7 +188,7 @@ impl World {
     }
 }
 
-/// The same in many worlds.
+/// Runs a scenario with many random seeds.
 #[track_caller]
 fn in_worlds(hosts: u8, story: impl Fn(World)) {
     (1..=20).for_each(|seed| story(World::settled(seed, hosts)));
@@ -378,7 +378,7 @@ fn another_clusters_gossip_is_not_heard() {
     assert!(!ours.has_company() && ours.poll_datagram().is_none());
 }
 
-/// Whatever is cut off or changed of a datagram, it is refused or understood, and nothing breaks.
+/// A truncated or corrupted datagram is either rejected or parsed, and breaks nothing.
 #[test]
 fn spoilt_datagrams_do_no_harm() {
     let mut entropy = Entropy::new(3);

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use crate::member::Member;
 
-/// A member, and how often it has announced a change. If two have the same address, the one that started later counts;
-/// within one life, the latest announcement.
+/// A member, and the number of changes that it has announced. Of two identities with the same address, the one that
+/// started later wins; within one process incarnation, the latest generation wins.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Identity {
     pub(crate) member: Member,
@@ -13,12 +13,12 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// The first announcement of a life.
+    /// The first identity of a process incarnation.
     pub(crate) fn first(member: Member) -> Self {
         Self { member, generation: 0 }
     }
 
-    /// The next announcement; `None` when the counter is at its end.
+    /// The next generation; `None` when the counter would overflow.
     pub(crate) fn next(&self, member: Member) -> Option<Self> {
         Some(Self { member, generation: self.generation.checked_add(1)? })
     }

@@ -1,10 +1,10 @@
-//! This crate moves no shard and routes no call. It says which hosts a cluster has, what each of them runs, and which
-//! one owns a key. It may be wrong for a moment. No data depends on it: if two hosts both believe that they own a
-//! shard, the range id decides.
+//! Cluster membership: which hosts a cluster has, which services each runs, and which one owns a key. This crate moves
+//! no shard and routes no call. Its view may be briefly wrong, and no data depends on it: if two hosts both believe
+//! that they own a shard, the range id decides.
 //!
-//! [`View`] is what a host knows at one moment. [`Membership`] is the handle for the latest view, and for the host's
-//! own place in it. Hosts find each other by rows in their database, and then stay in touch by gossip. `gossip` is a
-//! plain struct without a socket or a clock; `driver` moves values between it and the world.
+//! [`View`] is a host's snapshot of the members. [`Membership`] is the handle for the latest view, and for the host's
+//! own presence in it. Hosts discover each other through rows in their database, and then monitor each other by gossip.
+//! `gossip` is a plain struct without a socket or a clock; `driver` performs its I/O.
 
 mod member;
 mod view;

@@ -9,38 +9,38 @@ use uuid::Uuid;
 /// One process of a cluster, with whatever services it runs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Member {
-    /// This life of the process: a new id at each start.
+    /// Identifies the process incarnation: a new id at each start.
     pub id: Uuid,
     /// The name of the machine.
     pub host: String,
-    /// Where the other members call it: `host:port` of its internal gRPC. It is one address for all services. A
-    /// restarted process keeps it, and so gets the same keys again.
+    /// The `host:port` of the member's internal gRPC endpoint, shared by all its services. A restarted process keeps
+    /// the address, and so owns the same keys again.
     pub address: String,
-    /// Where it receives gossip.
+    /// The address at which the member receives gossip.
     pub gossip: SocketAddr,
-    /// What it runs.
+    /// The services that the member runs.
     pub services: Services,
-    /// When this life began.
+    /// When this process incarnation started.
     pub started: Timestamp,
-    /// Whether it takes keys.
+    /// Whether the member is assigned keys.
     pub presence: Presence,
 }
 
 impl Member {
-    /// Whether it is there and answers, but gets no keys any more.
+    /// Whether the member still serves calls but is no longer assigned keys.
     #[must_use]
     pub fn is_draining(&self) -> bool {
         self.presence != Presence::Whole
     }
 }
 
-/// Whether a member takes keys.
+/// Whether a member is assigned keys.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Presence {
-    /// It does.
+    /// The member is assigned keys.
     Whole,
-    /// It does not, for as long as an operator wants.
+    /// The member is assigned no keys, for as long as an operator wants.
     Draining,
-    /// It does not, because it is about to stop. Calls that others hold open for it have to end.
+    /// The member is assigned no keys, because it is about to stop. Calls that other hosts hold open for it must end.
     Leaving,
 }

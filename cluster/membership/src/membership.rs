@@ -24,12 +24,12 @@ use crate::{
     wire::MAX_NAME_BYTES,
 };
 
-/// The members, for the other parts of a host. Clones share it.
+/// The membership handle for the other components of a host. Clones share all state.
 #[derive(Clone)]
 pub struct Membership {
     view: Arc<watch::Sender<Arc<View>>>,
     traffic: Arc<Mutex<Traffic>>,
-    /// `None`: this host is the only one.
+    /// `None` in a single-host cluster.
     others: Option<Others>,
 }
 
@@ -40,28 +40,28 @@ struct Others {
     registry: Registry,
 }
 
-/// How hosts watch each other.
+/// Settings for joining and failure detection.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The cluster: the id that its store was given. Gossip of other clusters is ignored.
+    /// The id of the cluster, as assigned to its store. Gossip from other clusters is ignored.
     pub cluster: Uuid,
-    /// After about how long a dead host is noticed. A host that is paused for so long counts as dead.
+    /// The approximate time to detect a dead host. A host that is paused for this long is declared dead.
     pub detection: Duration,
     /// How often a host writes its row.
     pub heartbeat: Duration,
-    /// How long a host that starts waits for an answer from other hosts that seem to run.
+    /// How long a starting host waits for a response from other hosts that appear to be running.
     pub max_join: Duration,
 }
 
 impl Options {
-    /// Defaults for hosts of one network.
+    /// Defaults for hosts on the same network.
     #[must_use]
     pub fn of(cluster: Uuid) -> Self {
         Self { cluster, detection: DETECTION, heartbeat: HEARTBEAT, max_join: MAX_JOIN }
     }
 }
 
-/// Counters of gossip.
+/// Gossip counters.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Traffic {
     /// Datagrams that were sent.
@@ -76,10 +76,10 @@ pub struct Traffic {
     pub deaths: u64,
 }
 
-/// Why a host could not join. The others do not know of it.
+/// Why a host could not join. The other members have not learned of it.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum JoinError {
-    /// The database does not answer; try again.
+    /// The database is unavailable; retry.
     #[error("the hosts of the cluster cannot be looked up: {0}")]
     Unavailable(#[from] Unavailable),
     /// The configuration is wrong.
@@ -88,15 +88,15 @@ pub enum JoinError {
 }
 
 impl Membership {
-    /// A cluster of one host. It owns everything, and never has other members.
+    /// A single-host cluster. The host owns everything, and there are never other members.
     #[must_use]
     pub fn alone(me: Member) -> Self {
         let view = Arc::new(watch::Sender::new(Arc::new(View::new(me, []))));
         Self { view, traffic: Arc::default(), others: None }
     }
 
-    /// Join the other members, or be the first. Answers when one of those that seem to run has answered, or none has in
-    /// time.
+    /// Joins the other members, or becomes the first. Returns once a host that appears to be running has responded, or
+    /// the wait has timed out.
     ///
     /// # Errors
     ///
@@ -145,34 +145,34 @@ impl Membership {
         Ok(joined)
     }
 
-    /// The members now.
+    /// The current membership view.
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         self.view.borrow().clone()
     }
 
-    /// The members, now and after every change.
+    /// Subscribes to the membership view.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<View>> {
         self.view.subscribe()
     }
 
-    /// Counters of gossip.
+    /// Gossip counters.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
         *self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Change this host's presence. A draining host is still there and answers, so that its keys can move without a
-    /// gap. If there is no other host, it keeps its keys, because nobody could take them. Once it is about to stop,
-    /// nothing else counts.
+    /// Changes this host's presence. A draining host remains a member and serves calls, so that its keys can move
+    /// without a gap. In a single-host cluster it keeps its keys, because no other host could take them. Once the host
+    /// is leaving, further changes are ignored.
     pub async fn set_presence(&self, presence: Presence) {
         if let Some(others) = &self.others {
             others.tell(|done| Command::SetPresence(presence, done)).await;
         }
     }
 
-    /// This host leaves: the others forget it at once, and do not have to notice first that it is dead.
+    /// Leaves the cluster. The other members remove this host immediately, without waiting for failure detection.
     pub async fn leave(&self) {
         if let Some(others) = &self.others {
             others.tell(Command::Leave).await;
@@ -182,7 +182,7 @@ impl Membership {
 }
 
 impl Others {
-    /// Send a command to the driver. If that has ended, this host has left already.
+    /// Sends a command to the driver. If the driver has exited, this host has already left.
     async fn tell(&self, command: impl FnOnce(oneshot::Sender<()>) -> Command) {
         let (done, told) = oneshot::channel();
         if self.commands.send(command(done)).await.is_ok() {

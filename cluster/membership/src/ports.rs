@@ -1,4 +1,4 @@
-//! What this crate needs from the world.
+//! The external dependencies of this crate.
 
 use std::{future::Future, io, net::SocketAddr, pin::Pin, sync::Arc};
 
@@ -7,19 +7,19 @@ use store::{Answer, MemberRecord, Spawner, Store, Unavailable};
 use tokio::net::UdpSocket;
 use uuid::Uuid;
 
-/// Tells the time.
+/// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// Everything that comes in from outside.
+/// All external dependencies.
 #[derive(Clone)]
 pub struct Ports {
-    /// Where hosts find each other.
+    /// The table through which hosts discover each other.
     pub rows: Arc<dyn Rows>,
     /// The clock.
     pub clock: Clock,
     /// Runs background work.
     pub spawn: Spawner,
-    /// Different at every start.
+    /// A random seed, different at every start.
     pub seed: u64,
     /// Carries gossip datagrams.
     pub socket: Arc<dyn Socket>,
@@ -56,16 +56,16 @@ pub trait Socket: Send + Sync + 'static {
     /// Send a datagram. It may be lost.
     fn send(&self, to: SocketAddr, datagram: &[u8]);
 
-    /// Wait for a datagram. If it does not fit, it is cut off.
+    /// Waits for a datagram. A datagram that does not fit is truncated.
     fn receive<'a>(&'a self, into: &'a mut [u8]) -> Received<'a>;
 }
 
-/// The length of a datagram that came.
+/// Resolves to the length of a received datagram.
 pub type Received<'a> = Pin<Box<dyn Future<Output = io::Result<usize>> + Send + 'a>>;
 
 impl Socket for UdpSocket {
     fn send(&self, to: SocketAddr, datagram: &[u8]) {
-        // A datagram that cannot be sent now counts as lost on the way.
+        // A datagram that cannot be sent immediately counts as lost in transit.
         let _ = self.try_send_to(datagram, to);
     }
 

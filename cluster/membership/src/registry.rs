@@ -1,8 +1,8 @@
-//! The rows by which hosts find each other.
+//! The database rows through which hosts discover each other.
 //!
-//! A host writes its row when it starts and regularly afterwards, and calls the hosts whose rows it finds. A row does
-//! not prove that its host is alive: only gossip knows that. An old row costs a call without an answer. So the clocks
-//! of hosts may differ.
+//! A host writes its row at startup and periodically afterwards, and contacts the hosts whose rows it finds. A row does
+//! not prove that its host is alive: only gossip determines that. A stale row costs only an unanswered announcement, so
+//! clock skew between hosts is tolerated.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use crate::{
     wire::{member_from_wire, member_to_wire},
 };
 
-/// The rows, as one host uses them. Clones share them.
+/// One host's access to the rows. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Registry {
     pub(crate) rows: Arc<dyn Rows>,
@@ -43,7 +43,7 @@ pub(crate) struct Registered {
 }
 
 impl Registry {
-    /// Write this host's row, and read those of others. Rows that were not written for a long time are deleted.
+    /// Writes this host's row, and reads those of the others. Expired rows are deleted.
     pub(crate) async fn beat(&self) -> Result<Vec<Registered>, Unavailable> {
         let is_gone = self.is_gone.lock().await;
         if *is_gone {
@@ -57,11 +57,11 @@ impl Registry {
         for row in self.rows.members().await?.into_iter().filter(|row| row.id != self.me.id) {
             let member = wire::Member::decode(row.record).ok().and_then(|member| member_from_wire(member).ok());
             match member.filter(|member| member.id == row.id) {
-                // Of an earlier process at this address.
+                // The row of an earlier process at this address.
                 Some(member) if member.gossip == self.me.gossip => forgotten.push(row.id),
                 _ if now.since(row.heartbeat) > FORGOTTEN => forgotten.push(row.id),
                 Some(member) => others.push(Registered { member, heartbeat: row.heartbeat }),
-                // Of a release that writes rows in another form.
+                // The row of a release with a different row format.
                 None => {}
             }
         }
@@ -71,12 +71,12 @@ impl Registry {
         Ok(others)
     }
 
-    /// Whether a row was written so lately that its host probably runs.
+    /// Whether a row is recent enough that its host is probably running.
     pub(crate) fn is_fresh(&self, registered: &Registered) -> bool {
         (self.clock)().since(registered.heartbeat) < self.heartbeat * 3
     }
 
-    /// Write the row regularly, for as long as somebody needs the other rows.
+    /// Writes the row periodically, until the receiver of `seeds` is dropped.
     pub(crate) async fn run(self, seeds: mpsc::Sender<Vec<Member>>) {
         loop {
             sleep(self.heartbeat).await;
@@ -93,7 +93,7 @@ impl Registry {
         }
     }
 
-    /// Remove this host's row for good.
+    /// Removes this host's row permanently.
     pub(crate) async fn leave(&self) {
         *self.is_gone.lock().await = true;
         if let Err(cause) = self.rows.remove_members(vec![self.me.id]).await {
@@ -102,5 +102,5 @@ impl Registry {
     }
 }
 
-/// Older rows are deleted. Clocks differ by less than this.
+/// Older rows are deleted. Clock skew is assumed to be smaller than this.
 const FORGOTTEN: Duration = Duration::from_secs(600);

@@ -1,11 +1,12 @@
-//! Authenticated gossip: each datagram has an HMAC (SHA-256) over its contents and its receiver's address. Only hosts
-//! with the key can make it.
+//! Authenticated gossip: each datagram carries an HMAC (SHA-256) over its contents and its receiver's address. Only
+//! hosts with the key can compute it.
 //!
-//! A host ignores datagrams that were made without the key or that are for another host. It also ignores one that is
-//! sent again by somebody who captured it: each process has a random number and counts its datagrams, and each count is
-//! accepted once. A process that has just started does not know earlier counts. But captured datagrams are for its
-//! earlier life, and gossip accepts only a greeting that is for another life. At worst, a dead host seems alive until
-//! it does not answer. Nothing here is encrypted: anybody can read what hosts say about themselves.
+//! A host ignores datagrams that were not signed with the key or are addressed to another host. It also ignores
+//! replays: each process has a random id and numbers its datagrams, and each sequence number is accepted once. A
+//! process that has just started does not know earlier sequence numbers. But captured datagrams are addressed to its
+//! previous incarnation, and the only message for another incarnation that gossip accepts is an announcement. At worst,
+//! a dead host appears alive until it fails to respond. Nothing is encrypted: anyone can read what hosts announce about
+//! themselves.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,23 +15,23 @@ use std::{
 
 use aws_lc_rs::hmac;
 
-/// The keys of gossip. The first one signs datagrams; all are accepted.
+/// The gossip keys. The first one signs datagrams; all are accepted.
 #[derive(Clone, Debug)]
 pub struct GossipKeys(Vec<hmac::Key>);
 
-/// Why a text has no usable keys.
+/// Why a text contains no usable keys.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum KeyError {
-    /// It is empty.
+    /// The text is empty.
     #[error("holds no key")]
     Empty,
-    /// It is so short that it could be found by trying, from a captured datagram.
+    /// A key is short enough to be brute-forced from a captured datagram.
     #[error("holds a key that is shorter than {SHORTEST} characters")]
     Short,
 }
 
 impl GossipKeys {
-    /// The keys in a text, one in each line.
+    /// Parses keys from a text, one per line.
     ///
     /// # Errors
     ///
@@ -47,7 +48,7 @@ impl GossipKeys {
     }
 }
 
-/// Signs and checks the datagrams of one process.
+/// Signs and verifies the datagrams of one process.
 #[derive(Debug)]
 pub struct Seals {
     keys: GossipKeys,
@@ -55,26 +56,26 @@ pub struct Seals {
     life: u64,
     sent: u64,
     heard: BTreeMap<u64, Counts>,
-    /// The lives in `heard`, in the order in which they first came.
+    /// The process incarnations in `heard`, in the order in which they were first seen.
     order: VecDeque<u64>,
 }
 
-/// Which datagrams of a life have come.
+/// Which datagrams of a process incarnation have been received.
 #[derive(Debug, Default)]
 struct Counts {
     highest: u64,
-    /// Bit `n`: count `highest - n` has come.
+    /// Bit `n` is set if sequence number `highest - n` has been received.
     seen: u64,
 }
 
 impl Seals {
-    /// For the host at `me`. Each process needs another `life`.
+    /// Creates an instance for the host at `me`. Each process needs a distinct `life`.
     #[must_use]
     pub fn new(keys: GossipKeys, me: SocketAddr, life: u64) -> Self {
         Self { keys, me, life, sent: 0, heard: BTreeMap::new(), order: VecDeque::new() }
     }
 
-    /// A datagram for the host at `to`.
+    /// Builds a signed datagram for the host at `to`.
     pub fn seal(&mut self, to: SocketAddr, body: &[u8]) -> Vec<u8> {
         self.sent += 1;
         let mut datagram = Vec::with_capacity(body.len() + OVERHEAD);
@@ -87,7 +88,7 @@ impl Seals {
         datagram
     }
 
-    /// The contents of a datagram, if its sender has a key, it is for this host, and it comes for the first time.
+    /// Returns the contents of a datagram if it is signed with a known key, addressed to this host, and not a replay.
     pub fn open<'a>(&mut self, datagram: &'a [u8]) -> Option<&'a [u8]> {
         let (said_here, tag) = datagram.split_last_chunk::<TAG>()?;
         let (head, body) = said_here.split_first_chunk::<HEAD>()?;
@@ -113,7 +114,7 @@ impl Seals {
 }
 
 impl Counts {
-    /// Whether a count comes for the first time. If it is too old to know, it is refused.
+    /// Records a sequence number and returns whether it is new. A number that is older than the window is rejected.
     fn take(&mut self, count: u64) -> bool {
         if count > self.highest {
             self.seen = self.seen.checked_shl(u32::try_from(count - self.highest).unwrap_or(u32::MAX)).unwrap_or(0) | 1;
@@ -129,7 +130,7 @@ impl Counts {
     }
 }
 
-/// What is signed: the datagram, and its receiver.
+/// The bytes that are signed: the datagram and its receiver.
 fn said(datagram: &[u8], to: SocketAddr) -> Vec<u8> {
     let mut said = to.to_string().into_bytes();
     said.push(0);
@@ -140,18 +141,18 @@ fn said(datagram: &[u8], to: SocketAddr) -> Vec<u8> {
 /// The version of this layout.
 const VERSION: u8 = 1;
 
-/// The version, the life and the count.
+/// The size of the header: version, process incarnation and sequence number.
 const HEAD: usize = 17;
 
 const TAG: usize = 32;
 
-/// How many bytes a datagram is longer than its contents.
+/// The number of bytes that authentication adds to a datagram.
 pub(crate) const OVERHEAD: usize = HEAD + TAG;
 
-/// The least number of characters of a key.
+/// Minimum key length, in characters.
 const SHORTEST: usize = 32;
 
-/// Processes whose counts are remembered: twice as many as there can be members.
+/// Maximum number of processes with a replay window: twice the maximum number of members.
 const MOST_LIVES: usize = 1024;
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::{
     seal::{OVERHEAD, Seals},
 };
 
-/// Signs what is sent, and passes on only what has a valid signature.
+/// Signs outgoing datagrams, and delivers only incoming ones with a valid signature.
 pub struct Sealed {
     socket: Arc<dyn Socket>,
     seals: Mutex<Seals>,
@@ -28,7 +28,7 @@ struct Unheard {
 }
 
 impl Sealed {
-    /// Authenticate what goes over a socket.
+    /// Wraps a socket with authentication.
     #[must_use]
     pub fn new(socket: Arc<dyn Socket>, seals: Seals) -> Self {
         Self { socket, seals: Mutex::new(seals), unheard: Mutex::default() }
@@ -73,5 +73,5 @@ impl Socket for Sealed {
     }
 }
 
-/// How often at most ignored datagrams are logged.
+/// Minimum interval between log messages about rejected datagrams.
 const QUIET: Duration = Duration::from_secs(10);

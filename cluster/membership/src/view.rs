@@ -1,8 +1,8 @@
-//! The members of a cluster, as a host knows them at one moment.
+//! A host's snapshot of the members of a cluster.
 //!
-//! A key belongs to the member with the highest score for it (rendezvous hashing). So hosts that know the same members
-//! find the same owner, without a table and without asking. When a member joins, it takes keys from all others evenly,
-//! and no other key moves. When it leaves, its keys spread evenly.
+//! A key belongs to the member with the highest score for it (rendezvous hashing). Hosts that know the same members
+//! therefore compute the same owner, without a table or coordination. When a member joins, it takes keys evenly from
+//! all others, and no other key moves. When it leaves, its keys are spread evenly.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use config::Service;
 
 use crate::member::Member;
 
-/// The members, as one of them knows them. A view never changes; after a change there is another one.
+/// The members, as one of them knows them. A view is immutable; each change produces a new one.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct View {
     /// By address, so that the order is the same in all views. This host is always among them.
@@ -20,8 +20,8 @@ pub struct View {
 }
 
 impl View {
-    /// A host, and the others that it knows. If two have the same address, the one that started later counts; but this
-    /// host itself always counts.
+    /// Creates the view of a host and the other members that it knows. Of two members with the same address, the one
+    /// that started later wins, except that this host always wins.
     pub fn new(me: Member, others: impl IntoIterator<Item = Member>) -> Self {
         let mut members = BTreeMap::<String, Member>::new();
         for other in others {
@@ -57,15 +57,16 @@ impl View {
         self.members.get(address)
     }
 
-    /// The owner of a key of a service. There is none if nobody runs the service, or all that do are about to stop.
+    /// The owner of a key of a service. `None` if no member runs the service, or all that do are draining or about to
+    /// stop.
     #[must_use]
     pub fn owner(&self, service: Service, key: &[u8]) -> Option<&Member> {
         let key = hash(key);
         self.takers(service).max_by_key(|member| score(key, member))
     }
 
-    /// Members that may have a part of a shared key, in order: its owner, then the one that would be the owner without
-    /// that one, and so on.
+    /// The candidates for the partitions of a key, by rank: its owner, then the member that would own it without the
+    /// first, and so on.
     #[must_use]
     pub fn owners(&self, service: Service, key: &[u8]) -> Vec<&Member> {
         let key = hash(key);
@@ -74,7 +75,7 @@ impl View {
         owners
     }
 
-    /// Members that get keys of a service.
+    /// Members that are eligible to own keys of a service.
     fn takers(&self, service: Service) -> impl Iterator<Item = &Member> {
         self.members(service).filter(|member| !member.is_draining())
     }
@@ -86,19 +87,19 @@ impl View {
     }
 }
 
-/// A member's score for the key with this hash. No two members have the same.
+/// A member's score for the key with this hash. No two members have the same score.
 fn score(key: u64, member: &Member) -> (u64, &str) {
     (stir(key ^ stir(hash(member.address.as_bytes()))), &member.address)
 }
 
-/// FNV-1a with 64 bits. All hosts of a cluster must find the same owner, whatever their release. So this may never
+/// 64-bit FNV-1a. All hosts of a cluster must compute the same owner regardless of their release, so this must never
 /// change.
 fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// The last step of splitmix64. It makes every bit of the output depend on every bit of the input. With FNV alone, the
-/// last bytes of a key change too little.
+/// The finalizer of splitmix64, which makes every output bit depend on every input bit. With FNV alone, the last bytes
+/// of a key have too little effect.
 #[must_use]
 pub fn stir(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -208,7 +209,7 @@ mod tests {
         }
     }
 
-    /// Hosts of different releases must agree, so these may never change.
+    /// Hosts of different releases must agree, so these must never change.
     #[test]
     fn owners_are_pinned() {
         assert_eq!(owners(&view("a b c"), 12).concat(), "cacccaacbccc");

@@ -1,4 +1,5 @@
-//! Members and gossip as bytes. Only here is input from outside turned into domain values, or refused.
+//! The wire format of members and gossip. This is the only place where external input is parsed into domain values or
+//! rejected.
 
 use std::{
     collections::BTreeSet,
@@ -19,22 +20,22 @@ use crate::{
     member::{Member, Presence},
 };
 
-/// The most bytes of a payload. With headers, such a datagram passes any network in one piece.
+/// Maximum payload size. Including headers, such a datagram crosses any network without fragmentation.
 pub(crate) const MAX_PAYLOAD: usize = 1_300;
 
-/// The most bytes of a datagram.
+/// Maximum datagram size.
 pub(crate) const MAX_DATAGRAM: usize = MAX_PAYLOAD + 100;
 
-/// The most bytes of a host's name and of an address. Three members must fit into a payload.
+/// Maximum length of a host name or address. Three members must fit into a payload.
 pub(crate) const MAX_NAME_BYTES: usize = 120;
 
-/// The most members that a host knows. It ignores others.
+/// Maximum number of members that a host tracks. Further members are ignored.
 pub(crate) const MAX_MEMBERS: usize = 512;
 
 /// Version of the layout of a datagram.
 const VERSION: u32 = 1;
 
-/// Why a member is unreadable.
+/// Why a member cannot be parsed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum Malformed {
     #[error(transparent)]
@@ -50,13 +51,13 @@ pub(crate) enum Malformed {
 /// Why a datagram is not for this host.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Foreign {
-    /// It is unreadable.
+    /// The datagram cannot be parsed.
     Malformed,
-    /// It is from another cluster, or has another version.
+    /// The datagram is from another cluster, or has another version.
     Other,
 }
 
-/// A payload as it is sent.
+/// Wraps a payload in a datagram.
 #[must_use]
 pub fn pack(cluster: Uuid, payload: &[u8]) -> Vec<u8> {
     let cluster = Bytes::copy_from_slice(cluster.as_bytes());
@@ -72,7 +73,7 @@ pub(crate) fn unpack(cluster: Uuid, datagram: &[u8]) -> Result<Bytes, Foreign> {
     }
 }
 
-/// A member as it is sent and stored.
+/// Converts a member to the form in which it is sent and stored.
 pub(crate) fn member_to_wire(member: &Member) -> wire::Member {
     wire::Member {
         id: Bytes::copy_from_slice(member.id.as_bytes()),
@@ -90,7 +91,7 @@ pub(crate) fn member_to_wire(member: &Member) -> wire::Member {
     }
 }
 
-/// A member from a message or from the store. Services that this release does not know are left out.
+/// Parses a member from a message or from the store. Services unknown to this release are omitted.
 pub(crate) fn member_from_wire(member: wire::Member) -> Result<Member, Malformed> {
     let field = Malformed::Field;
     let ip = match member.gossip_ip.len() {
@@ -118,12 +119,12 @@ const fn bit(service: Service) -> u32 {
     1 << service as u32
 }
 
-/// Encodes and decodes gossip messages, and refuses members beyond the limit.
+/// Encodes and decodes gossip messages, and rejects members beyond the limit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Codec(Arc<Mutex<BTreeSet<SocketAddr>>>);
 
 impl Codec {
-    /// The addresses of the members that gossip knows now.
+    /// Sets the addresses of the members that gossip currently knows.
     pub(crate) fn set_known(&self, addresses: impl Iterator<Item = SocketAddr>) {
         *self.known() = addresses.collect();
     }

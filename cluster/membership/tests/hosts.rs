@@ -1,4 +1,4 @@
-//! Hosts as the rest of a server uses them, with rows in memory and a network that is none.
+//! Membership as the rest of a server uses it, with in-memory rows and a simulated network.
 
 #![allow(clippy::disallowed_methods, reason = "a test brings its own world")]
 
@@ -32,7 +32,7 @@ struct World {
     wires: Arc<Mutex<BTreeMap<SocketAddr, mpsc::UnboundedSender<Vec<u8>>>>>,
 }
 
-/// A host, and what it runs.
+/// A host and its background tasks.
 struct Host {
     membership: Membership,
     tasks: Arc<Mutex<Vec<JoinHandle<()>>>>,
@@ -75,7 +75,7 @@ impl World {
 }
 
 impl Host {
-    /// Who is there, as this host sees it.
+    /// The members in this host's view.
     fn sees(&self) -> Vec<String> {
         let name = |member: &Member| format!("{}{}", member.host, if member.is_draining() { "!" } else { "" });
         self.membership.view().all().map(name).collect()
@@ -196,7 +196,7 @@ async fn a_host_that_dies_is_missed_and_its_next_life_takes_its_place() {
     assert_eq!(world.rows.members().await.expect("there").len(), 2, "the row of the first life is gone");
 }
 
-/// All died at once, and one is started again: their rows look as if they were there.
+/// All hosts died at the same time and one starts: their rows still look fresh.
 #[tokio::test(start_paused = true)]
 async fn a_host_does_not_wait_for_ever_for_the_dead() {
     let world = World::new();

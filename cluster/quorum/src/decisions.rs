@@ -1,4 +1,4 @@
-//! The sum of all decisions. Every member that has followed the log equally far has the same.
+//! The quorum's replicated state machine. Members that have applied the same log prefix have the same state.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,78 +14,80 @@ use crate::{
     policy::{Durability, Mode, Policy},
 };
 
-/// A member, in this life of its store. Never 0.
+/// Identifies a member within one store incarnation. Never 0.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct MemberId(pub u64);
 
 /// A member of the group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Peer {
-    /// Its id.
+    /// The member's id.
     pub id: MemberId,
-    /// The name of its cluster, or that of a witness.
+    /// The name of the member's cluster, or of the witness.
     pub name: ClusterName,
-    /// Where the others reach it: `host:port`.
+    /// The `host:port` at which other members reach it.
     pub address: String,
-    /// How its cluster counts failover versions; `None`: it is a witness.
+    /// How the member's cluster numbers failover versions; `None` for a witness.
     pub versions: Option<Versions>,
-    /// The entry that took it in.
+    /// The log index at which the member joined.
     pub joined: u64,
 }
 
-/// How a cluster counts failover versions.
+/// How a cluster numbers failover versions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Versions {
-    /// The first one.
+    /// The initial failover version.
     pub initial: ClusterId,
-    /// From one to the next.
+    /// The failover version increment.
     pub increment: i64,
 }
 
-/// Everything that is decided.
+/// The state that results from applying the log.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Decisions {
-    /// The last entry in this sum.
+    /// The index of the last applied entry.
     pub index: u64,
     /// The members.
     pub members: BTreeMap<MemberId, Peer>,
     /// Namespaces that have, or had, a policy that is not manual.
     pub namespaces: BTreeMap<NamespaceId, Governed>,
-    /// Nothing moves by itself, and no cluster needs a lease.
+    /// Automatic failover is paused for all namespaces, and no cluster needs a lease.
     pub is_paused: bool,
-    /// The latest deeds, oldest first.
+    /// The latest journal entries, oldest first.
     pub journal: VecDeque<Deed>,
-    /// The last seizure from each cluster: an index of the log.
+    /// For each cluster, the log index of the last forced takeover from it.
     pub(crate) deposed: BTreeMap<ClusterName, u64>,
 }
 
-/// A namespace about which the quorum decides.
+/// A namespace that the quorum governs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Governed {
-    /// Its name.
+    /// The namespace's name.
     pub name: String,
-    /// When it moves.
+    /// The failover policy.
     pub policy: Policy,
-    /// The cluster that is active.
+    /// The active cluster.
     pub holder: ClusterName,
-    /// Its failover version.
+    /// The failover version.
     pub version: FailoverVersion,
-    /// The entry that last changed where it is or who answers for it. An order that names another one came too late.
+    /// The log index of the last change to where the namespace is active or who serves it. A command that names another
+    /// revision is stale.
     pub revision: u64,
-    /// Who answers for it.
+    /// Who may serve the namespace.
     pub tenancy: Tenancy,
-    /// Since when the cluster has it.
+    /// When the active cluster became active.
     pub since: Timestamp,
-    /// Whether it moves by itself at present.
+    /// Whether automatic failover is paused.
     pub is_paused: bool,
-    /// The entry that last changed whether a cluster needs a lease for it. Whoever does not know that one must not get it.
+    /// The log index of the last change to whether the namespace needs a lease. A cluster that has not applied that
+    /// entry must not become active.
     pub governed_from: u64,
-    /// The cluster that has everything that callers were promised, if one has for sure.
+    /// The synchronous replica, if there is a cluster that is guaranteed to have every acknowledged write.
     pub partner: Option<ClusterName>,
 }
 
 impl Governed {
-    /// Whether a cluster has everything that callers were promised, or nobody said that it should.
+    /// Whether a cluster has every acknowledged write, or is not required to.
     #[must_use]
     pub fn is_safe_in(&self, cluster: &ClusterName) -> bool {
         match &self.partner {
@@ -95,23 +97,23 @@ impl Governed {
     }
 }
 
-/// Who answers for a namespace.
+/// Who may serve a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Tenancy {
-    /// The cluster that has it, perhaps without a lease: it may not know yet that it needs one.
+    /// The active cluster, possibly without a lease: it may not know yet that it needs one.
     Free,
-    /// Nobody, until the cluster that has it accepts.
+    /// No cluster, until the active cluster accepts the namespace.
     Vacant,
-    /// The cluster that has it, in this life, while it has a lease.
+    /// This process incarnation of the active cluster, while it holds a lease.
     Held(u64),
 }
 
-/// Why an order does nothing.
+/// Why a command had no effect.
 pub type Refusal = String;
 
 impl Decisions {
-    /// A cluster that has a member, by its name. Of several lives the earliest counts: it leaves as soon as a later one
-    /// votes, and a later one that never does may be long dead.
+    /// The member of the cluster with this name. Among several store incarnations the earliest counts: it is removed as
+    /// soon as a later one becomes a voter, and a later one that never does may be long dead.
     #[must_use]
     pub fn cluster(&self, name: &ClusterName) -> Option<&Peer> {
         self.members
@@ -126,13 +128,13 @@ impl Decisions {
         self.members.values().find(|peer| peer.name == *name)
     }
 
-    /// Whether a namespace moves by itself, and its cluster needs a lease.
+    /// Whether a namespace fails over automatically, so that its active cluster needs a lease.
     #[must_use]
     pub fn is_leased(&self, namespace: &Governed) -> bool {
         namespace.policy.mode == Mode::Automatic && !namespace.is_paused && !self.is_paused
     }
 
-    /// Draw the conclusion from the entry at `index`.
+    /// Applies the entry at `index`.
     pub(crate) fn apply(&mut self, index: u64, order: &Order) -> Result<(), Refusal> {
         self.index = index;
         match &order.what {
@@ -183,7 +185,7 @@ impl Decisions {
         if before.map_or(policy.mode == Mode::Manual, |known| known.policy == *policy) {
             return Ok(());
         }
-        // Where it is, is known better by the log if that decided it.
+        // If the log has decided the active cluster, the log is authoritative.
         let known = before.filter(|known| known.version >= version).cloned();
         let fresh = || Governed {
             name: name.to_owned(),
@@ -277,7 +279,7 @@ impl Decisions {
         if governed.revision != revision {
             return Err(OVERTAKEN.into());
         }
-        // Whoever judged by what was true before has to judge again.
+        // Invalidates commands that were based on the previous state.
         governed.revision = index;
         let before = std::mem::replace(&mut governed.partner, partner.cloned());
         let name = governed.name.clone();
@@ -305,7 +307,7 @@ impl Decisions {
         if was_paused == is_paused {
             return Ok(());
         }
-        // A cluster that is cut off may not know that it needs a lease again.
+        // A partitioned cluster may not know that it needs a lease again.
         for (_, governed) in self.namespaces.iter_mut().filter(|(id, _)| namespace.is_none_or(|only| only == **id)) {
             governed.tenancy = Tenancy::Free;
             governed.partner = None;
@@ -328,10 +330,10 @@ impl Decisions {
 #[path = "decisions_tests.rs"]
 mod tests;
 
-/// Why a namespace does not go to a cluster that nobody named as its partner.
+/// The error for a failover to a cluster other than the synchronous replica.
 pub(crate) fn lacks(partner: &ClusterName, to: &ClusterName) -> String {
     format!("cluster {partner} has everything that was acknowledged, and {to} may not: move it to {partner}")
 }
 
-/// Somebody else was first.
+/// The error for a command with a stale revision.
 const OVERTAKEN: &str = "there was another decision about the namespace meanwhile";

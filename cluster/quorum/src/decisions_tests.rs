@@ -8,7 +8,7 @@ fn id() -> NamespaceId {
     NamespaceId::from_bytes([1; 16])
 }
 
-/// Clusters `a` and `b`, a witness, and what was decided so far.
+/// Clusters `a` and `b`, a witness, and the decisions so far.
 struct Log {
     decisions: Decisions,
     index: u64,
@@ -26,7 +26,7 @@ impl Log {
         log
     }
 
-    /// Put it into the log. It reads as it was written.
+    /// Appends and applies a command, and checks that command and state survive a round trip through the wire format.
     fn append(&mut self, what: What) -> Result<(), Refusal> {
         self.index += 1;
         let order = Order { at: Timestamp(7), who: "who".into(), why: "why".into(), ticket: 9, what };
@@ -94,7 +94,7 @@ fn after_a_pause_a_cluster_may_not_know_that_it_needs_a_lease_again() {
         assert_eq!(log.place(), ("a", 1, Tenancy::Free));
         assert!(log.shift("b", true).is_err());
     }
-    // It was moved by hand meanwhile.
+    // The namespace was failed over manually in the meantime.
     log.accept("b", log.shop().revision, 12).unwrap();
     assert_eq!(log.place(), ("b", 12, Tenancy::Held(5)));
     let kinds: Vec<_> = log.decisions.journal.iter().skip(3).map(|deed| deed.kind.clone()).collect();

@@ -1,7 +1,7 @@
-//! What crosses the border to `raft`: entries, snapshots and messages.
+//! Conversions to and from the types of `raft`: entries, snapshots and messages.
 //!
-//! That crate has messages of its own, made with an old protobuf. They never leave this process: others get ours, and what
-//! comes from others is read as ours first. So the old parser sees nothing from outside.
+//! That crate has its own messages, built with an old protobuf library. They never leave this process: other members
+//! are sent our messages, and incoming data is parsed as ours first. So the old parser never sees external input.
 
 use prost::Message as _;
 use proto::meridian::quorum::v1 as wire;
@@ -16,7 +16,7 @@ use crate::{
     wire::Malformed,
 };
 
-/// The change of members that an order makes, as `raft` wants it.
+/// The `raft` configuration change for a command, if the command changes the membership.
 pub(crate) fn change(order: &Order) -> Option<ConfChange> {
     let (kind, id) = match &order.what {
         What::Join(peer) => (ConfChangeType::AddLearnerNode, peer.id),
@@ -30,12 +30,12 @@ pub(crate) fn change(order: &Order) -> Option<ConfChange> {
     Some(change)
 }
 
-/// An order as bytes.
+/// Encodes a command.
 pub(crate) fn encode(order: &Order) -> Vec<u8> {
     wire::Order::from(order).encode_to_vec()
 }
 
-/// The order in an entry; `None`: the first entry of a leader.
+/// The command in an entry; `None` for a leader's first, empty entry.
 pub(crate) fn order(entry: &Entry) -> Option<Order> {
     let bytes = if entry.get_entry_type() == EntryType::EntryNormal { &entry.data } else { &entry.context };
     if bytes.is_empty() {
@@ -68,7 +68,7 @@ pub(crate) fn entries_out(entries: &[Entry]) -> Vec<wire::Entry> {
     entries.iter().map(entry_out).collect()
 }
 
-/// Decisions at an entry, and who votes there.
+/// Builds a snapshot of the decisions and the membership at a log index.
 pub(crate) fn snapshot(decisions: &Decisions, index: u64, term: u64, members: &ConfState) -> Snapshot {
     let data = wire::Decisions::from(decisions).encode_to_vec().into();
     let mut snapshot = Snapshot { data, ..Snapshot::default() };
@@ -103,7 +103,7 @@ pub(crate) fn snapshot_in(snapshot: &wire::Snapshot) -> Result<Snapshot, Malform
     Ok(self::snapshot(&decisions, snapshot.index, snapshot.term, &members))
 }
 
-/// Who votes, and who only listens.
+/// Builds the configuration of voters and learners.
 pub(crate) fn members(voters: &[u64], learners: &[u64]) -> ConfState {
     let mut members = ConfState::default();
     members.set_voters(voters.to_vec());
@@ -111,7 +111,7 @@ pub(crate) fn members(voters: &[u64], learners: &[u64]) -> ConfState {
     members
 }
 
-/// A message for another member.
+/// Converts an outgoing message.
 pub(crate) fn message_out(message: &Message) -> wire::Message {
     let snapshot = message.get_snapshot();
     wire::Message {
@@ -131,7 +131,7 @@ pub(crate) fn message_out(message: &Message) -> wire::Message {
     }
 }
 
-/// A message from another member.
+/// Converts an incoming message.
 pub(crate) fn message_in(message: &wire::Message, from: u64, to: u64) -> Result<Message, Malformed> {
     let kind = KINDS.iter().find(|kind| **kind as i32 == message.kind).ok_or(Malformed("message.kind"))?;
     let mut made = Message::default();
@@ -150,7 +150,8 @@ pub(crate) fn message_in(message: &wire::Message, from: u64, to: u64) -> Result<
     Ok(made)
 }
 
-/// What members say to each other. Proposals go another way, and the rest concerns one member alone.
+/// The message types that members exchange. Proposals take another path, and the remaining types are local to one
+/// member.
 const KINDS: [MessageType; 10] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,

@@ -1,56 +1,56 @@
-//! What was decided, for people.
+//! The human-readable journal of decisions.
 
 use replicator_types::{
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
 
-/// A decision that people want to read about.
+/// A decision that is of interest to operators.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Deed {
-    /// Its entry.
+    /// The log index of the decision.
     pub index: u64,
-    /// When it was wanted, by the clock of whoever wanted it.
+    /// When the decision was requested, by the requester's clock.
     pub at: Timestamp,
-    /// Who wanted it.
+    /// Who requested it.
     pub who: String,
-    /// Why.
+    /// The reason given.
     pub why: String,
-    /// The namespace or member that it is about; empty: all.
+    /// The namespace or member concerned; empty for all.
     pub what: String,
-    /// What happened to that.
+    /// What happened to the subject.
     pub kind: Kind,
 }
 
 /// What was decided.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Kind {
-    /// A namespace has another active cluster.
+    /// A namespace failed over.
     Moved {
-        /// The one that had it.
+        /// The previously active cluster.
         from: ClusterName,
-        /// The one that has it.
+        /// The new active cluster.
         to: ClusterName,
-        /// Under which version.
+        /// The new failover version.
         version: FailoverVersion,
     },
-    /// It has another policy.
+    /// The policy changed.
     Policy,
-    /// It no longer moves by itself.
+    /// Automatic failover was paused.
     Paused,
-    /// It moves by itself again.
+    /// Automatic failover was resumed.
     Resumed,
     /// A member joined.
     Joined,
     /// A member left.
     Left,
-    /// Another cluster has everything that callers were promised.
+    /// This cluster became the synchronous replica: it has every acknowledged write.
     Confirmed(ClusterName),
-    /// No other cluster confirms writes any more.
+    /// The namespace no longer has a synchronous replica.
     Alone,
-    /// It should be moved there.
+    /// A failover to this cluster is recommended.
     Advised(ClusterName),
 }
 
-/// How many deeds are kept.
+/// How many journal entries are kept.
 pub(crate) const KEPT: usize = 500;

@@ -1,4 +1,4 @@
-//! Whether a namespace should be in another cluster, and in which one. The member that leads asks this all the time.
+//! Evaluates whether a namespace should fail over, and to which cluster. The leader does this continuously.
 
 use std::time::Duration;
 
@@ -11,29 +11,29 @@ use crate::{
     timing::Steady,
 };
 
-/// What should happen to a namespace.
+/// The finding that a namespace should fail over.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Finding {
-    /// Which one.
+    /// The namespace's id.
     pub namespace: NamespaceId,
-    /// Its name.
+    /// The namespace's name.
     pub name: String,
-    /// Why it should not be where it is.
+    /// Why the namespace should leave its active cluster.
     pub why: String,
-    /// Where it should be, or why it can be nowhere else.
+    /// The target cluster, or why there is none.
     pub to: Result<ClusterName, String>,
-    /// The cluster that has it can hand it over in peace.
+    /// Whether this is a failback, for which the active cluster can do a graceful handover.
     pub is_return: bool,
 }
 
-/// Everything that is known of the moment.
+/// The inputs of one evaluation.
 pub(crate) struct Moment<'a> {
     pub(crate) decisions: &'a Decisions,
     pub(crate) reports: &'a Reports,
     pub(crate) voters: &'a [u64],
     pub(crate) now: Steady,
     pub(crate) wall: Timestamp,
-    /// Since when this member leads. Before, it may have heard less.
+    /// When this member became leader. It may have missed reports before that.
     pub(crate) leads_since: Steady,
 }
 
@@ -65,7 +65,7 @@ impl Moment<'_> {
         is_time.then(|| found(format!("cluster {first} is well again"), Ok(first.clone()), true)).flatten()
     }
 
-    /// What is wrong with a cluster, once that has lasted for as long as `patience`, and whether it serves nobody.
+    /// A cluster's fault, once it has lasted for `patience`, and whether the cluster is down.
     fn trouble(&self, cluster: &ClusterName, patience: Duration, stay: Duration) -> Option<(String, bool)> {
         let peer = self.decisions.cluster(cluster)?;
         let (report, ago) = match self.reports.of(peer.id, self.now) {
@@ -76,7 +76,8 @@ impl Moment<'_> {
             return Some((format!("cluster {cluster} has not answered for {} s", ago.as_secs()), true));
         }
         let Trouble { text, lasted, is_down } = report?.trouble.as_ref()?;
-        // A cluster that has just taken the namespace has written that. Its report may be older.
+        // A cluster that has just accepted the namespace has completed a write to do so. Its report may be older than
+        // that.
         (patience <= *lasted + ago).then(|| (format!("cluster {cluster}: {text}"), *is_down && patience <= stay))
     }
 
@@ -91,15 +92,15 @@ impl Moment<'_> {
         Err(obstacles.join("; "))
     }
 
-    /// Why a cluster cannot be given a namespace at all. One that does not know that the quorum decides about it would
-    /// answer without a lease.
+    /// Why a cluster cannot become active at all. A cluster that does not know that the quorum governs the namespace
+    /// would serve it without a lease.
     pub(crate) fn absence(&self, governed: &Governed, cluster: &ClusterName) -> Option<String> {
         let Some(peer) = self.decisions.cluster(cluster) else { return Some("it has no member in the quorum".into()) };
         let Some(report) = self.reports.fresh(peer.id, self.now) else { return Some("it does not answer".into()) };
         (report.applied < governed.governed_from).then(|| "it does not know the policy yet".into())
     }
 
-    /// What keeps a cluster from taking a namespace over.
+    /// What prevents a cluster from taking over a namespace.
     fn obstacle(&self, namespace: NamespaceId, governed: &Governed, cluster: &ClusterName) -> Option<String> {
         if !governed.is_safe_in(cluster) {
             return Some("it may lack writes that were acknowledged".into());
@@ -107,7 +108,7 @@ impl Moment<'_> {
         self.ailment(namespace, governed, cluster)
     }
 
-    /// What keeps a cluster from having a copy that can be relied on.
+    /// What prevents a cluster from being a reliable replica.
     pub(crate) fn ailment(&self, namespace: NamespaceId, governed: &Governed, cluster: &ClusterName) -> Option<String> {
         if let Some(absence) = self.absence(governed, cluster) {
             return Some(absence);
@@ -124,7 +125,7 @@ impl Moment<'_> {
 }
 
 impl Finding {
-    /// As a sentence.
+    /// Formats the finding as a sentence.
     #[must_use]
     pub fn sentence(&self, mode: Mode) -> String {
         let Self { name, why, to, .. } = self;

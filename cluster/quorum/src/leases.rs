@@ -1,4 +1,5 @@
-//! What this member has promised, and what was promised to its cluster. The crate's comment says why that is safe.
+//! The lease grants that this member has issued, and those that its cluster has received. The crate documentation
+//! explains why leases are safe.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,23 +13,24 @@ use crate::{
     timing::{DRIFT, LEASE, Steady},
 };
 
-/// What this member has promised.
+/// The lease grants that this member has issued.
 #[derive(Debug)]
 pub(crate) struct Promises {
-    /// How long each runs, and how far the cluster had followed the log that got it. It knows what was seized until then.
+    /// For each cluster, when its grant expires and its applied index at the time of the grant. The cluster knows of
+    /// all takeovers up to that index.
     given: BTreeMap<ClusterName, (Steady, u64)>,
-    /// Until then it may have promised anything to anybody.
+    /// Until this time, the member must assume that any cluster holds a grant.
     unknown: Steady,
 }
 
 impl Promises {
-    /// Of a member that starts. It does not remember what it promised before.
+    /// The state of a starting member, which does not remember its earlier grants.
     pub(crate) fn new(now: Steady) -> Self {
         let unknown = if planted(Defect::PromiseIsForgotten) { now } else { now + LEASE };
         Self { given: BTreeMap::new(), unknown }
     }
 
-    /// Other members have a vote from now on. Leases that the former ones gave run for a while.
+    /// Handles a change of voters. Leases that the previous voters granted remain valid for a while.
     pub(crate) fn renew(&mut self, now: Steady) {
         self.unknown = self.unknown.max(now + LEASE);
     }
@@ -37,30 +39,31 @@ impl Promises {
         self.given.insert(to.clone(), (now + LEASE, applied));
     }
 
-    /// Whether a seizure from a cluster, in the entry at `index`, would break a promise.
+    /// Whether a forced takeover from a cluster, in the entry at `index`, would violate a lease grant.
     pub(crate) fn bind(&self, to: &ClusterName, index: u64, now: Steady) -> bool {
         let is_given = self.given.get(to).is_some_and(|(until, applied)| now < *until && *applied < index);
         now < self.unknown || is_given
     }
 }
 
-/// What was promised to this cluster.
+/// The lease grants that this cluster has received.
 #[derive(Debug)]
 pub(crate) struct Lease {
-    /// When each of the latest questions was asked.
+    /// The numbers and send times of the latest lease requests.
     asked: VecDeque<(u64, Steady)>,
     next: u64,
-    /// When the question was asked that a member answered last.
+    /// For each member, the send time of the latest request that it granted.
     granted: BTreeMap<MemberId, Steady>,
 }
 
 impl Lease {
-    /// Of a process that begins. `first` is like no number of another one: an answer to that may still come.
+    /// The state of a starting process. `first` must differ from the request numbers of other processes, because
+    /// responses to those may still arrive.
     pub(crate) fn new(first: u64) -> Self {
         Self { asked: VecDeque::new(), next: first, granted: BTreeMap::new() }
     }
 
-    /// Ask again. Answers the number of the question.
+    /// Starts a new lease request and returns its number.
     pub(crate) fn ask(&mut self, now: Steady) -> u64 {
         self.next = self.next.wrapping_add(1);
         self.asked.push_back((self.next, now));
@@ -77,7 +80,7 @@ impl Lease {
         *known = since.max(*known);
     }
 
-    /// Until when a majority of the voters keeps its promise.
+    /// When the lease that a majority of the voters has granted expires.
     pub(crate) fn until(&self, voters: &[u64]) -> Option<Steady> {
         let mut since: Vec<Steady> =
             voters.iter().filter_map(|voter| self.granted.get(&MemberId(*voter)).copied()).collect();
@@ -87,7 +90,7 @@ impl Lease {
     }
 }
 
-/// Questions that may still be answered: more than fit into a lease.
+/// How many requests may still be granted: more than are sent within one lease duration.
 const REMEMBERED: usize = 16;
 
 #[cfg(test)]

@@ -1,25 +1,25 @@
-//! This crate has no clock, socket, disk or task: a [`Member`] takes what happened and says what has to be done, so a
-//! simulator can play it.
+//! This crate has no clock, socket, disk or task: a [`Member`] consumes inputs and produces outputs, so a simulator can
+//! run it.
 //!
-//! The members of a quorum, one for each cluster and perhaps witnesses, decide together where namespaces are active
-//! whose policy says so. What they decide is a log (crate `raft`), and [`Decisions`] is its sum. So two clusters never
-//! get the same namespace.
+//! The members of a quorum, one per cluster plus optional witnesses, jointly decide where a namespace is active if its
+//! policy says so. Their decisions form a Raft log (crate `raft`), and [`Decisions`] is its state machine. So two
+//! clusters are never assigned the same namespace.
 //!
 //! # Leases
 //!
-//! A cluster that was replaced may not know it. So it answers callers only while it has a lease, and the log takes a
-//! namespace from it only when that has run out:
+//! A cluster that was replaced may not know it. So a cluster serves callers only while it holds a lease, and the log
+//! takes a namespace from it only after that lease has expired:
 //!
-//! - The cluster asks every member again and again. Who answers promises to help nobody take anything from it for
-//!   [`timing::LEASE`]. A majority of promises is the lease. The cluster counts from when it asked, the members from when
-//!   they answered, each on a clock that nobody sets ([`Steady`]).
-//! - An entry that takes a namespace from a cluster without asking it is a *seizure*. A member does not take it into its
-//!   log while it has promised that cluster something, and afterwards promises nothing to a cluster that has not followed
-//!   the log that far.
+//! - The cluster periodically requests a lease from every member. A member that grants it guarantees not to support any
+//!   takeover from that cluster for [`timing::LEASE`]. Grants from a majority form the lease. The cluster counts from
+//!   when it sent the request, the members from when they responded, each on a monotonic clock ([`Steady`]).
+//! - An entry that takes a namespace from a cluster without its consent is a *forced takeover*. A member does not
+//!   append such an entry while that cluster holds its grant, and afterwards grants nothing to that cluster until it
+//!   has applied the log that far.
 //!
-//! Every majority has a member in common with every other. So when a seizure is decided, no lease runs that was given
-//! before, and none is given afterwards. A cluster that can be asked *yields* instead: it stops answering for the namespace,
-//! and nobody has to wait.
+//! Any two majorities intersect. So when a forced takeover commits, no earlier lease is still valid, and none is
+//! granted afterwards. A reachable cluster *steps down* instead: it stops serving the namespace, and no lease has to
+//! expire.
 //!
 //! The modules are in reading order.
 

@@ -1,4 +1,4 @@
-//! The log of one member as `raft` reads it, with the sum of its decisions.
+//! One member's log, as storage for `raft`, with its state machine.
 
 use std::sync::Arc;
 
@@ -12,16 +12,16 @@ use crate::{decisions::Decisions, entry, order::Order};
 /// The log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
-    /// What `raft` wants to know again after a restart.
+    /// The state that `raft` needs after a restart.
     pub(crate) hard: HardState,
-    /// Who votes, and who only listens, by the applied entries.
+    /// The voters and learners, according to the applied entries.
     pub(crate) members: ConfState,
-    /// The entry before the first one that is kept, and its term.
+    /// The index and term of the entry before the first retained one.
     pub(crate) base: (u64, u64),
     pub(crate) entries: Vec<Entry>,
-    /// The last entry in [`Self::decisions`], and its term.
+    /// The index and term of the last entry applied to [`Self::decisions`].
     pub(crate) applied: (u64, u64),
-    /// The last applied entry that changed the members.
+    /// The index of the last applied membership change.
     pub(crate) membership: u64,
     pub(crate) decisions: Arc<Decisions>,
 }
@@ -31,7 +31,7 @@ impl Log {
         self.base.0 + self.entries.len() as u64
     }
 
-    /// The term of an entry that is kept.
+    /// The term of a retained entry.
     pub(crate) fn term_of(&self, index: u64) -> Option<u64> {
         self.term(index).ok()
     }
@@ -42,12 +42,12 @@ impl Log {
         self.entries.get(applied..).unwrap_or_default()
     }
 
-    /// Orders that are not applied yet, with their places.
+    /// Commands that are not applied yet, with their indexes.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = (u64, Order)> + '_ {
         self.pending().iter().filter_map(|one| Some((one.index, entry::order(one)?)))
     }
 
-    /// Put entries behind the one before them. What stood there is replaced.
+    /// Appends entries at their index, replacing any existing entries from there on.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = usize::try_from(first.index - self.base.0 - 1).expect("an entry of memory");
@@ -55,7 +55,7 @@ impl Log {
         self.entries.extend_from_slice(entries);
     }
 
-    /// Go on from the decisions that the leader sent.
+    /// Restores the state from the leader's snapshot.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot) {
         let metadata = snapshot.get_metadata();
         self.base = (metadata.index, metadata.term);
@@ -67,7 +67,7 @@ impl Log {
         self.hard.commit = self.hard.commit.max(metadata.index);
     }
 
-    /// Forget most applied entries, once they are many.
+    /// Discards most applied entries once there are many.
     pub(crate) fn compact(&mut self) {
         let done = usize::try_from(self.applied.0 - self.base.0).unwrap_or(usize::MAX).min(self.entries.len());
         if MANY < done {
@@ -120,6 +120,6 @@ impl Storage for Log {
     }
 }
 
-/// When entries are forgotten, and how many stay for members that are a little behind.
+/// The number of applied entries that triggers compaction, and how many are retained for slightly lagging members.
 const MANY: usize = 256;
 const FEW: usize = 32;

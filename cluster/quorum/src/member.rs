@@ -1,8 +1,8 @@
 //! One member of the quorum.
 //!
-//! `handle_*` take what happened, [`Member::poll`] says what has to be done. Everything that others may learn of waits
-//! until the state that it follows from is durable, as in a shard. Promises and what is asked of the moment do not wait:
-//! a member that starts knows that it may have made some.
+//! The `handle_*` methods take inputs, and [`Member::poll`] returns outputs. As in a shard, every externally visible
+//! output waits until the state that it depends on is durable. Lease grants and transient requests do not wait: a
+//! starting member assumes that it may have issued grants.
 
 mod leading;
 mod leasing;
@@ -41,51 +41,52 @@ use crate::{
     wire::{Malformed, namespace_of},
 };
 
-/// Who a member is.
+/// The identity of a member.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Identity {
-    /// Itself. The id only counts if it has none from before.
+    /// The member itself. The id is used only if none is stored.
     pub me: Peer,
-    /// The life of its store. What was written in another one is forgotten: after a backup was restored, a member may
-    /// have forgotten a vote.
+    /// The store incarnation. State written in another incarnation is discarded, because a member restored from a
+    /// backup may have forgotten a vote.
     pub life: u64,
-    /// The store was restored from a backup, and the quorum may decide about namespaces that this cluster believes to have.
+    /// The store was restored from a backup, and the quorum may govern namespaces for which this cluster believes that
+    /// it is active.
     pub is_restored: bool,
 }
 
-/// Something to be done.
+/// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Write this in place of what was written before, then call [`Member::handle_written`].
+    /// Replace the stored state with this, then call [`Member::handle_written`].
     Write(Bytes),
-    /// Send this to a member. It may get lost.
+    /// Send this packet to a member. It may be lost.
     Send(Peer, Box<wire::Packet>),
-    /// This is decided, and durable.
+    /// These decisions are committed and durable.
     Decided(Arc<Decisions>),
-    /// What became of a wish.
+    /// The result of the proposal with this ticket.
     Answer(u64, Result<(), String>),
-    /// Let a cluster have every write of a namespace before a caller is told of it, or none, then call
-    /// [`Member::handle_paired`].
+    /// Set or clear the synchronous replica, which must have every write of the namespace before it is acknowledged,
+    /// then call [`Member::handle_paired`].
     Pair(NamespaceId, Option<ClusterName>),
-    /// The quorum asks this cluster to hand a namespace over in peace.
+    /// The quorum asks this cluster for a graceful handover of a namespace.
     HandOver {
-        /// Which one.
+        /// The namespace.
         namespace: NamespaceId,
-        /// To whom.
+        /// The target cluster.
         to: ClusterName,
-        /// Why.
+        /// The reason.
         why: String,
     },
 }
 
-/// A wish of this cluster that is not decided.
+/// An undecided proposal of this cluster.
 #[derive(Clone, Debug)]
 struct Wish {
     order: Order,
     is_yielded: bool,
     until: Steady,
     sent: Option<Steady>,
-    /// Whether somebody waits for an answer.
+    /// Whether a caller is waiting for the result.
     is_asked: bool,
 }
 
@@ -95,7 +96,7 @@ pub struct Member {
     life: u64,
     is_restored: bool,
     group: u64,
-    /// This life of the process.
+    /// The process incarnation.
     incarnation: u64,
     node: RawNode<Log>,
     entropy: Entropy,
@@ -105,23 +106,23 @@ pub struct Member {
     renewed: Option<Steady>,
     promises: Promises,
     lease: Lease,
-    /// Seizures that wait because something is promised, by cluster, and when they were last heard of.
+    /// Forced takeovers that a lease grant blocks, by cluster: their log index, and when they were last received.
     sought: BTreeMap<ClusterName, (u64, Steady)>,
-    /// The member that took this one in, until the log names it.
+    /// The member that added this one, until the log contains that member.
     host: Option<Peer>,
     reports: Reports,
     own: Report,
-    /// Where namespaces are, by the records of this cluster.
+    /// The active cluster and failover version of each namespace, according to this cluster's records.
     records: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
-    /// Namespaces for which this cluster stopped to answer: at which revision, and when.
+    /// Namespaces for which this cluster has stepped down: at which revision, and when.
     yielded: BTreeMap<NamespaceId, (u64, Steady)>,
-    /// Namespaces that an operator gave this cluster without the quorum, and under which version.
+    /// Namespaces that an operator made active in this cluster without the quorum, with their failover versions.
     forced: BTreeMap<NamespaceId, FailoverVersion>,
-    /// Who confirms writes.
+    /// The state of synchronous replication, by namespace.
     pairings: BTreeMap<NamespaceId, Pairing>,
     wishes: BTreeMap<u64, Wish>,
     pursuits: BTreeMap<NamespaceId, Pursuit>,
-    /// Tickets of orders that were put into the log by this member while it leads.
+    /// Tickets of the commands that this member has appended to the log as leader.
     proposed: BTreeSet<u64>,
     leads_since: Option<Steady>,
     suggested: BTreeMap<NamespaceId, Steady>,
@@ -129,11 +130,11 @@ pub struct Member {
 }
 
 impl Member {
-    /// A member with what it had written.
+    /// Creates a member from its stored state.
     ///
     /// # Errors
     ///
-    /// When that cannot be read.
+    /// If the stored state cannot be parsed.
     pub fn new(identity: Identity, kept: Option<&[u8]>, seed: u64, now: Steady) -> Result<Self, Malformed> {
         let mut entropy = Entropy::new(seed);
         let Identity { mut me, life, is_restored } = identity;
@@ -156,7 +157,8 @@ impl Member {
         let node = RawNode::new(&config, log, &logger).map_err(|_| Malformed("the log of the quorum"))?;
         let mut outbox = Outbox::new(decisions.clone());
         let incarnation = entropy.next_u64() | 1;
-        // What an earlier life left shows that something was lost, until a group takes the member back.
+        // State from an earlier store incarnation is the evidence of data loss, so it is kept until a group readmits
+        // the member.
         if is_new && !is_restored {
             outbox.change();
         }
@@ -194,56 +196,57 @@ impl Member {
         Ok(member)
     }
 
-    /// Itself.
+    /// This member.
     #[must_use]
     pub fn me(&self) -> &Peer {
         &self.me
     }
 
-    /// The group; 0: it belongs to none.
+    /// The group id; 0 if the member belongs to no group.
     #[must_use]
     pub fn group(&self) -> u64 {
         self.group
     }
 
-    /// Members that say nothing. Somebody should look who is there now: perhaps one whose store was restored.
+    /// Members without a recent report. The driver should check who is at their addresses, which may be a member whose
+    /// store was restored.
     pub fn silent(&self) -> impl Iterator<Item = &Peer> {
         let leads = self.leads_since.is_some();
         let members = self.decisions().members.values().filter(move |_| leads);
         members.filter(|peer| self.reports.fresh(peer.id, self.now).is_none())
     }
 
-    /// Everything that is decided, as far as it knows.
+    /// The decisions that this member has applied.
     #[must_use]
     pub fn decisions(&self) -> &Arc<Decisions> {
         &self.node.store().decisions
     }
 
-    /// The member that leads, if it knows one.
+    /// The leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<&Peer> {
         self.decisions().members.get(&MemberId(self.node.raft.leader_id))
     }
 
-    /// Whether a member has a vote.
+    /// Whether a member is a voter.
     #[must_use]
     pub fn is_voter(&self, member: MemberId) -> bool {
         self.voters().contains(&member.0)
     }
 
-    /// What a member said last, and how long ago.
+    /// A member's latest report, and its age.
     #[must_use]
     pub fn heard(&self, member: MemberId) -> Option<(&Report, Duration)> {
         self.reports.of(member, self.now)
     }
 
-    /// For which namespaces its cluster may answer. This has to be passed on after every other call, before any output is
-    /// carried out.
+    /// Which namespaces this member's cluster may serve. Must be published after every other call, before any output is
+    /// processed.
     #[must_use]
     pub fn tenure(&self) -> Tenure {
         Tenure {
             decisions: self.outbox.decided.clone(),
-            // The first thing that a new member follows is a snapshot from after it has joined.
+            // The first thing that a new member applies is a snapshot taken after it joined.
             is_lost: self.is_restored && self.outbox.decided.index == 0,
             incarnation: self.incarnation,
             lease: self.lease.until(self.voters()).filter(|_| self.group != 0),
@@ -253,20 +256,20 @@ impl Member {
         }
     }
 
-    /// What should be elsewhere, as this member sees it.
+    /// The namespaces that should fail over, in this member's view.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         self.moment().findings()
     }
 
-    /// Found a group. Answers whether it did: a member of a group founds no other one.
+    /// Bootstraps a new group. Returns `false`, and does nothing, if the member already belongs to one.
     pub fn found(&mut self) -> bool {
         if self.group != 0 {
             return false;
         }
         self.group = self.entropy.next_u64() | 1;
         let log = self.node.mut_store();
-        // Others get these decisions from a snapshot, because they have no entry that leads there.
+        // Other members get these decisions from a snapshot, because no log entry produces them.
         log.base = (1, 1);
         log.applied = log.base;
         log.hard.term = 1;
@@ -283,20 +286,20 @@ impl Member {
         founded.records = std::mem::take(&mut self.records);
         founded.own = std::mem::take(&mut self.own);
         founded.outbox.change();
-        // Nobody else could be elected.
+        // This member is the only candidate.
         _ = founded.node.campaign();
         founded.advance();
         *self = founded;
         true
     }
 
-    /// Time has passed. Called every [`TICK`].
+    /// Advances time. Called every [`TICK`].
     pub fn handle_time(&mut self, now: Steady, wall: Timestamp) {
         (self.now, self.wall) = (now, wall);
         if self.group == 0 {
             return;
         }
-        // After a long sleep, a few ticks tell as much as all of them.
+        // After a long pause, a few ticks have the same effect as all of them.
         for _ in 0..MOST_TICKS {
             if now.since(self.ticked) < TICK {
                 break;
@@ -320,13 +323,13 @@ impl Member {
         }
     }
 
-    /// How this cluster is, and how it stands with the namespaces that it knows.
+    /// Updates this cluster's health, and its status for each namespace that it knows.
     pub fn handle_state(&mut self, trouble: Option<Trouble>, standings: BTreeMap<NamespaceId, Standing>) {
         (self.own.trouble, self.own.standings) = (trouble, standings);
         self.look_at_pairings();
     }
 
-    /// Where a namespace is, by the record of this cluster; `None`: it is gone.
+    /// Updates a namespace's active cluster and version from this cluster's record; `None` if the namespace is gone.
     pub fn handle_record(&mut self, namespace: NamespaceId, record: Option<(ClusterName, FailoverVersion)>) {
         match record {
             Some(record) => _ = self.records.insert(namespace, record),
@@ -335,27 +338,27 @@ impl Member {
         self.accept();
     }
 
-    /// An operator has made this cluster the active one of a namespace under a version, without the quorum.
+    /// Records that an operator has made this cluster active for a namespace at a version, bypassing the quorum.
     pub fn handle_force(&mut self, namespace: NamespaceId, version: FailoverVersion) {
         self.forced.insert(namespace, version);
         self.yielded.remove(&namespace);
         self.outbox.change();
     }
 
-    /// The backup belonged to a group that has removed this cluster since. Nobody will take it back.
+    /// Records that the backup's group has since removed this cluster, which will therefore not be readmitted.
     pub fn handle_dismissal(&mut self) {
         self.is_restored = false;
         self.outbox.change();
     }
 
-    /// What was to be written is durable.
+    /// Reports that the pending write is durable.
     pub fn handle_written(&mut self) {
         self.outbox.written();
     }
 
-    /// Somebody wants this to be decided. Answers its ticket, under which [`Output::Answer`] comes.
+    /// Submits a proposal. Returns the ticket that identifies its [`Output::Answer`].
     ///
-    /// `is_yielded`: this cluster answers no more for the namespace that is to be moved.
+    /// `is_yielded`: this cluster steps down for the namespace that is to fail over.
     pub fn wish(&mut self, who: String, why: String, what: What, is_yielded: bool) -> u64 {
         let ticket = self.entropy.next_u64() | 1;
         if is_yielded && let What::Move(Move { namespace, revision, .. }) = &what {
@@ -366,7 +369,7 @@ impl Member {
         ticket
     }
 
-    /// Answer no more for a namespace, until there is a newer decision about it.
+    /// Stops serving a namespace until there is a newer decision about it.
     fn give_up(&mut self, namespace: NamespaceId, revision: u64) {
         self.yielded.insert(namespace, (revision, self.now));
         self.outbox.change();
@@ -378,19 +381,19 @@ impl Member {
         self.resend();
     }
 
-    /// A packet of another member.
+    /// Handles a packet from another member.
     ///
     /// # Errors
     ///
-    /// When it makes no sense. It was ignored.
+    /// If the packet is malformed. It is then ignored.
     pub fn handle_packet(&mut self, now: Steady, packet: &wire::Packet) -> Result<(), Malformed> {
-        // A promise counts from now. Counted from the last tick, it could end before the lease that it is a part of.
+        // A grant counts from now. Counted from the last tick, it could expire before the lease that it is part of.
         self.now = self.now.max(now);
         if packet.to != self.me.id.0 || packet.group == 0 || packet.from == self.me.id.0 {
             return Ok(());
         }
         if self.group == 0 && matches!(packet.body, Some(Body::Message(_))) {
-            // Whoever was in no group belongs to the first one that takes it in.
+            // A member without a group joins the first group that adds it.
             self.group = packet.group;
             self.outbox.change();
         }
@@ -405,7 +408,7 @@ impl Member {
             Body::Message(message) => {
                 let message = entry::message_in(message, packet.from, packet.to)?;
                 if self.may_take(&message) {
-                    // Who does not belong to the group, or says what is over, is told so by an error.
+                    // Errors only indicate a sender outside the group or a stale message.
                     _ = self.node.step(message);
                     self.advance();
                 }
@@ -420,7 +423,8 @@ impl Member {
                 let Some(tenancy) = ours.map(|governed| governed.tenancy) else { return Ok(()) };
                 self.give_up(namespace, asked.revision);
                 match tenancy {
-                    // Another life of the process would not answer before the quorum has heard of it.
+                    // No need to wait for the write: another process incarnation would not serve the namespace before
+                    // the quorum knows of it.
                     Tenancy::Held(_) => self.tell(from, Body::Yielded(asked.clone())),
                     Tenancy::Free | Tenancy::Vacant => self.send(from, Body::Yielded(asked.clone())),
                 }
@@ -445,24 +449,24 @@ impl Member {
         Ok(())
     }
 
-    /// Everything that outlives the process.
+    /// Encodes the persistent state.
     fn stored(&self) -> Vec<u8> {
         let yielded = self.yielded.iter().map(|(namespace, (revision, _))| (*namespace, *revision));
         stored::write(self.me.id, self.life, self.group, self.node.store(), yielded, &self.forced)
     }
 
-    /// The next thing to be done.
+    /// The next output.
     pub fn poll(&mut self) -> Option<Output> {
         let output = match self.outbox.take()? {
             outbox::Next::Write => return Some(Output::Write(self.stored().into())),
             outbox::Next::Output(output) => output,
         };
         if let Output::Decided(decisions) = &output {
-            // Who follows these decisions knows what became of the namespaces that were given up before.
+            // These decisions include the outcome of earlier step-downs.
             let revision =
                 |id: &NamespaceId| decisions.namespaces.get(id).map_or(u64::MAX, |governed| governed.revision);
             self.yielded.retain(|id, (yielded, _)| revision(id) <= *yielded);
-            // And what was forced is decided, or overtaken.
+            // Likewise, forced failovers are either decided or superseded.
             let version = |id: &NamespaceId| decisions.namespaces.get(id).map(|governed| governed.version);
             self.forced.retain(|id, forced| version(id) < Some(*forced));
         }
@@ -476,7 +480,7 @@ impl Member {
         &self.node.store().members.voters
     }
 
-    /// How long this member waits for a leader. `raft` would draw that from the system.
+    /// Sets the randomized election timeout deterministically. `raft` would use system randomness.
     fn draw_patience(&mut self) {
         let raft = &mut self.node.raft;
         let mut drawn = Entropy::new(self.me.id.0 ^ raft.term.wrapping_mul(PRIME) ^ raft.state as u64);
@@ -484,7 +488,8 @@ impl Member {
         raft.set_randomized_election_timeout(ELECTION_TICKS + usize::try_from(more).unwrap_or(0));
     }
 
-    /// Whether a message may be taken: nothing in it breaks a promise. `raft` sends it again.
+    /// Whether a message may be passed to `raft`: nothing in it violates a lease grant. `raft` retransmits a dropped
+    /// message.
     fn may_take(&mut self, message: &raft::eraftpb::Message) -> bool {
         let last = self.node.store().last();
         let mut seized: Vec<(ClusterName, u64)> = Vec::new();
@@ -508,12 +513,12 @@ impl Member {
             }
             return true;
         }
-        // It gets no further promise, so this does not last.
+        // The cluster gets no further grant, so the block is temporary.
         self.sought.extend(bound.into_iter().map(|(cluster, index)| (cluster, (index, self.now))));
         false
     }
 
-    /// Take what `raft` has decided and wants to say.
+    /// Processes the ready state of `raft`: committed entries and outgoing messages.
     fn advance(&mut self) {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
@@ -545,7 +550,7 @@ impl Member {
                 let is_snapshot = !message.get_snapshot().is_empty();
                 self.send(MemberId(message.to), Body::Message(entry::message_out(&message)));
                 if is_snapshot {
-                    // If it got lost, the answer to the next message says so.
+                    // If the snapshot is lost, the response to the next message reveals that.
                     self.node.report_snapshot(message.to, raft::SnapshotStatus::Finish);
                 }
             }
@@ -586,7 +591,7 @@ impl Member {
         }
     }
 
-    /// `raft` lets a leader that was removed go on: it drops every proposal, and its heartbeats prevent an election.
+    /// `raft` lets a removed leader continue: it drops every proposal, and its heartbeats prevent an election.
     fn step_down_if_removed(&mut self) {
         if self.node.raft.state == StateRole::Leader && !self.is_voter(self.me.id) {
             let term = self.node.raft.term;
@@ -600,14 +605,14 @@ impl Member {
         }
     }
 
-    /// Send something that follows from the state, once that is durable.
+    /// Sends a message that depends on the state, once that state is durable.
     fn send(&mut self, to: MemberId, body: Body) {
         if let Some(output) = self.packet(to, body) {
             self.outbox.later(output);
         }
     }
 
-    /// Send something that is only true for a moment.
+    /// Sends a transient message immediately.
     fn tell(&mut self, to: MemberId, body: Body) {
         if let Some(output) = self.packet(to, body) {
             self.outbox.now(output);
@@ -623,13 +628,13 @@ impl Member {
     }
 }
 
-/// How long somebody waits for a decision. Whoever called waits a little longer.
+/// How long a proposal waits for a decision. The caller waits slightly longer.
 const LONGEST_WISH: Duration = Duration::from_secs(8);
 
-/// Ticks that one call makes up for.
+/// Maximum number of ticks that one call catches up on.
 const MOST_TICKS: usize = 3;
 
-/// Bytes of entries in one message.
+/// Maximum size of the entries in one message, in bytes.
 const LONGEST_MESSAGE: u64 = 1 << 20;
 
 const PRIME: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,4 +1,4 @@
-//! Entries of the log.
+//! The commands in the log.
 
 use replicator_types::{
     ids::NamespaceId,
@@ -11,105 +11,105 @@ use crate::{
     policy::Policy,
 };
 
-/// An entry of the log. Every member draws the same conclusion from it ([`crate::Decisions`]).
+/// A command in the log. Every member applies it with the same result ([`crate::Decisions`]).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Order {
-    /// When it was wanted.
+    /// When the command was requested.
     pub at: Timestamp,
-    /// Who wants it.
+    /// Who requested it.
     pub who: String,
-    /// Why.
+    /// The reason given.
     pub why: String,
-    /// Whoever wants it knows it again by this number.
+    /// The number by which the requester recognizes the command.
     pub ticket: u64,
-    /// What is to happen.
+    /// The action to perform.
     pub what: What,
 }
 
-/// What is to happen.
+/// The action of a command.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum What {
-    /// A namespace gets a policy.
+    /// Sets the policy of a namespace.
     SetPolicy {
-        /// Which one.
+        /// The namespace's id.
         namespace: NamespaceId,
-        /// Its name.
+        /// The namespace's name.
         name: String,
         /// The policy.
         policy: Policy,
-        /// Where it is, as far as the asked cluster knows.
+        /// The active cluster, according to the cluster that received the request.
         holder: ClusterName,
-        /// Under which version.
+        /// The failover version.
         version: FailoverVersion,
     },
-    /// A cluster answers for a namespace from now on, while it has a lease.
+    /// A cluster starts serving a namespace, for as long as it holds a lease.
     Accept {
-        /// Which one.
+        /// The namespace.
         namespace: NamespaceId,
-        /// The revision that it knows. If there is a newer one, the order does nothing.
+        /// The expected revision. If there is a newer one, the command has no effect.
         revision: u64,
         /// The cluster.
         by: ClusterName,
-        /// This life of it.
+        /// The cluster's process incarnation.
         incarnation: u64,
-        /// The failover version that it has.
+        /// The cluster's failover version for the namespace.
         version: FailoverVersion,
     },
-    /// A namespace gets another active cluster.
+    /// Fails a namespace over to another cluster.
     Move(Move),
-    /// A cluster has everything of a namespace that callers were promised, and every later write before they are told of
-    /// it.
+    /// Sets the synchronous replica of a namespace: a cluster that has every acknowledged write, and receives every
+    /// later write before it is acknowledged.
     Pair {
-        /// Which one.
+        /// The namespace.
         namespace: NamespaceId,
-        /// The revision that is known. If there is a newer one, the order does nothing.
+        /// The expected revision. If there is a newer one, the command has no effect.
         revision: u64,
-        /// The cluster; `None`: perhaps none has everything from now on.
+        /// The replica; `None` if from here on no other cluster is guaranteed to have every write.
         partner: Option<ClusterName>,
     },
-    /// A namespace, or none at all, moves by itself.
+    /// Pauses or resumes automatic failover for one namespace or for all.
     Pause {
-        /// `None`: all.
+        /// `None` for all namespaces.
         namespace: Option<NamespaceId>,
-        /// Whether it stops doing so.
+        /// Whether to pause or to resume.
         is_paused: bool,
     },
-    /// A member follows the log.
+    /// Adds a member as a learner.
     Join(Peer),
-    /// And has a vote.
+    /// Promotes a learner to voter.
     Enfranchise(MemberId),
-    /// A member leaves.
+    /// Removes a member.
     Leave(MemberId),
-    /// A namespace should be moved.
+    /// Recommends a failover.
     Advise {
-        /// Which one.
+        /// The namespace.
         namespace: NamespaceId,
-        /// Where to.
+        /// The target cluster.
         to: ClusterName,
     },
 }
 
-/// A namespace gets another active cluster.
+/// The failover of a namespace to another cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Move {
-    /// Which one.
+    /// The namespace.
     pub namespace: NamespaceId,
-    /// The revision that is known. If there is a newer one, the order does nothing.
+    /// The expected revision. If there is a newer one, the command has no effect.
     pub revision: u64,
-    /// The cluster that has it.
+    /// The active cluster.
     pub from: ClusterName,
-    /// The cluster that gets it.
+    /// The target cluster.
     pub to: ClusterName,
-    /// The highest failover version that is known of it.
+    /// The highest known failover version of the namespace.
     pub version: FailoverVersion,
-    /// The cluster that has it was not asked. See the crate's comment.
+    /// Whether this is a forced takeover, without the active cluster's consent. See the crate documentation.
     pub is_seizure: bool,
-    /// The new cluster has everything that callers of the old one were promised.
+    /// Whether the target cluster has every write that the old one acknowledged.
     pub is_complete: bool,
 }
 
 impl Order {
-    /// The cluster from which it takes something without asking, if it does.
+    /// The cluster that loses a namespace, if the command is a forced takeover.
     pub(crate) fn seized_from(&self) -> Option<&ClusterName> {
         match &self.what {
             What::Move(Move { from, is_seizure: true, .. }) => Some(from),
@@ -117,7 +117,7 @@ impl Order {
         }
     }
 
-    /// Whether it changes the members.
+    /// Whether the command changes the membership.
     pub(crate) fn is_membership(&self) -> bool {
         matches!(self.what, What::Join(_) | What::Enfranchise(_) | What::Leave(_))
     }

@@ -1,4 +1,4 @@
-//! When another cluster takes a namespace over by itself.
+//! Failover policies: when another cluster takes over a namespace automatically.
 
 use std::time::Duration;
 
@@ -6,49 +6,49 @@ use replicator_types::version::ClusterName;
 
 use crate::decisions::Decisions;
 
-/// The policy of a namespace.
+/// The failover policy of a namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Policy {
-    /// Who moves it.
+    /// Who initiates failovers.
     pub mode: Mode,
-    /// Clusters that may have it, the most wanted first.
+    /// The clusters that may be active, in order of preference.
     pub order: Vec<ClusterName>,
-    /// Notice trouble within a few seconds, at the price of moves that a little patience would have saved.
+    /// Detect faults within a few seconds, at the cost of failovers that a longer timeout would have avoided.
     pub is_fast: bool,
-    /// How long it stays in a cluster that still serves, whatever another one would offer.
+    /// Minimum time before the namespace leaves a cluster that is still serving, even if another would be better.
     pub minimum_stay: Duration,
-    /// Whether it goes back to the first cluster of the order when that is well again.
+    /// Whether the namespace fails back to the first cluster of `order` once that is healthy again.
     pub returns: bool,
-    /// Who has a write when a caller is told of it.
+    /// Which clusters have a write when it is acknowledged.
     pub durability: Durability,
 }
 
-/// Who moves a namespace.
+/// Who initiates the failovers of a namespace.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Mode {
     /// Operators.
     #[default]
     Manual,
-    /// Operators, who are told when they should.
+    /// Operators, who are notified when a failover is recommended.
     Recommend,
     /// The quorum.
     Automatic,
 }
 
-/// Who has a write when a caller is told that it was taken.
+/// Which clusters have a write when it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Durability {
-    /// The cluster that took it.
+    /// The cluster that accepted the write.
     #[default]
     Local,
-    /// Another one, too. If none answers, the quorum decides that the cluster goes on alone.
+    /// A second cluster too. If none responds, the quorum decides that the active cluster continues alone.
     Remote,
-    /// Another one, too. If none answers, callers wait.
+    /// A second cluster too. If none responds, callers wait.
     RemoteOrWait,
 }
 
 impl Mode {
-    /// As people write it.
+    /// The user-facing name of the mode.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -73,17 +73,17 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// How long a cluster must be in trouble before something happens.
+    /// How long a cluster must be unhealthy before the quorum acts.
     #[must_use]
     pub fn patience(&self) -> Duration {
         if self.is_fast { Duration::from_millis(1_500) } else { Duration::from_secs(5) }
     }
 
-    /// Take the fields with these names from the policy `before`. Answers what cannot stay, if anything.
+    /// Copies the named fields from the policy `before`. Returns a notice if a field cannot be kept.
     ///
     /// # Errors
     ///
-    /// When there is no such field.
+    /// If there is no such field.
     pub fn keep(&mut self, fields: &[String], before: &Self) -> Result<Option<&'static str>, String> {
         let mut notice = None;
         for field in fields {
@@ -102,11 +102,11 @@ impl Policy {
         Ok(notice)
     }
 
-    /// Why the group cannot do what the policy says, if it cannot.
+    /// Checks that the group can carry out the policy.
     ///
     /// # Errors
     ///
-    /// The reason, as a sentence without a subject: "needs ...".
+    /// The reason why it cannot, as a sentence without a subject: "needs ...".
     pub fn check(&self, decisions: &Decisions) -> Result<(), String> {
         if self.durability != Durability::Local && self.mode != Mode::Automatic {
             return Err(

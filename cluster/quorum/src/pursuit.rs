@@ -1,4 +1,4 @@
-//! Moves that are wanted, until they are decided or given up. Only the member that leads pursues them.
+//! Pending failovers, until they are decided or abandoned. Only the leader drives them.
 
 use replicator_types::{
     time::Timestamp,
@@ -10,7 +10,7 @@ use crate::{
     timing::Steady,
 };
 
-/// A move that is wanted.
+/// A requested failover that is not decided yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Pursuit {
     pub(crate) to: ClusterName,
@@ -18,33 +18,33 @@ pub(crate) struct Pursuit {
     pub(crate) why: String,
     pub(crate) at: Timestamp,
     pub(crate) ticket: u64,
-    /// The highest failover version that is known.
+    /// The highest known failover version.
     pub(crate) version: FailoverVersion,
-    /// The revision at which the cluster that has the namespace stopped to answer for it.
+    /// The revision at which the active cluster stepped down.
     pub(crate) yielded: Option<u64>,
-    /// At this revision the new cluster has everything that callers were promised.
+    /// The revision at which the target cluster has every acknowledged write.
     pub(crate) complete: Option<u64>,
-    /// The quorum itself wants it, and no longer than there is a reason.
+    /// The quorum itself initiated the failover, and abandons it once the reason is gone.
     pub(crate) is_own: bool,
     pub(crate) since: Steady,
-    /// When the cluster was last asked, or the move put into the log.
+    /// When the active cluster was last asked to step down, or the failover was last proposed.
     pub(crate) tried: Option<Steady>,
 }
 
 /// What to do next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Next {
-    /// Put the move into the log.
+    /// Propose the failover.
     Propose {
-        /// Without having asked the cluster that has the namespace.
+        /// Without the active cluster's consent.
         is_seizure: bool,
     },
-    /// Ask the cluster that has the namespace to answer for it no more.
+    /// Ask the active cluster to step down.
     Ask,
 }
 
 impl Pursuit {
-    /// `is_let_go`: no lease of the cluster that has the namespace runs any more.
+    /// `is_let_go`: the active cluster's lease has expired.
     pub(crate) fn next(&self, governed: &Governed, is_let_go: bool) -> Next {
         match governed.tenancy {
             _ if self.yielded == Some(governed.revision) => Next::Propose { is_seizure: false },

@@ -1,4 +1,5 @@
-//! What members say of themselves and their clusters, several times a second. It is true for a moment and not kept.
+//! Status reports that members send about themselves and their clusters several times per second. Reports are transient
+//! and not stored.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,50 +19,50 @@ use crate::{
     wire::{Malformed, names, namespace_bytes, namespace_of},
 };
 
-/// How a member and its cluster are.
+/// The status of a member and its cluster.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Report {
-    /// How far it has followed the log.
+    /// The member's applied index.
     pub applied: u64,
-    /// Clusters to which it has promised something that still runs.
+    /// Clusters that hold an unexpired lease grant from the member.
     pub promised: Vec<ClusterName>,
-    /// What keeps its cluster from serving as it should.
+    /// The fault that impairs the member's cluster, if any.
     pub trouble: Option<Trouble>,
-    /// How the cluster stands with each namespace about which the quorum decides.
+    /// The cluster's status for each namespace that the quorum governs.
     pub standings: BTreeMap<NamespaceId, Standing>,
 }
 
-/// What keeps a cluster from serving as it should.
+/// A fault that prevents a cluster from serving normally.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Trouble {
-    /// For people.
+    /// A human-readable description.
     pub text: String,
-    /// For how long the cluster has not been well.
+    /// How long the cluster has been unhealthy.
     pub lasted: Duration,
-    /// It can write nothing. Otherwise it is only slow.
+    /// Whether the cluster cannot write at all. Otherwise it is only slow.
     pub is_down: bool,
 }
 
-/// How a cluster stands with a namespace.
+/// A cluster's status for one namespace.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Standing {
-    /// What keeps it from taking the namespace over.
+    /// What prevents the cluster from taking over the namespace.
     pub obstacle: Option<String>,
-    /// If the cluster has the namespace: who has to have a write before a caller is told of it. Other members do not hear
-    /// that.
+    /// If the cluster is active: the synchronous replica, which must have a write before it is acknowledged. Not sent
+    /// to other members.
     pub partner: Option<Partner>,
-    /// The same: clusters that lack no more than what was written in the last moment.
+    /// If the cluster is active: the clusters that lack only the most recent writes. Not sent to other members.
     pub near: BTreeSet<ClusterName>,
 }
 
-/// The cluster that confirms writes, by what the shards do now.
+/// The synchronous replica that the shards currently use.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Partner {
-    /// Which one.
+    /// The replica's cluster.
     pub name: ClusterName,
-    /// Whether it has everything that callers were ever promised.
+    /// Whether the replica has every write that was ever acknowledged.
     pub is_complete: bool,
-    /// Whether callers have waited for it for too long.
+    /// Whether callers have waited too long for the replica.
     pub is_late: bool,
 }
 
@@ -112,7 +113,7 @@ impl TryFrom<&wire::Report> for Report {
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     latest: BTreeMap<MemberId, (Steady, Report)>,
-    /// Since when each member is known here. It cannot have been silent for longer.
+    /// When each member became known here. A member cannot have been silent for longer.
     known_since: BTreeMap<MemberId, Steady>,
 }
 
@@ -121,7 +122,7 @@ impl Reports {
         self.latest.insert(from, (now, report));
     }
 
-    /// These are the members now.
+    /// Sets the current members.
     pub(crate) fn expect(&mut self, members: &BTreeMap<MemberId, Peer>, now: Steady) {
         self.latest.retain(|id, _| members.contains_key(id));
         self.known_since.retain(|id, _| members.contains_key(id));
@@ -130,22 +131,22 @@ impl Reports {
         }
     }
 
-    /// Since when a member is known here.
+    /// When a member became known here.
     pub(crate) fn known_since(&self, member: MemberId) -> Steady {
         self.known_since.get(&member).copied().unwrap_or_default()
     }
 
-    /// What a member said last, and how long ago.
+    /// A member's latest report, and its age.
     pub(crate) fn of(&self, member: MemberId, now: Steady) -> Option<(&Report, Duration)> {
         self.latest.get(&member).map(|(at, report)| (report, now.since(*at)))
     }
 
-    /// What a member said just now.
+    /// A member's latest report, if it is recent.
     pub(crate) fn fresh(&self, member: MemberId, now: Steady) -> Option<&Report> {
         self.of(member, now).filter(|(_, ago)| *ago <= FRESH).map(|(report, _)| report)
     }
 
-    /// Whether a majority has promised a cluster nothing that still runs.
+    /// Whether a majority of the voters has no unexpired lease grant to a cluster.
     pub(crate) fn have_let_go(&self, cluster: &ClusterName, voters: &[u64], now: Steady) -> bool {
         let free = voters.iter().filter(|voter| {
             self.fresh(MemberId(**voter), now).is_some_and(|report| !report.promised.contains(cluster))

@@ -1,4 +1,4 @@
-//! What a member keeps in its store: one record, written as a whole.
+//! A member's persistent state: one record, written as a whole.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,21 +17,21 @@ use crate::{
     wire::{Malformed, namespace_bytes, namespace_of},
 };
 
-/// What a member kept.
+/// A member's stored state.
 pub(crate) struct Stored {
     pub(crate) id: MemberId,
-    /// The life of the store in which it was written.
+    /// The store incarnation in which the state was written.
     pub(crate) life: u64,
     pub(crate) group: u64,
     pub(crate) log: Log,
-    /// Namespaces for which the cluster stopped to answer, and at which revision.
+    /// Namespaces for which the cluster has stepped down, and at which revision.
     pub(crate) yielded: BTreeMap<NamespaceId, u64>,
-    /// Namespaces that an operator gave the cluster without the quorum, and under which version.
+    /// Namespaces that an operator made active in the cluster without the quorum, with their failover versions.
     pub(crate) forced: BTreeMap<NamespaceId, FailoverVersion>,
 }
 
 impl Stored {
-    /// Nothing yet.
+    /// The empty state.
     pub(crate) fn new(id: MemberId, life: u64) -> Self {
         Self { id, life, group: 0, log: Log::default(), yielded: BTreeMap::new(), forced: BTreeMap::new() }
     }
@@ -62,13 +62,13 @@ impl Stored {
     }
 }
 
-/// Whether the member that kept this belonged to a group.
+/// Whether the member that stored this state belonged to a group.
 #[must_use]
 pub fn belonged(kept: &[u8]) -> bool {
     Stored::read(kept).is_ok_and(|kept| kept.group != 0)
 }
 
-/// A member as bytes.
+/// Encodes a member's state.
 pub(crate) fn write(
     id: MemberId,
     life: u64,

@@ -1,4 +1,4 @@
-//! For which namespaces a cluster may answer now. Whoever answers callers asks this before and after.
+//! Which namespaces a cluster may currently serve. Request handlers check this before and after serving a call.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,47 +16,47 @@ use crate::{
     timing::Steady,
 };
 
-/// What one member says of its cluster, at one moment.
+/// A snapshot of a cluster's lease state, as its member sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tenure {
-    /// What is decided, and durable here.
+    /// The decisions that are committed, and durable here.
     pub decisions: Arc<Decisions>,
-    /// The store was restored from a backup, and the quorum has not taken the cluster back yet. So it is not known what was
-    /// decided since.
+    /// The store was restored from a backup, and the quorum has not readmitted the cluster yet. So decisions made since
+    /// the backup are unknown.
     pub is_lost: bool,
-    /// The life of the process that has the member.
+    /// The incarnation of the process that runs the member.
     pub incarnation: u64,
-    /// Until when a majority keeps its promise.
+    /// When the lease that a majority has granted expires.
     pub lease: Option<Steady>,
-    /// Namespaces for which the cluster stopped to answer, and at which revision.
+    /// Namespaces for which the cluster has stepped down, and at which revision.
     pub yielded: BTreeMap<NamespaceId, u64>,
-    /// Namespaces that an operator gave the cluster without the quorum, and under which version.
+    /// Namespaces that an operator made active in the cluster without the quorum, with their failover versions.
     pub forced: BTreeMap<NamespaceId, FailoverVersion>,
-    /// Namespaces whose writes another cluster has to confirm, as far as every shard here does that already.
+    /// Namespaces for which every local shard already waits for a synchronous replica.
     pub paired: BTreeSet<NamespaceId>,
 }
 
-/// Why a cluster may not answer for a namespace.
+/// Why a cluster may not serve a namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Denied {
-    /// Another cluster has it.
+    /// Another cluster is active.
     Elsewhere(ClusterName),
-    /// It is on its way.
+    /// A failover is in progress.
     Moving,
-    /// The cluster does not reach a majority of the quorum.
+    /// The cluster cannot reach a majority of the quorum.
     CutOff,
-    /// Its store was restored from a backup, and the quorum has not taken it back yet.
+    /// The cluster's store was restored from a backup, and the quorum has not readmitted it yet.
     Restored,
-    /// Another cluster has to confirm writes, and none does.
+    /// A synchronous replica is required, and there is none.
     Alone,
 }
 
 impl Tenure {
-    /// Whether `cluster` may answer for a namespace that is active there under `version` by its own record.
+    /// Checks whether `cluster` may serve a namespace that, according to its own record, is active there at `version`.
     ///
     /// # Errors
     ///
-    /// Why not.
+    /// The reason why it may not.
     pub fn check(
         &self,
         cluster: &ClusterName,
@@ -71,7 +71,7 @@ impl Tenure {
         if self.forced.get(&namespace) == Some(&version) {
             return Ok(());
         }
-        // The decisions here may be a little older than those by which the cluster yielded.
+        // These decisions may be slightly older than those under which the cluster stepped down.
         if self.yielded.get(&namespace).is_some_and(|yielded| governed.revision <= *yielded) {
             return Err(Denied::Moving);
         }

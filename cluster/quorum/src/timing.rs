@@ -1,11 +1,11 @@
-//! How long things take, and the clock on which they are measured.
+//! Timing constants, and the clock on which they are measured.
 
 use std::{
     ops::{Add, Sub},
     time::Duration,
 };
 
-/// A moment on a clock that nobody sets and that goes on while the machine sleeps. It means nothing on another machine.
+/// An instant on a monotonic clock that keeps running while the machine is suspended. Meaningless on another machine.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Steady(pub Duration);
 
@@ -36,29 +36,30 @@ impl Sub<Duration> for Steady {
 /// How often [`crate::Member::handle_time`] has to be called.
 pub const TICK: Duration = Duration::from_millis(100);
 
-/// What a member promises: for so long it helps nobody take a namespace from the cluster that asked.
+/// The duration of a lease grant: for this long, the member supports no takeover from the requesting cluster.
 pub const LEASE: Duration = Duration::from_secs(3);
 
-/// By how much two clocks may differ after [`LEASE`]: one fiftieth. The quartz of a broken machine is five hundred times
-/// better; a machine that is stopped as a whole, clock included, is outside this bound.
+/// Maximum drift between two clocks over [`LEASE`]: one fiftieth. Even a faulty machine's quartz is five hundred times
+/// more accurate; a machine that is paused as a whole, including its clock, is outside this bound.
 pub const DRIFT: Duration = Duration::from_millis(60);
 
-/// How often a cluster asks for its lease, and says how it is.
+/// How often a cluster renews its lease and sends its report.
 pub(crate) const RENEWAL: Duration = Duration::from_millis(500);
 
-/// A member that was heard within this time counts as there.
+/// A member counts as reachable if its last report is at most this old.
 pub(crate) const FRESH: Duration = Duration::from_millis(1_600);
 
-/// How often a wish is sent again.
+/// How often a proposal is resent.
 pub(crate) const AGAIN: Duration = Duration::from_millis(500);
 
-/// How long a cluster waits, after it has yielded a namespace, for somebody to take that. Then it wants it back.
+/// How long a cluster waits, after stepping down, for another to take over the namespace. Then it reclaims the
+/// namespace.
 pub(crate) const YIELDED: Duration = Duration::from_secs(2);
 
-/// How long a cluster goes on alone after another one was late to confirm writes.
+/// How long a cluster continues without a synchronous replica after one was late to confirm writes.
 pub(crate) const LONELY: Duration = Duration::from_secs(30);
 
-/// Ticks between two heartbeats of a leader, and after which a member that hears none stands for election. It waits up to
-/// twice as long, so that two seldom stand at the same time.
+/// Ticks between two leader heartbeats, and ticks without a heartbeat after which a member starts an election. The
+/// actual timeout is up to twice as long, so that two members rarely campaign at the same time.
 pub(crate) const HEARTBEAT_TICKS: usize = 2;
 pub(crate) const ELECTION_TICKS: usize = 10;

@@ -1,4 +1,4 @@
-//! Decisions and orders as messages, and back. What does not make sense is refused here.
+//! Converts decisions and commands to and from their wire form. Invalid messages are rejected here.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -28,17 +28,17 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// The namespace of an id on the wire.
+/// Parses a namespace id from its wire form.
 pub(crate) fn namespace_of(bytes: &[u8]) -> Result<NamespaceId, Malformed> {
     bytes.try_into().map(NamespaceId::from_bytes).map_err(|_| Malformed("namespace_id"))
 }
 
-/// The id of a namespace on the wire.
+/// Converts a namespace id to its wire form.
 pub(crate) fn namespace_bytes(namespace: NamespaceId) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(namespace.as_bytes())
 }
 
-/// A cluster that may be missing.
+/// Parses an optional cluster name.
 fn name(name: &str) -> Option<ClusterName> {
     (!name.is_empty()).then(|| name.into())
 }
@@ -381,7 +381,7 @@ fn member(id: u64) -> Result<MemberId, Malformed> {
     if id == 0 { Err(Malformed("member")) } else { Ok(MemberId(id)) }
 }
 
-/// The cluster names of a list.
+/// Parses a list of cluster names.
 pub(crate) fn names(list: &[String]) -> Vec<ClusterName> {
     list.iter().map(|name| name.as_str().into()).collect()
 }

@@ -1,4 +1,4 @@
-//! Every task queue of a cluster, and what waits in them.
+//! All task queues of a cluster, and the work and polls that wait in them.
 
 mod rerouting;
 
@@ -26,89 +26,89 @@ use crate::{
 
 /// Matches tasks and queries with polls.
 ///
-/// In a cluster of several hosts each host has one of these, with its own part of every queue. Work stays where it is;
-/// polls move. If work waits here without a poll, the other hosts are told how many are lacking
-/// ([`poll_untold`](Self::poll_untold)). What they lack comes in by [`want`](Self::want). A poll without work here
-/// moves at once to a host that wants it. So as soon as all hosts know of each other's wants, no poll waits on one host
-/// while another one has work for it.
+/// In a multi-host cluster each host has one instance, holding its own partitions of every queue. Work stays where it
+/// is; polls move. When work waits here without a poll, the poller demand is announced to the other hosts
+/// ([`poll_untold`](Self::poll_untold)). Their demand arrives through [`want`](Self::want). A poll that finds no work
+/// here is immediately redirected to a host with demand. So once all hosts know each other's demand, no poll waits on
+/// one host while another has work for it.
 ///
-/// Verbs are requests, `handle_timeout` says that time has passed, `poll_output` returns what has to be done, and
-/// `poll_timeout` when to come back. After any input take all outputs before the next input. Time may go backwards as
-/// far as clocks do: only ages and rates depend on it. The cost of every method is logarithmic, plus something for each
+/// Methods named by verbs are requests, `handle_timeout` advances time, `poll_output` returns the actions to perform,
+/// and `poll_timeout` returns the next deadline. After each input, drain all outputs before the next input. Time may go
+/// backwards, as clocks do: only ages and rates depend on it. Every method takes logarithmic time, plus a cost for each
 /// task or poll that it moves.
 #[derive(Debug, Default)]
 pub struct TaskQueues {
-    /// Loaded when first used, and unloaded when unused.
+    /// Loaded on first use, and unloaded when idle.
     queues: BTreeMap<Arc<QueueKey>, Queue>,
     /// Every task that was offered and neither taken nor withdrawn.
     tasks: BTreeMap<TaskName, Task>,
-    /// The queue of every poll that waits.
+    /// The queue of every waiting poll.
     polls: BTreeMap<PollerId, Arc<QueueKey>>,
-    /// How many of them each namespace has, with activities (`true`) counted separately.
+    /// The number of waiting polls per namespace and kind of call.
     polls_of: BTreeMap<(NamespaceId, QueueKind), usize>,
-    /// Every query that was asked and is not over.
+    /// Every pending query.
     queries: BTreeMap<QueryId, Query>,
-    /// Deferred tasks, by when they come back.
+    /// Deferred tasks, by the time at which they are requeued.
     deferred: BTreeMap<(Timestamp, Serial), TaskName>,
-    /// Queues whose limiter lets a task go at a moment.
+    /// Rate-limited queues, by the time at which their limiter allows the next task.
     throttled: BTreeSet<(Timestamp, Arc<QueueKey>)>,
-    /// When to check whether a queue is still used; one entry for each queue.
+    /// When to check whether a queue is idle; one entry per queue.
     checks: BTreeSet<(Timestamp, Arc<QueueKey>)>,
-    /// Which versions of workers get tasks, and what operators have set for queues.
+    /// Which worker versions get tasks, and the operators' queue configuration.
     routings: Routings,
-    /// For queues that operators have configured, under their keys without a version.
+    /// Rate limits of queues that operators have configured, by unversioned key.
     throttles: BTreeMap<QueueKey, Throttle>,
-    /// The pollers that queues lack on other hosts.
+    /// The poller demand of other hosts.
     wants: Wants,
-    /// Whether other hosts have parts of the queues.
+    /// Whether other hosts own partitions of the queues.
     is_shared: bool,
-    /// Queues whose number of lacking pollers other hosts do not know yet; empty unless queues are shared.
+    /// Queues whose poller demand has not been announced to other hosts yet; empty unless queues are shared.
     untold: BTreeSet<Arc<QueueKey>>,
     outputs: VecDeque<Output>,
-    /// Numbers pollers, tasks and queries in the order in which they come.
+    /// Numbers pollers, tasks and queries in arrival order.
     sequence: u64,
 }
 
-/// Identifies a poll that waits.
+/// Identifies a waiting poll.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct PollerId(u64);
 
-/// Identifies one offer of a task. News of an older offer of the same task is ignored.
+/// Identifies one offer of a task. Results for an older offer of the same task are ignored.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Serial(pub u64);
 
-/// Identifies a query for as long as it is asked.
+/// Identifies a query while it is pending.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct QueryId(pub u64);
 
 /// Names a task.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct TaskName {
-    /// The run it belongs to.
+    /// The run that the task belongs to.
     pub run: RunKey,
-    /// The event that scheduled it.
+    /// The event that scheduled the task.
     pub scheduled: EventId,
 }
 
-/// What has to be done.
+/// An action for the caller to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// A poll is over. It no longer waits.
+    /// A poll has completed and was dequeued.
     Answer(PollerId, Matched),
-    /// No worker can answer a query. It no longer waits.
+    /// No worker can serve the query. It was dequeued.
     NoPoller(QueryId),
-    /// The queue of a query is on another host. It no longer waits.
+    /// The query's queue is on another host. The query was dequeued.
     Moved(QueryId),
 }
 
-/// The end of a poll.
+/// The result of a poll.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Matched {
-    /// With a task.
+    /// A task.
     Task(HandedTask),
-    /// With a query, which came through this queue.
+    /// A query, and the queue that it was dispatched from.
     Query(QueryId, Arc<QueueKey>),
-    /// Without work: the worker shuts down, or this host does.
+    /// No work: the worker or this host is shutting down.
     Nothing,
     /// The queue is on another host: poll there.
     Moved,
@@ -116,7 +116,7 @@ pub enum Matched {
     Wanted(HostId),
 }
 
-/// A task that was handed out, and has to be returned or released.
+/// A dispatched task, which must be requeued or released.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HandedTask {
     /// The task.
@@ -125,7 +125,7 @@ pub struct HandedTask {
     pub serial: Serial,
     /// Attempt that was offered.
     pub attempt: i32,
-    /// The queue it came through. A workflow task that comes through a normal queue needs the whole history.
+    /// The queue that the task was dispatched from. A workflow task from a normal queue needs the full history.
     pub queue: Arc<QueueKey>,
     /// When the attempt became ready.
     pub scheduled_time: Timestamp,
@@ -133,18 +133,18 @@ pub struct HandedTask {
     pub backlog: usize,
     /// How long the poll had waited.
     pub waited: Duration,
-    /// Whether the poll was there before the task.
+    /// Whether the poll arrived before the task (a sync match).
     pub is_sync: bool,
-    /// Whether the worker may be advised to poll more.
+    /// Whether the worker may be advised to scale up its pollers.
     pub may_advise: bool,
 }
 
 /// Why a poll cannot wait here.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum PollRefused {
-    /// The name of the queue is empty or longer than [`MAX_NAME_BYTES`]; it stays so.
+    /// The queue name is empty or longer than [`MAX_NAME_BYTES`]; retrying does not help.
     BadName,
-    /// [`MAX_POLLS`] polls of the namespace wait already; try later.
+    /// [`MAX_POLLS`] polls of the namespace are already waiting; retry later.
     TooMany,
     /// The queue is on another host: poll there.
     Moved,
@@ -156,12 +156,12 @@ pub enum PollRefused {
 struct Task {
     serial: Serial,
     attempt: i32,
-    /// The partition of its queue that it was offered to.
+    /// The queue partition that the task was offered to.
     partition: u32,
     scheduled_time: Timestamp,
-    /// The queue that it was offered to.
+    /// The queue that the task was offered to.
     origin: Arc<QueueKey>,
-    /// The queue that gets it when `origin`, a sticky queue, is given up.
+    /// The queue that gets the task when `origin`, a sticky queue, is abandoned.
     normal: Option<Arc<QueueKey>>,
     directions: Directions,
     rank: Rank,
@@ -174,7 +174,7 @@ enum Place {
     Backlog(Arc<QueueKey>),
     Deferred(Timestamp),
     Handed,
-    /// Handed out, and offered again since. What its worker is about to hear may be older than that offer.
+    /// Dispatched, and offered again since. The response that its worker is about to get may predate that offer.
     Renewed,
 }
 
@@ -185,20 +185,20 @@ struct Query {
 }
 
 impl TaskQueues {
-    /// Without any queue.
+    /// Creates an instance with no queues.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Without any queue. Ids of pollers, tasks and queries begin above `sequence`.
+    /// Creates an instance with no queues. Ids of pollers, tasks and queries start above `sequence`.
     #[must_use]
     pub fn starting_at(sequence: u64) -> Self {
         Self { sequence, ..Self::default() }
     }
 
-    /// A shard offers a task for a worker, and says which partition of its queue gets it. If the same attempt is
-    /// already in the same queue, nothing changes. Another attempt replaces it, and so do other directions.
+    /// Offers a shard's task to a partition of its queue. If the same attempt is already in the same queue, nothing
+    /// changes. An offer with a different attempt or different `directions` replaces the earlier one.
     pub fn offer(&mut self, now: Timestamp, dispatch: Dispatch, partition: u32) {
         let (origin, normal) = QueueKey::of(&dispatch);
         let attempt = dispatch.attempt;
@@ -224,7 +224,7 @@ impl TaskQueues {
         let (origin, normal) = (self.intern(origin), normal.map(|key| self.intern(key)));
         let (serial, scheduled_time) = (Serial(self.next()), dispatch.scheduled_time);
         let level = rank.level;
-        // It counts as handed out until it is placed.
+        // The task counts as dispatched until it is placed.
         let task =
             Task { serial, attempt, partition, scheduled_time, origin, normal, directions, rank, place: Place::Handed };
         self.tasks.insert(name.clone(), task);
@@ -232,13 +232,13 @@ impl TaskQueues {
         self.queue(&key).count(now, level);
     }
 
-    /// A shard withdraws a task. If it was handed out, the worker's start will show that it is over.
+    /// Withdraws a shard's task. If it was already dispatched, the worker's start will find it stale.
     pub fn withdraw(&mut self, name: &TaskName) {
         self.remove(name);
     }
 
-    /// A task that was handed out is done: a worker has started it, or it was stale. If it was stale, and its shard
-    /// has offered it again meanwhile, it waits for the next worker.
+    /// Releases a dispatched task that a worker has started or that was stale. A stale task that its shard has offered
+    /// again in the meantime is requeued for the next worker.
     pub fn let_go(&mut self, now: Timestamp, handed: &HandedTask, was_started: bool) {
         if !was_started {
             self.return_permit(now, &handed.queue);
@@ -250,8 +250,8 @@ impl TaskQueues {
         }
     }
 
-    /// A task that was handed out reached no worker, or could not be started now. It is offered again after `after`, in
-    /// its old order.
+    /// Requeues a dispatched task that reached no worker or could not be started yet. It becomes available after
+    /// `after`, at its original position.
     pub fn give_back(&mut self, now: Timestamp, handed: &HandedTask, after: Duration) {
         self.return_permit(now, &handed.queue);
         let Some(task) = self.tasks.get_mut(&handed.name).filter(|task| task.serial == handed.serial) else { return };
@@ -265,7 +265,7 @@ impl TaskQueues {
         }
     }
 
-    /// A worker polls a queue.
+    /// Registers a worker's poll of a queue.
     ///
     /// # Errors
     ///
@@ -288,7 +288,7 @@ impl TaskQueues {
         Ok(id)
     }
 
-    /// A poll has waited long enough. Answers whether it still waited. If not, its answer is on the way.
+    /// Removes a poll whose wait has ended. Returns whether it was still waiting. If not, its response is in flight.
     pub fn leave(&mut self, now: Timestamp, id: PollerId) -> bool {
         let Some(key) = self.polls.remove(&id) else { return false };
         self.queue(&key).leave(now, id);
@@ -297,7 +297,7 @@ impl TaskQueues {
         true
     }
 
-    /// The caller of a poll is gone. The poll may have been answered just before.
+    /// Handles the disconnection of a poll's caller. The poll may have completed just before.
     pub fn lose(&mut self, now: Timestamp, id: PollerId, key: &QueueKey) {
         self.leave(now, id);
         if key.kind == QueueKind::Sticky
@@ -307,7 +307,7 @@ impl TaskQueues {
         }
     }
 
-    /// The worker of a sticky queue shuts down. What waits there moves on at once.
+    /// Handles the shutdown of a sticky queue's worker. Its backlog moves to the normal queues immediately.
     pub fn shutdown_worker(&mut self, now: Timestamp, namespace: NamespaceId, sticky: &str) {
         for key in self.versions(&QueueKey::new(namespace, QueueKind::Sticky, sticky)) {
             self.give_up(now, &key);
@@ -332,7 +332,7 @@ impl TaskQueues {
         }
     }
 
-    /// This host shuts down: every poll ends without work, and every query without a worker.
+    /// Handles the shutdown of this host: every poll ends without work, and every query fails for lack of a poller.
     pub fn shutdown(&mut self) {
         for queue in self.queues.values_mut() {
             let polls = queue.evict().into_iter().map(|id| Output::Answer(id, Matched::Nothing));
@@ -344,9 +344,9 @@ impl TaskQueues {
         self.outputs.extend(std::mem::take(&mut self.queries).into_keys().map(Output::NoPoller));
     }
 
-    /// Task queues have moved between hosts: drop what does not belong here any more. A task belongs where its normal
-    /// queue and partition are, everything else where the queue itself is. Polls and queries that are dropped are told
-    /// so. Shards offer their tasks again, to the new hosts.
+    /// Drops whatever this host no longer owns after task queues have moved between hosts. A task belongs to the owner
+    /// of its normal queue's partition, everything else to the owner of the queue itself. Dropped polls and queries are
+    /// notified. Shards offer their tasks again to the new owners.
     pub fn keep(
         &mut self,
         is_task_kept: impl Fn(NamespaceId, &str, u32) -> bool,
@@ -383,14 +383,14 @@ impl TaskQueues {
         }
     }
 
-    /// Whether other hosts also have parts of the queues. They will be told which pollers are lacking here.
+    /// Sets whether other hosts also own partitions of the queues. If so, the local poller demand is announced to them.
     pub fn share(&mut self, is_shared: bool) {
         self.is_shared = is_shared;
         self.untold.clear();
         self.tell_again();
     }
 
-    /// Tell other hosts again which pollers are lacking here: some may not know.
+    /// Announces the local poller demand again, because some hosts may not know it.
     pub fn tell_again(&mut self) {
         let is_worth_telling = |queue: &Queue| 0 < queue.lacking() || 0 < queue.told;
         let queues = self.queues.iter().filter(|(key, queue)| key.is_shared() && is_worth_telling(queue));
@@ -399,7 +399,7 @@ impl TaskQueues {
         }
     }
 
-    /// The next queue of which other hosts have to be told how many pollers it [lacks](Self::lacking).
+    /// The next queue whose [poller demand](Self::lacking) must be announced to other hosts.
     pub fn poll_untold(&mut self) -> Option<Arc<QueueKey>> {
         let key = self.untold.pop_first()?;
         if let Some(queue) = self.queues.get_mut(&key) {
@@ -408,27 +408,27 @@ impl TaskQueues {
         Some(key)
     }
 
-    /// Whether other hosts have to be told of a queue.
+    /// Whether the poller demand of any queue must be announced to other hosts.
     #[must_use]
     pub fn has_untold(&self) -> bool {
         !self.untold.is_empty()
     }
 
-    /// How many more pollers of a queue would get work here at once.
+    /// How many more pollers of a queue would get work here immediately.
     #[must_use]
     pub fn lacking(&self, key: &QueueKey) -> usize {
         self.queues.get(key).map_or(0, Queue::lacking)
     }
 
-    /// A queue on another host lacks so many pollers.
+    /// Records the poller demand of a queue on another host.
     pub fn want(&mut self, now: Timestamp, key: QueueKey, host: HostId, count: usize) {
         let key = self.intern(key);
         self.wants.put(&key, host, count);
         self.pump(now, &key);
     }
 
-    /// A caller sends a query to the workers of a queue. It waits for a poll, but not at a sticky queue whose worker
-    /// has not polled lately: any other worker can answer.
+    /// Enqueues a query for the workers of a queue. It waits for a poll, except at a sticky queue whose worker has not
+    /// polled recently, because any other worker can serve it.
     pub fn query(&mut self, now: Timestamp, key: QueueKey) -> Option<QueryId> {
         if key.kind == QueueKind::Sticky && !self.is_polled(now, &key) {
             return None;
@@ -441,7 +441,7 @@ impl TaskQueues {
         Some(id)
     }
 
-    /// A query that was handed out reached no worker. It waits again.
+    /// Requeues a dispatched query that reached no worker.
     pub fn return_query(&mut self, now: Timestamp, id: QueryId) {
         let Some(query) = self.queries.get(&id) else { return };
         let (key, arrived) = (query.queue.clone(), query.arrived);
@@ -455,7 +455,7 @@ impl TaskQueues {
         }
     }
 
-    /// Whether a query still waits at a queue that no worker has polled lately.
+    /// Whether a query is still waiting at a queue that no worker has polled recently.
     #[must_use]
     pub fn is_forlorn(&self, now: Timestamp, id: QueryId) -> bool {
         self.queries.get(&id).is_some_and(|query| {
@@ -468,7 +468,7 @@ impl TaskQueues {
         self.queues.get(key).is_some_and(|queue| queue.is_polled(now, key.kind))
     }
 
-    /// A query is over: it was answered, or its caller has gone.
+    /// Removes a query that got its response or whose caller has gone.
     pub fn end_query(&mut self, id: QueryId) {
         if let Some(query) = self.queries.remove(&id)
             && let Some(queue) = self.queues.get_mut(&query.queue)
@@ -478,7 +478,7 @@ impl TaskQueues {
         }
     }
 
-    /// What an operator sees of a queue. This does not load the queue.
+    /// Describes a queue for operators, without loading it.
     pub fn describe(&mut self, now: Timestamp, key: &QueueKey) -> Description {
         self.queues.get_mut(key).map(|queue| queue.describe(now)).unwrap_or_default()
     }
@@ -489,7 +489,7 @@ impl TaskQueues {
         self.queues.len()
     }
 
-    /// How many polls wait.
+    /// How many polls are waiting.
     #[must_use]
     pub fn pending_polls(&self) -> usize {
         self.polls.len()
@@ -501,7 +501,7 @@ impl TaskQueues {
         self.tasks.len()
     }
 
-    /// Time has passed.
+    /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now: Timestamp) {
         while let Some(((until, _), _)) = self.deferred.first_key_value()
             && *until <= now
@@ -580,7 +580,7 @@ impl TaskQueues {
         }
     }
 
-    /// Match what can be matched in a queue. Send polls without work to hosts that want them.
+    /// Matches as much as possible in a queue, and redirects idle polls to hosts with poller demand.
     fn pump(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
         self.bring_together(now, key);
         self.send_away(now, key);
@@ -600,7 +600,7 @@ impl TaskQueues {
         }
     }
 
-    /// Note whether other hosts have to be told how many pollers a queue lacks now.
+    /// Marks a queue for announcement if its poller demand has changed enough.
     fn weigh(&mut self, key: &QueueKey) {
         if self.is_shared
             && key.is_shared()
@@ -674,7 +674,7 @@ impl TaskQueues {
         key
     }
 
-    /// The one copy of a name, if its queue is loaded.
+    /// The shared copy of a key, if its queue is loaded.
     fn intern(&self, key: QueueKey) -> Arc<QueueKey> {
         self.queues.get_key_value(&key).map_or_else(|| Arc::new(key), |(key, _)| key.clone())
     }
@@ -702,10 +702,10 @@ fn method(key: &QueueKey) -> (NamespaceId, QueueKind) {
     (key.namespace, if key.kind == QueueKind::Sticky { QueueKind::Workflow } else { key.kind })
 }
 
-/// The most polls of one namespace and kind of call that may wait.
+/// Maximum number of waiting polls per namespace and kind of call.
 pub const MAX_POLLS: usize = 1200;
 
-/// How long an unused queue stays loaded.
+/// How long an idle queue stays loaded.
 const DISUSE: Duration = Duration::from_secs(300);
 
 #[cfg(test)]

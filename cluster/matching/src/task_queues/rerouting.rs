@@ -1,4 +1,4 @@
-//! Tasks that wait follow what operators do to deployments and task queues.
+//! Reroutes waiting tasks when operators change deployments or task queue configuration.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use replicator_types::{
 use super::{Place, TaskName, TaskQueues};
 use crate::{backlog::Rank, key::QueueKey};
 
-/// The version of workers that gets a task of a normal queue, and its rank there.
+/// The worker version that gets a task of a normal queue, and the task's rank there.
 pub(super) fn aim(
     routing: &Routing,
     task: &TaskName,
@@ -24,7 +24,7 @@ pub(super) fn aim(
 }
 
 impl TaskQueues {
-    /// A namespace has another routing. This looks at every task.
+    /// Updates the routing of a namespace. Scans every task.
     pub fn route(&mut self, now: Timestamp, namespace: NamespaceId, routing: Arc<Routing>) {
         let mut moved = Vec::new();
         for (name, task) in self.tasks.iter_mut().filter(|(name, _)| name.run.workflow.namespace == namespace) {
@@ -50,7 +50,7 @@ impl TaskQueues {
             self.configure(now, key, share);
             self.queue(key).backlog.wake(Timestamp::MAX);
         }
-        // Polls that wait take what comes first.
+        // Requeue in dispatch order, because waiting polls take whatever is placed first.
         moved.sort_unstable();
         for (.., name) in moved {
             self.place(now, name);
@@ -58,7 +58,7 @@ impl TaskQueues {
         queues.iter().for_each(|key| self.pump(now, key));
     }
 
-    /// Let a queue follow what an operator has set for it.
+    /// Applies the operator's configuration to a queue.
     pub(super) fn configure(&mut self, now: Timestamp, key: &QueueKey, share: Option<f64>) {
         if let Some(config) = Routing::of(&self.routings, key.namespace).config(key.kind.into(), &key.name) {
             self.throttles.entry(key.for_version(None)).or_default().set(now, config, share);

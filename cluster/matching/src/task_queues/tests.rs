@@ -1,11 +1,11 @@
-//! What task queues promise.
+//! The guarantees of task queues.
 
 use replicator_types::{ids::RunId, io::DispatchQueue};
 use uuid::Uuid;
 
 use super::*;
 
-/// Task queues, a clock, and a notation: a task is `workflow#attempt`, an answer `poller < what @ queue`.
+/// Task queues, a clock, and a notation: a task is `workflow#attempt`, a response `poller < what @ queue`.
 struct World {
     queues: TaskQueues,
     now: Timestamp,
@@ -79,7 +79,7 @@ impl World {
         self.queues.poll(self.now, activity("q"), poller).unwrap()
     }
 
-    /// Everything that came out, and remember what was handed out.
+    /// Drains all outputs, and records the dispatched tasks.
     fn out(&mut self) -> Vec<String> {
         std::iter::from_fn(|| self.queues.poll_output())
             .map(|output| match output {
@@ -98,7 +98,7 @@ impl World {
             .collect()
     }
 
-    /// Poll a queue and take what is there.
+    /// Polls a queue and takes whatever is available.
     fn take(&mut self, queue: QueueKey) -> String {
         let id = self.poll(queue);
         let out = self.out();
@@ -126,7 +126,8 @@ fn whoever_has_waited_longest_gets_the_task() {
     assert_eq!(world.queues.pending_polls(), 0);
 }
 
-/// A shard refuses the start because its namespace is active elsewhere. It is promoted before matching hears of the refusal.
+/// A shard rejects the start because its namespace is active elsewhere. It is promoted before matching receives the
+/// rejection.
 #[test]
 fn an_offer_outlives_the_refusal_of_an_earlier_start() {
     let mut world = World::new();
@@ -182,7 +183,7 @@ fn another_attempt_replaces_the_one_before_wherever_that_is() {
     assert_eq!(world.take(activity("q")), "a#2 @ q");
     world.offer_activity("a#3");
     assert_eq!(world.take(activity("q")), "a#3 @ q");
-    // What is said of the old one changes nothing for the new one.
+    // Results for the old attempt do not affect the new one.
     let (second, third) = (world.handed.remove(0), world.handed.remove(0));
     world.queues.give_back(world.now, &second, Duration::ZERO);
     assert_eq!(world.take(activity("q")), "");
@@ -577,7 +578,7 @@ fn an_unused_queue_is_unloaded_and_a_used_one_is_not() {
 }
 
 impl World {
-    /// What other hosts are told.
+    /// The poller demand that is announced to other hosts.
     fn told(&mut self) -> Vec<usize> {
         let untold: Vec<_> = std::iter::from_fn(|| self.queues.poll_untold()).collect();
         untold.iter().map(|key| self.queues.lacking(key)).collect()
@@ -596,7 +597,7 @@ fn whoever_has_nothing_to_do_goes_where_he_is_wanted() {
     assert_eq!(world.out(), ["wanted at 7", "wanted at 7"]);
     world.offer("a");
     assert_eq!(world.out(), ["a#1 @ q"]);
-    // What is here goes first.
+    // Local work goes first.
     world.queues.want(world.now, workflow("q"), HostId(7), 5);
     world.offer("b");
     assert_eq!(world.take(workflow("q")), "b#1 @ q");

@@ -1,4 +1,4 @@
-//! What the member does that leads.
+//! The leader's responsibilities.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Member {
         }
     }
 
-    /// A member wants something.
+    /// Handles a member's proposal.
     pub(super) fn consider(&mut self, from: MemberId, order: Order, is_yielded: bool) {
         if self.leads_since.is_none() || self.proposed.contains(&order.ticket) {
             return;
@@ -63,7 +63,7 @@ impl Member {
         self.pursue();
     }
 
-    /// What would be decided in vain is refused at once.
+    /// Rejects a command up front if committing it would have no effect.
     fn check(&self, order: &Order, is_yielded: bool) -> Result<(), String> {
         let decisions = self.decisions();
         match &order.what {
@@ -118,11 +118,11 @@ impl Member {
         }
     }
 
-    /// What the leader does by itself.
+    /// The leader's periodic work.
     pub(super) fn lead(&mut self) {
         self.enfranchise();
         let findings = self.findings();
-        // A cluster that is well again keeps what it has.
+        // A cluster that has recovered keeps its namespaces.
         let is_found = |namespace: &NamespaceId| findings.iter().any(|finding| finding.namespace == *namespace);
         self.pursuits.retain(|namespace, pursuit| !pursuit.is_own || is_found(namespace));
         for finding in findings {
@@ -179,7 +179,7 @@ impl Member {
         self.pursue();
     }
 
-    /// Members that have followed the log get their vote, and former lives of a member leave.
+    /// Promotes learners that have caught up, and removes members of earlier store incarnations.
     pub(super) fn enfranchise(&mut self) {
         if self.node.raft.has_pending_conf() {
             return;
@@ -204,7 +204,7 @@ impl Member {
         self.propose(&Order { at, who, why: why.into(), ticket, what });
     }
 
-    /// Bring wanted moves forward.
+    /// Advances the pending failovers.
     pub(super) fn pursue(&mut self) {
         let decisions = self.decisions().clone();
         let mut next = Vec::new();
@@ -242,7 +242,7 @@ impl Member {
                     if holder == self.me.id {
                         self.give_up(namespace, revision);
                         if let Some(pursuit) = self.pursuits.get_mut(&namespace) {
-                            // The next tick puts the move into the log.
+                            // The next tick proposes the failover.
                             (pursuit.yielded, pursuit.tried) = (Some(revision), None);
                         }
                     } else {
@@ -255,18 +255,18 @@ impl Member {
     }
 }
 
-/// So that one piece of advice is given once, whoever leads.
+/// A deterministic ticket, so that a recommendation is made only once, whichever member leads.
 fn namespace_ticket(namespace: NamespaceId, revision: u64) -> u64 {
     let bytes = namespace.as_bytes();
     let half = u64::from_be_bytes(bytes[..8].try_into().expect("eight bytes"));
     (half ^ revision.wrapping_mul(PRIME)) | 1
 }
 
-/// Who moves what moves by itself.
+/// The requester of automatic decisions.
 const QUORUM: &str = "the quorum";
 
 /// How long a cluster has to hand a namespace back before it is asked again.
 const PEACE: Duration = Duration::from_secs(60);
 
-/// Entries that a member may lack when it gets its vote.
+/// Maximum number of entries by which a learner may lag when it is promoted.
 const CLOSE: u64 = 8;

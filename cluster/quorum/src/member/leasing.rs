@@ -1,4 +1,4 @@
-//! What a member says of itself, and the lease of its cluster.
+//! A member's status reports, and the lease of its cluster.
 
 use proto::meridian::quorum::v1::{self as wire, packet::Body};
 use replicator_types::{
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Member {
-    /// Ask for the lease, and say how this member is.
+    /// Requests a lease renewal, and sends this member's report.
     pub(super) fn renew(&mut self) {
         self.own.applied = self.outbox.decided.index;
         let clusters = self.decisions().members.values().filter(|peer| peer.versions.is_some());
@@ -41,8 +41,8 @@ impl Member {
         }
     }
 
-    /// A cluster whose store has died cannot follow the log, so it may not understand that it is asked to yield. It lets
-    /// its lease run out. Then the quorum can seize what it has.
+    /// A cluster whose store is down cannot apply the log, so it may not understand a request to step down. It lets its
+    /// lease expire instead, so that the quorum can take over its namespaces.
     fn wants_lease(&self) -> bool {
         let is_dead = self.own.trouble.as_ref().is_some_and(|trouble| trouble.is_down && LEASE <= trouble.lasted);
         self.me.versions.is_some() && (!is_dead || planted(Defect::LeaseOutlivesTheStore))
@@ -57,7 +57,7 @@ impl Member {
         }
     }
 
-    /// Whether a cluster has followed the log far enough to know what was taken from it, and who votes.
+    /// Whether a cluster has applied enough of the log to know of all takeovers from it, and the current voters.
     pub(super) fn would_promise(&self, renewal: &wire::Renewal) -> bool {
         if planted(Defect::StaleMemberIsBelieved) {
             return true;
@@ -77,7 +77,7 @@ impl Member {
         needed.max(log.membership) <= renewal.applied
     }
 
-    /// Take over namespaces that this cluster has, or has again.
+    /// Accepts the namespaces for which this cluster is active, or is active again.
     pub(super) fn accept(&mut self) {
         if self.group == 0 || self.me.versions.is_none() {
             return;
@@ -85,7 +85,8 @@ impl Member {
         let decisions = self.decisions().clone();
         for (id, governed) in &decisions.namespaces {
             let Some((active, version)) = self.records.get(id) else { continue };
-            // Once it has accepted, the namespace may be seized. So no restart may forget that it needs a lease.
+            // Once the cluster has accepted, the namespace may be taken over. So the need for a lease must survive a
+            // restart.
             let durable = self.outbox.decided.namespaces.get(id);
             let is_stored = durable.is_some_and(|durable| durable.governed_from == governed.governed_from);
             if !is_stored && !planted(Defect::LeaseIsAcceptedEarly) {
@@ -96,7 +97,7 @@ impl Member {
             let given_up = self.yielded.get(id).map(|(_, since)| self.now.since(*since));
             let is_held = !decisions.is_leased(governed) || governed.tenancy == Tenancy::Held(self.incarnation);
             let is_settled = is_known && is_held && given_up.is_none();
-            // If nobody takes what this cluster gave up, it wants that back.
+            // If no cluster takes over a namespace after this one stepped down, this one reclaims it.
             if !is_here || *version < governed.version || is_settled || given_up.is_some_and(|ago| ago < YIELDED) {
                 continue;
             }
@@ -112,7 +113,7 @@ impl Member {
             let (namespace, revision, version) = (*id, governed.revision, *version);
             let is_taken = governed.holder != self.me.name && governed.tenancy != Tenancy::Free;
             let what = match is_taken {
-                // It was moved without the quorum.
+                // The namespace was failed over without the quorum.
                 true => What::Move(Move {
                     namespace,
                     revision,
@@ -120,7 +121,7 @@ impl Member {
                     to: self.me.name.clone(),
                     version,
                     is_seizure: false,
-                    // An operator said so.
+                    // An operator ordered the failover.
                     is_complete: true,
                 }),
                 false => What::Accept {
@@ -137,7 +138,7 @@ impl Member {
         }
     }
 
-    /// Tell the leader what this cluster wants.
+    /// Sends this cluster's pending proposals to the leader.
     pub(super) fn resend(&mut self) {
         let late: Vec<u64> =
             self.wishes.iter().filter(|(_, wish)| wish.until <= self.now).map(|(ticket, _)| *ticket).collect();

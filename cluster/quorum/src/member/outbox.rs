@@ -1,25 +1,25 @@
-//! What a member wants to be done, and the write for which some of it waits.
+//! A member's outputs, and the write that some of them wait for.
 
 use std::{collections::VecDeque, sync::Arc};
 
 use super::Output;
 use crate::decisions::Decisions;
 
-/// Outputs. Those that follow from the state wait until it is durable.
+/// Outputs. Those that depend on the state wait until it is durable.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     ready: VecDeque<Output>,
-    /// Wait for the write under way.
+    /// Outputs that wait for the write in flight.
     held: VecDeque<Output>,
-    /// Wait for the next one.
+    /// Outputs that wait for the next write.
     next: VecDeque<Output>,
     is_changed: bool,
     is_writing: bool,
-    /// The decisions that were given out.
+    /// The last decisions that were emitted.
     pub(super) decided: Arc<Decisions>,
 }
 
-/// What comes out.
+/// The next item of the outbox.
 pub(super) enum Next {
     /// The state has to be written.
     Write,
@@ -27,27 +27,27 @@ pub(super) enum Next {
 }
 
 impl Outbox {
-    /// Nothing is to be done, and these decisions are known.
+    /// An empty outbox, starting from these decisions.
     pub(super) fn new(decided: Arc<Decisions>) -> Self {
         Self { decided, ..Self::default() }
     }
 
-    /// The state has changed.
+    /// Marks the state as changed.
     pub(super) fn change(&mut self) {
         self.is_changed = true;
     }
 
-    /// This follows from the state.
+    /// Queues an output that depends on the state.
     pub(super) fn later(&mut self, output: Output) {
         self.next.push_back(output);
     }
 
-    /// This waits for nothing.
+    /// Queues an output that need not wait for a write.
     pub(super) fn now(&mut self, output: Output) {
         self.ready.push_back(output);
     }
 
-    /// The write under way is durable.
+    /// Reports that the write in flight is durable.
     pub(super) fn written(&mut self) {
         self.is_writing = false;
         self.ready.append(&mut self.held);

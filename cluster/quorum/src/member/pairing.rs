@@ -1,8 +1,8 @@
-//! Who has the writes of this cluster's namespaces before callers are told of them.
+//! Manages the synchronous replicas of this cluster's namespaces, which receive each write before it is acknowledged.
 //!
-//! The shards begin to wait for a partner, and only when it has everything from before, too, the quorum names it: from then on
-//! no other cluster may take the namespace over by itself. The other way round, the quorum first decides that there is no partner
-//! any more, and only then the shards stop waiting.
+//! The shards first start waiting for a replica. Only when it also has all earlier writes does the quorum record it:
+//! from then on no other cluster may take over the namespace automatically. In the other direction, the quorum first
+//! decides that there is no synchronous replica, and only then do the shards stop waiting.
 
 use std::collections::BTreeSet;
 
@@ -21,33 +21,33 @@ use crate::{
     timing::{LONELY, Steady},
 };
 
-/// What is known of the shards of this cluster, for one namespace.
+/// What is known about this cluster's shards, for one namespace.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pairing {
-    /// They are being told of another partner.
+    /// The shards are being switched to another synchronous replica.
     is_changing: bool,
-    /// How often this cluster has looked at them since.
+    /// How often this cluster has checked the shards since then.
     looks: u8,
-    /// At this revision the quorum was asked to name the partner, and may still do so.
+    /// The revision at which the replica was proposed to the quorum, which may still commit it.
     offered: Option<u64>,
-    /// A partner was late. None is wanted until then.
+    /// A synchronous replica was late. None is selected until this time.
     alone_until: Option<Steady>,
 }
 
 impl Pairing {
-    /// Whether the last look was certainly taken after the last change.
+    /// Whether the last check certainly happened after the last change.
     fn is_known(&self) -> bool {
         !self.is_changing && 1 < self.looks
     }
 }
 
-/// Whether a partner has everything that callers were ever promised.
+/// Whether a synchronous replica has every write that was ever acknowledged.
 fn is_complete(partner: &Partner) -> bool {
     partner.is_complete || planted(Defect::PartnerIsNamedTooEarly)
 }
 
 impl Member {
-    /// The shards of this cluster wait for the partner that [`Output::Pair`] named.
+    /// Reports that this cluster's shards wait for the synchronous replica that [`Output::Pair`] named.
     pub fn handle_paired(&mut self, namespace: NamespaceId) {
         let pairing = self.pairings.entry(namespace).or_default();
         (pairing.is_changing, pairing.looks) = (false, 0);
@@ -57,7 +57,7 @@ impl Member {
         self.pairings.get(&namespace).and_then(|pairing| pairing.alone_until)
     }
 
-    /// There is another look at the shards.
+    /// Counts another check of the shards.
     pub(super) fn look_at_pairings(&mut self) {
         for namespace in self.own.standings.keys() {
             let pairing = self.pairings.entry(*namespace).or_default();
@@ -65,7 +65,7 @@ impl Member {
         }
     }
 
-    /// Namespaces whose shards wait for some partner.
+    /// Namespaces whose shards wait for a synchronous replica.
     pub(super) fn paired(&self) -> BTreeSet<NamespaceId> {
         let known = self.pairings.iter().filter(|(_, pairing)| pairing.is_known());
         known.map(|(namespace, _)| *namespace).filter(|namespace| self.enforced(*namespace).is_some()).collect()
@@ -75,7 +75,7 @@ impl Member {
         self.own.standings.get(&namespace)?.partner.as_ref()
     }
 
-    /// Bring shards and quorum towards the partner that is wanted.
+    /// Reconciles the shards and the quorum with the desired synchronous replica.
     pub(super) fn pair(&mut self) {
         if self.me.versions.is_none() {
             return;
@@ -98,7 +98,7 @@ impl Member {
             let name = enforced.as_ref().map(|partner| &partner.name);
             let is_offered = self.pairings.get(id).is_some_and(|pairing| pairing.offered == Some(governed.revision));
             match (&governed.partner, &enforced) {
-                // The quorum knows it otherwise, so this is what callers were promised.
+                // The shards disagree with the quorum, whose record is what callers were guaranteed.
                 (Some(partner), _) if name != Some(partner) => self.change_partner(*id, Some(partner.clone())),
                 (Some(partner), _) if wanted.as_ref() != Some(partner) => self.wish_pair(*id, governed, None),
                 (Some(_), _) => {}
@@ -118,7 +118,7 @@ impl Member {
         self.outbox.now(Output::Pair(namespace, partner));
     }
 
-    /// Who should confirm writes: whoever does, as long as that goes well, or else the first that can.
+    /// The desired synchronous replica: the current one while it is healthy, otherwise the first eligible cluster.
     fn wanted_partner(&self, id: NamespaceId, governed: &Governed, enforced: Option<&Partner>) -> Option<ClusterName> {
         let durability = governed.policy.durability;
         if durability == Durability::Local {
@@ -132,7 +132,7 @@ impl Member {
         let mut order = governed.policy.order.iter();
         let next = order.find(|name| !is_alone && near.is_some_and(|near| near.contains(name)) && is_well(name));
         match known.or(next) {
-            // Better wait for one that is gone than for none.
+            // Waiting for an unavailable replica is better than waiting for none.
             None if durability == Durability::RemoteOrWait => {
                 let first = governed.policy.order.iter().find(|name| **name != self.me.name);
                 enforced.map(|partner| &partner.name).or(first).cloned()
