@@ -1,11 +1,11 @@
-//! What a one-activity workflow costs the store: seven transactions, shaped like those of the server.
+//! Benchmarks the store with a one-activity workflow: seven transactions, shaped like the server's.
 //!
 //! ```text
 //! cargo run --release -p store --example commits -- DIRECTORY [WORKFLOWS] [CONCURRENCY ...]
 //! ```
 //!
-//! `DIRECTORY` should lie on a real disk; `memory` measures the memory store. `PAGE` and `CHECKPOINT` in the environment
-//! change the tuning.
+//! `DIRECTORY` should be on a real disk; `memory` measures the in-memory store. The environment variables `PAGE` and
+//! `CHECKPOINT` override the tuning.
 
 #![allow(clippy::disallowed_methods, reason = "a program of its own, with the real clock")]
 #![allow(clippy::print_stdout, reason = "a program that prints figures")]
@@ -156,7 +156,7 @@ async fn workflow(store: &dyn Store, number: usize, ranges: &[RangeId]) {
         |scheduled| TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { scheduled: EventId(scheduled), attempt: 1 });
     let done = |id: i64| (Category::Transfer, TaskKey { fire_time: Timestamp::ZERO, id: TaskId(id) });
     let base = id;
-    // Events, bytes of them, and what else changes.
+    // Per transaction: first event id, next event id, and size of the batch in bytes.
     let steps: [(i64, i64, usize); 7] =
         [(1, 3, 520), (3, 4, 110), (4, 6, 420), (6, 7, 120), (7, 9, 230), (9, 10, 110), (10, 12, 210)];
     for (step, (first, next, bytes)) in steps.into_iter().enumerate() {

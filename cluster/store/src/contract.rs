@@ -13,21 +13,21 @@ use uuid::Uuid;
 
 use crate::visibility::{Count, Page, VisibilityError, filter::Query};
 
-/// What becomes of a call.
+/// The future returned by a store method.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Runs a store's background work.
 pub type Spawner = Arc<dyn Fn(Pin<Box<dyn Future<Output = ()> + Send>>) + Send + Sync>;
 
-/// The memory of one cluster, shared by all of its shards.
+/// The persistent state of one cluster, shared by all of its shards.
 ///
 /// # Rules
 ///
-/// *Durable, then answered.* What was answered survives the death of the process and of the machine. A memory store
-/// keeps every other rule.
+/// *Durable before acknowledged.* An acknowledged write survives a crash of the process or the machine. An in-memory
+/// store keeps every other rule.
 ///
-/// *All or nothing, each for itself.* A transaction is written as a whole or not at all. Transactions that wait may
-/// share one write and one sync of the disk. But if one of them fails its conditions, the others are still written.
+/// *Atomic and independent.* A transaction is written entirely or not at all. Queued transactions may share one write
+/// and one fsync, but if one of them fails its conditions, the others are still written.
 ///
 /// ```text
 ///   commit A ─┐                     ┌─► A Committed
@@ -35,49 +35,49 @@ pub type Spawner = Arc<dyn Fn(Pin<Box<dyn Future<Output = ()> + Send>>) + Send +
 ///   commit C ─┘                     └─► C Committed
 /// ```
 ///
-/// *Order of checks.* The range id first ([`CommitOutcome::ShardOwnershipLost`]), then the current-run pointer and every
-/// record version ([`CommitOutcome::ConditionFailed`]). Members of a group see those before them in the group.
+/// *Order of checks.* The range id first ([`CommitOutcome::ShardOwnershipLost`]), then the current-run pointer and
+/// every record version ([`CommitOutcome::ConditionFailed`]). Each transaction in a group sees the earlier ones.
 ///
-/// *Read your writes.* What was answered is seen by every read that begins afterwards.
+/// *Read your writes.* An acknowledged write is visible to every read that starts afterwards.
 ///
-/// *Honest about unknown outcomes.* [`CommitOutcome::Unknown`] is only returned when the outcome is unknown.
-/// [`Unavailable`] means that nothing was written and the same call may be repeated. The store recovers by itself when
-/// the cause is gone.
+/// *Explicit unknown outcomes.* [`CommitOutcome::Unknown`] is only returned when the outcome is unknown.
+/// [`Unavailable`] means that nothing was written and the same call may be retried. The store recovers automatically
+/// when the cause is gone.
 ///
 /// # A transaction
 ///
-/// A transaction concerns runs of one workflow, which the core keeps in one slot, and their queues. Its history lies in
-/// trees of that workflow. A tree may be older than its run and may outlive it: a run that a reset made shares the tree
-/// of its base. A pointer names a stored run: that run is stored already or written with the pointer (else
-/// [`CommitOutcome::ConditionFailed`]), and the pointer is deleted with it. Replication tasks have a fire time of zero.
-/// A visibility record belongs to a stored run.
+/// A transaction covers runs of one workflow, which the core keeps in one slot, and their queues. Its history is stored
+/// in trees of that workflow. A tree may be older than its run and may outlive it: a run created by a reset shares the
+/// tree of its base run. The current-run pointer refers to a stored run: that run already exists or is written with the
+/// pointer (otherwise [`CommitOutcome::ConditionFailed`]), and the pointer is deleted with it. Replication tasks have a
+/// fire time of zero. A visibility record belongs to a stored run.
 ///
 /// # Reading history
 ///
-/// Of several batches at one node, the one with the highest transaction counts. Also, a batch counts only when its
-/// `previous` is zero or the transaction of the batch before it. All others are leftovers of writes that lost. The
-/// batches that count must follow each other without a gap from the first event that was asked for.
+/// Of several batches at one node, the one with the highest transaction id wins. In addition, a batch is valid only if
+/// its `previous` is zero or the transaction id of the preceding batch. All others are leftovers of superseded writes.
+/// The valid batches must be contiguous from the first requested event.
 ///
 /// # Deleting
 ///
-/// Deleting a run removes its record, items, visibility record and the named branches. If another branch of the tree
-/// still reads from one of these, the part below the fork stays. When the last branch of a tree is deleted, nothing of
-/// the tree remains.
+/// Deleting a run removes its record, items, visibility record and the given branches. If another branch of the tree
+/// still reads from one of these, the part before the fork is kept. When the last branch of a tree is deleted, nothing
+/// of the tree remains.
 pub trait Store: Send + Sync + 'static {
     /// Write a transaction, if its conditions hold.
     ///
     /// # Panics
     ///
-    /// When the transaction is none by the rules above, so that a broken invariant stops the shard that broke it.
+    /// If the transaction violates the rules above, so that a violated invariant stops the shard that caused it.
     fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>>;
 
-    /// Read. [`Load::AcquireShard`] writes too: it raises the range id ([`RangeId::next`], from 0), which fences every
-    /// transaction under a lower one, whenever it was sent. [`Load::PeerHistory`] is not for a store and fails. A read that fails is
-    /// [`Loaded::Failed`].
+    /// Perform a read. [`Load::AcquireShard`] also writes: it raises the range id ([`RangeId::next`], from 0), which
+    /// fences every transaction with a lower one, whenever it was sent. [`Load::PeerHistory`] is not a store read and
+    /// fails. A failed read returns [`Loaded::Failed`].
     fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded>;
 
-    /// Batches of a branch from the one that holds `first` to before `end`, oldest first, at least one and no more than fit
-    /// into `max_events` events. `first` is where a batch begins.
+    /// Read the batches of a branch in `first..end`, oldest first: at least one, and otherwise at most `max_events`
+    /// events. `first` must be the start of a batch.
     fn read_history<'a>(
         &'a self,
         shard: ShardId,
@@ -88,8 +88,8 @@ pub trait Store: Send + Sync + 'static {
         max_events: usize,
     ) -> Answer<'a, Result<HistoryPage, HistoryError>>;
 
-    /// Batches of a branch that begin in `first` to before `end`, youngest first, at least one and no more than fit into
-    /// `max_events` events. `end` is where a batch ends.
+    /// Read the batches of a branch that start in `first..end`, newest first: at least one, and otherwise at most
+    /// `max_events` events. `end` must be the end of a batch.
     fn read_history_reverse<'a>(
         &'a self,
         shard: ShardId,
@@ -100,9 +100,9 @@ pub trait Store: Send + Sync + 'static {
         max_events: usize,
     ) -> Answer<'a, Result<HistoryPage, HistoryError>>;
 
-    /// Runs of a namespace that match a filter ([`crate::visibility::filter`]), open ones first, then by close time, youngest
-    /// first. A page size of 0 or above [`crate::visibility::MAX_PAGE_SIZE`] is that. Pages do not shift when runs are
-    /// added.
+    /// List the runs of a namespace that match a filter ([`crate::visibility::filter`]): open runs first, then by close
+    /// time, newest first. A page size of 0 or above [`crate::visibility::MAX_PAGE_SIZE`] means that maximum. Pages do
+    /// not shift when runs are added.
     fn list<'a>(
         &'a self,
         namespace: NamespaceId,
@@ -111,12 +111,12 @@ pub trait Store: Send + Sync + 'static {
         token: &'a [u8],
     ) -> Answer<'a, Result<Page, VisibilityError>>;
 
-    /// How many runs of a namespace match a filter, in groups if it asks for them.
+    /// Count the runs of a namespace that match a filter, grouped if the query has `GROUP BY`.
     fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>>;
 
-    /// Runs of a namespace as they are stored, ordered by workflow id and run id, after the run `after`, at most
-    /// `limit`. If there are fewer, there are no more. This is for comparing clusters: the order is the same in all of
-    /// them, whatever their number of shards.
+    /// Scan up to `limit` stored runs of a namespace after the run `after`, ordered by workflow id and run id. A
+    /// shorter result is the last page. Used to compare clusters: the order is the same in all of them, whatever their
+    /// number of shards.
     fn scan<'a>(
         &'a self,
         namespace: NamespaceId,
@@ -124,14 +124,14 @@ pub trait Store: Send + Sync + 'static {
         limit: usize,
     ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>>;
 
-    /// All namespaces, and the number that the next write must name.
+    /// All namespaces, and the notification version that the next write must expect.
     fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>>;
 
     /// One namespace.
     fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>>;
 
-    /// Change namespaces if no other change came since `expected` was read. The same write appends to the queue for
-    /// peers, so that no crash separates the two.
+    /// Change namespaces if the notification version is still `expected`. The same write appends to the namespace
+    /// replication queue, so that a crash cannot separate the two.
     fn write_namespaces(
         &self,
         expected: i64,
@@ -139,7 +139,7 @@ pub trait Store: Send + Sync + 'static {
         publish: Vec<Bytes>,
     ) -> Answer<'_, Result<NamespacesWritten, Unavailable>>;
 
-    /// Append to the namespace replication queue. Answers the id of the last message; ids count from 0 without a gap.
+    /// Append to the namespace replication queue. Returns the id of the last message; ids are consecutive from 0.
     fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>>;
 
     /// Messages of the namespace replication queue with ids above `after` (-1: all), oldest first, at most `limit`.
@@ -148,21 +148,21 @@ pub trait Store: Send + Sync + 'static {
     /// Id of the last message that was ever appended; -1 if there was none.
     fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>>;
 
-    /// How far each cluster has taken the namespace replication queue.
+    /// Each cluster's acknowledged position in the namespace replication queue.
     fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>>;
 
-    /// Note that a cluster has received the namespace replication queue up to and including `id`; this never goes back.
-    /// `None`: the cluster was removed, and no message has to be kept for it.
+    /// Record that a cluster has received the namespace replication queue up to and including `id`. The position never
+    /// moves back. `None`: the cluster was removed, and no message has to be kept for it.
     fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>>;
 
-    /// Forget messages of the namespace replication queue up to and including `id`.
+    /// Delete messages of the namespace replication queue up to and including `id`.
     fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>>;
 
-    /// All cluster records, by name.
+    /// All cluster records, ordered by name.
     fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>>;
 
-    /// Write a cluster record if its version is `expected` (`None`: there is none). Answers the version from now on, or
-    /// `None` when it was another.
+    /// Write a cluster record if its version is `expected` (`None`: it does not exist). Returns the new version, or
+    /// `None` on a version mismatch.
     fn put_cluster<'a>(
         &'a self,
         name: &'a str,
@@ -170,14 +170,14 @@ pub trait Store: Send + Sync + 'static {
         record: Bytes,
     ) -> Answer<'a, Result<Option<i64>, Unavailable>>;
 
-    /// Remove a cluster record. Answers whether there was one.
+    /// Remove a cluster record. Returns whether it existed.
     fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>>;
 
-    /// A document of the cluster, with its version; `None`: there is none of this name.
+    /// A document of the cluster, with its version; `None` if it does not exist.
     fn document<'a>(&'a self, name: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>>;
 
-    /// Replace a document as a whole if its version is `expected` (`None`: there is none). Answers the version from now on,
-    /// or `None` when it was another.
+    /// Replace a whole document if its version is `expected` (`None`: it does not exist). Returns the new version, or
+    /// `None` on a version mismatch.
     fn put_document<'a>(
         &'a self,
         name: &'a str,
@@ -185,27 +185,27 @@ pub trait Store: Send + Sync + 'static {
         record: Bytes,
     ) -> Answer<'a, Result<Option<i64>, Unavailable>>;
 
-    /// The processes of this cluster that wrote themselves down, by id.
+    /// The registered processes of this cluster, ordered by id.
     fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>>;
 
-    /// Write a process down, in place of what was written of it before.
+    /// Insert or replace the record of a process.
     fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>>;
 
-    /// Forget processes.
+    /// Remove the records of these processes.
     fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>>;
 
-    /// The life of the store. When a copy is restored from a backup, another life begins.
+    /// The store incarnation, which changes when the store is restored from a backup.
     fn life(&self) -> Answer<'_, Result<Life, Unavailable>>;
 
-    /// The identity of this cluster: the id that it got at its first start, and how often it was started, including
-    /// this time. Called once per start.
+    /// Count a process start and return the cluster's identity: the id assigned at its first start, and the number of
+    /// starts including this one. Called once per start.
     fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>>;
 
-    /// Write what waits, and close. Later calls are [`Unavailable`].
+    /// Flush queued writes and close. Later calls return [`Unavailable`].
     fn close(&self) -> Answer<'_, ()>;
 }
 
-/// Nothing was written, and the call may be repeated. The text names the cause.
+/// Nothing was written, and the call may be retried. The text gives the cause.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Unavailable(pub String);
 
@@ -217,7 +217,7 @@ impl fmt::Display for Unavailable {
 
 impl std::error::Error for Unavailable {}
 
-/// Why a store did not open. Nothing was changed; an operator has to act.
+/// Why a store could not be opened. Nothing was changed; an operator has to act.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Failed(pub String);
 
@@ -238,75 +238,75 @@ impl From<Unavailable> for Failed {
 /// Why history could not be read.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum HistoryError {
-    /// There is no such branch, or it has no events there. It may have been deleted.
+    /// The branch does not exist, or has no events in the range. It may have been deleted.
     NotFound,
     /// Events are missing in the middle. An operator has to act; the text says which ones.
     DataLoss(String),
-    /// Try again.
+    /// A transient failure; retry.
     Unavailable(Unavailable),
 }
 
-/// A stretch of history.
+/// A page of history.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct HistoryPage {
     /// Batches, in the order of the read.
     pub batches: Vec<StoredBatch>,
-    /// Where to go on: the next `first`, or in reverse the next `end`. `None`: this was all.
+    /// The continuation point: the next `first`, or the next `end` for a reverse read. `None`: this is the last page.
     pub next: Option<EventId>,
 }
 
-/// A batch as it rests.
+/// A stored batch of events.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct StoredBatch {
-    /// Which events.
+    /// The range of its events.
     pub node: Node,
-    /// The write that added it.
+    /// The id of the transaction that added it.
     pub transaction: TaskId,
     /// The events, as first written.
     pub events: Bytes,
 }
 
-/// A run as it rests, without its items.
+/// A stored run, without its items.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ScannedRun {
-    /// Its workflow.
+    /// The workflow id.
     pub workflow: WorkflowId,
-    /// Which run of it.
+    /// The run id.
     pub run: RunId,
-    /// How often it was written.
+    /// The record version, which counts the run's writes.
     pub record: RecordVersion,
-    /// Its record.
+    /// The encoded state.
     pub state: Bytes,
-    /// Whether the workflow's pointer names it.
+    /// Whether this is the workflow's current run.
     pub is_current: bool,
 }
 
-/// The place of a batch in its branch.
+/// The position of a batch in its branch.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Node {
     /// First event.
     pub first: EventId,
-    /// After the last event.
+    /// The event id after the last event.
     pub next: EventId,
 }
 
-/// A namespace as it rests.
+/// A stored namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct NamespaceRecord {
-    /// Which one.
+    /// The namespace id.
     pub id: NamespaceId,
     /// The record.
     pub record: Bytes,
-    /// Number of the write that wrote it.
+    /// The notification version of the write that stored it.
     pub notification: i64,
 }
 
 /// All namespaces.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct NamespaceTable {
-    /// Counts the writes of namespaces; what the next write must name.
+    /// The notification version: counts namespace writes, and is what the next write must expect.
     pub notification: i64,
-    /// By id.
+    /// Ordered by id.
     pub namespaces: Vec<NamespaceRecord>,
 }
 
@@ -319,37 +319,37 @@ pub enum NamespaceWrite {
     Delete(NamespaceId),
 }
 
-/// What became of a write of namespaces.
+/// The outcome of a namespace write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum NamespacesWritten {
-    /// It is durable.
+    /// The write is durable.
     Committed {
-        /// The number of this write: what the next one must name.
+        /// The new notification version, which the next write must expect.
         notification: i64,
     },
     /// Another change came first. Nothing was written; read again.
     Conflict,
-    /// It may or may not have been written; read again.
+    /// The write may or may not have been applied; read again.
     Unknown,
 }
 
-/// A cluster as it rests.
+/// A stored cluster record.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ClusterRecord {
-    /// Its name.
+    /// The cluster name.
     pub name: String,
-    /// How often it was written.
+    /// The version, which counts the record's writes.
     pub version: i64,
     /// The record.
     pub record: Bytes,
 }
 
-/// A process of this cluster as it rests.
+/// The stored record of a process of this cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct MemberRecord {
-    /// Another one at each start.
+    /// The process id, new at each start.
     pub id: Uuid,
-    /// When it was last written, by its own clock.
+    /// The time of the last write, by the process's own clock.
     pub heartbeat: Timestamp,
     /// The record.
     pub record: Bytes,
@@ -358,7 +358,7 @@ pub struct MemberRecord {
 /// The identity of a cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Identity {
-    /// Drawn at its first start.
+    /// Generated at the cluster's first start.
     pub id: Uuid,
     /// Starts so far, this one included.
     pub incarnation: i64,

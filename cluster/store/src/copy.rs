@@ -1,4 +1,4 @@
-//! Copies everything of a cluster from one store to another, of any kind.
+//! Copies all data of a cluster from one store to another, of any kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,25 +23,25 @@ use crate::{
     table::{Columns, Malformed, bytes, column, counter::Counter, task},
 };
 
-/// What a copy needs of a store, and a server does not.
+/// The store operations that a copy needs and a server does not.
 pub trait Whole: Store {
-    /// What it has.
+    /// Summarize the store's contents.
     fn inventory(&self) -> Answer<'_, Result<Inventory, Unavailable>>;
 
-    /// Go on counting where another store stopped.
+    /// Set the counters, to continue where another store stopped.
     fn set_counters(&self, counters: Counters) -> Answer<'_, Result<(), Unavailable>>;
 }
 
-/// What a store has.
+/// A summary of a store's contents.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Inventory {
-    /// `None`: no cluster has started on it.
+    /// `None`: no cluster has started on this store.
     pub identity: Option<Identity>,
-    /// The range and the record of each shard.
+    /// The range id and record of each shard.
     pub shards: BTreeMap<ShardId, (RangeId, Bytes)>,
     /// The names of its documents.
     pub documents: BTreeSet<String>,
-    /// Changes with every write, in a store that cannot keep servers out.
+    /// Changes with every write, in a store that cannot lock servers out.
     pub writes: i64,
 }
 
@@ -57,7 +57,7 @@ pub struct RunOutline {
 /// Decodes a stored run, which only the core can do.
 pub type DecodeRun = fn(StoredRun) -> Result<RunOutline, Failed>;
 
-/// Numbers that peers know of, so that they must not begin anew.
+/// Counters that peers have seen, and that therefore must not restart.
 #[derive(Clone, Copy, Debug)]
 pub struct Counters {
     last_message: i64,
@@ -84,14 +84,14 @@ pub(crate) fn shard(row: &impl Columns) -> Result<(ShardId, (RangeId, Bytes)), M
     Ok((ShardId(column(row, 0)?), (RangeId(column(row, 1)?), bytes(row, 2)?)))
 }
 
-/// A document that is not empty while a store is a part of a copy.
+/// The name of a document that is non-empty while the store holds an incomplete copy.
 const UNFINISHED: &str = "unfinished copy";
 
-/// Refuse a store to which a copy was begun and not finished.
+/// Reject a store that holds an incomplete copy.
 ///
 /// # Errors
 ///
-/// It is one, or cannot be read.
+/// The store holds an incomplete copy, or cannot be read.
 pub async fn check_finished(store: &dyn Store) -> Result<(), Failed> {
     match store.document(UNFINISHED).await? {
         Some((_, mark)) if !mark.is_empty() => {
@@ -101,11 +101,12 @@ pub async fn check_finished(store: &dyn Store) -> Result<(), Failed> {
     }
 }
 
-/// Copy a store that does not change to an empty one. `progress` hears how many runs are copied. Answers the same.
+/// Copy a store that is not being written to an empty one. Calls `progress` with the number of runs copied so far, and
+/// returns the total.
 ///
 /// # Errors
 ///
-/// [`Failed`]. The source is unchanged, and no server starts on a part of a copy.
+/// [`Failed`]. The source is unchanged, and no server starts on an incomplete copy.
 pub async fn copy(
     from: &dyn Whole,
     to: &dyn Whole,
@@ -154,22 +155,22 @@ struct Copy<'a> {
     to: &'a dyn Whole,
     decode: DecodeRun,
     shards: u32,
-    /// In the target.
+    /// The range ids in the target.
     ranges: BTreeMap<ShardId, RangeId>,
 }
 
-/// The branches of a workflow that were met so far, by tree.
+/// The branches of a workflow seen so far, by tree.
 #[derive(Default)]
 struct Branches {
-    /// Where the copy of each ends.
+    /// The event id up to which each branch has been copied.
     ends: BTreeMap<(RunId, BranchId), EventId>,
-    /// Those that belong to a run.
+    /// The branches that belong to a run.
     owned: BTreeSet<(RunId, BranchId)>,
 }
 
 impl Copy<'_> {
     async fn shard(&mut self, shard: ShardId, range: RangeId, state: Bytes) -> Result<(), Failed> {
-        // Ids of tasks follow from the range, and must go on growing.
+        // Task ids derive from the range id and must keep increasing.
         let mut taken = RangeId(0);
         while taken < range {
             match self.to.load(shard, Load::AcquireShard { leaps: range.0 - taken.0 > STEPS }).await {
@@ -195,7 +196,7 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// Copy what shards share, but for the list of processes. Answers the namespaces.
+    /// Copy the data shared by all shards, except member records. Returns the namespace ids.
     async fn shared(&self, identity: Identity, documents: &BTreeSet<String>) -> Result<Vec<NamespaceId>, Failed> {
         let Self { from, to, .. } = self;
         to.begin_incarnation(identity.id).await?;
@@ -252,7 +253,8 @@ impl Copy<'_> {
             let copied = self.run(shard, key, run.is_current, &mut branches).await;
             copied.map_err(|why| Failed(format!("run {} of {:?}: {why}", run.run, run.workflow.as_str())))?;
         }
-        // Runs still read from these, though their own runs are gone. A store learns that from the deletion of a run.
+        // Other runs still read from these branches, whose own runs are gone. A store learns that only from a run
+        // deletion.
         let orphans = branches.ends.keys().filter(|branch| !branches.owned.contains(branch));
         let branches: Vec<_> = orphans.map(|&(tree, id)| Branch { tree, id, ancestors: Vec::new() }).collect();
         if !branches.is_empty() {
@@ -291,7 +293,7 @@ impl Copy<'_> {
                     let page =
                         page.map_err(|error| Failed(format!("its events from {end} on cannot be read: {error:?}")))?;
                     *end = page.batches.last().map_or(range.end, |batch| batch.node.next);
-                    // Batches that lost are left out, so none needs to name the one before it.
+                    // Superseded batches are not copied, so no batch needs a link to its predecessor.
                     let history = page.batches.into_iter().map(|batch| HistoryWrite {
                         tree,
                         branch: range.branch,
@@ -335,5 +337,5 @@ fn unread(loaded: Loaded) -> Failed {
 /// Rows that are read and written together.
 const PAGE: usize = 128;
 
-/// A range that is further behind leaps.
+/// A range id that is further behind than this leaps instead of being incremented.
 const STEPS: i64 = 64;

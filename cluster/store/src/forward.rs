@@ -1,7 +1,7 @@
-//! For stores that stand before another one.
+//! Delegation for stores that wrap another store.
 
-/// The methods of [`Store`](crate::Store) that a field of `self` answers unchanged: all but `commit`, `load`, `list`,
-/// `count` and `close`.
+/// Implements the methods of [`Store`](crate::Store) by delegating to a field of `self`: all except `commit`, `load`,
+/// `list`, `count` and `close`.
 #[macro_export]
 macro_rules! forward {
     ($to:ident) => {

@@ -1,4 +1,4 @@
-//! What waits for the writer of a store, and which of it shares a write.
+//! Group commit: the queue of a store's writer, and which jobs share a write.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -19,40 +19,40 @@ use crate::{Unavailable, plan};
 
 /// A job for the writer.
 pub(crate) enum Job<C> {
-    /// Something that shares its write with others.
+    /// A job that shares its write with others.
     Member(Member),
-    /// Something that is written on its own.
+    /// A job that is written on its own.
     Chore(C),
     /// Close the store.
     Close(oneshot::Sender<()>),
 }
 
-/// Part of a group.
+/// A job in a group.
 pub(crate) enum Member {
     Commit(Box<Transaction>, oneshot::Sender<Result<CommitOutcome, Unavailable>>),
-    /// A shard, under the next range or under one far above.
+    /// Acquire a shard under the next range id, or, if the flag is set, under a much higher one.
     Acquire(ShardId, bool, oneshot::Sender<Result<Taken, Unavailable>>),
 }
 
-/// A shard's range and record.
+/// A shard's range id and record.
 pub(crate) type Taken = (RangeId, Bytes);
 
 /// What the writer does next.
 pub(crate) enum Turn<C> {
-    /// These share a write.
+    /// Write these jobs together.
     Group(Vec<Member>),
-    /// This is written alone.
+    /// Write this job on its own.
     Chore(C),
 }
 
-/// What became of a member.
+/// The result of a group member.
 pub(crate) enum Outcome {
     Commit(CommitOutcome),
     Acquired(Taken),
 }
 
 impl Member {
-    /// What it commits, if it commits.
+    /// The transaction, if this member is a commit.
     pub(crate) fn transaction(&self) -> Option<&Transaction> {
         match self {
             Self::Commit(transaction, _) => Some(transaction),
@@ -60,7 +60,7 @@ impl Member {
         }
     }
 
-    /// Answer the caller with the outcome.
+    /// Send the outcome to the caller.
     pub(crate) fn answer(self, outcome: Outcome) {
         // The caller may have gone.
         match (self, outcome) {
@@ -70,7 +70,7 @@ impl Member {
         }
     }
 
-    /// Answer the caller that the job was not carried out, and why.
+    /// Send the error to the caller.
     pub(crate) fn refuse(self, trouble: &Trouble) {
         match self {
             Self::Commit(_, reply) => drop(reply.send(match trouble.kind {
@@ -82,14 +82,14 @@ impl Member {
     }
 }
 
-/// Why a write was not carried out.
+/// Why a write failed.
 #[derive(Clone, Debug)]
 pub(crate) struct Trouble {
     /// The text for the caller.
     pub(crate) text: String,
-    /// What is certain about the write.
+    /// What is known about the outcome.
     pub(crate) kind: TroubleKind,
-    /// Whether the connection is to be replaced.
+    /// Whether the connection must be replaced.
     pub(crate) reconnect: bool,
 }
 
@@ -99,24 +99,24 @@ impl From<Trouble> for Unavailable {
     }
 }
 
-/// What is certain about a write that failed.
+/// What is known about the outcome of a failed write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum TroubleKind {
     /// The disk, the server or a lock is the cause. Nothing was written.
     World,
-    /// It may have been written.
+    /// The write may have been applied.
     Unknown,
     /// One of the rows is the cause. Nothing was written.
     Rows,
 }
 
-/// What waits.
+/// The writer's job queue.
 pub(crate) struct Queue<C> {
     jobs: mpsc::Receiver<Job<C>>,
-    /// What was taken out and did not fit into the group of that moment.
+    /// Jobs that were received but did not fit into the group being formed.
     waiting: VecDeque<Job<C>>,
     closing: Vec<oneshot::Sender<()>>,
-    /// Members of the last group.
+    /// The size of the last group.
     answered: usize,
 }
 
@@ -143,7 +143,7 @@ impl<C> Queue<C> {
                 }
                 Job::Chore(chore) => return Some(Turn::Chore(chore)),
                 Job::Close(reply) => {
-                    // Everything that was sent before is written, and nothing more can be sent.
+                    // Accept no more jobs. Those already sent are still written.
                     self.jobs.close();
                     self.closing.push(reply);
                 }
@@ -151,15 +151,14 @@ impl<C> Queue<C> {
         }
     }
 
-    /// Everything was written.
+    /// Notify the callers of `close` that everything has been written.
     pub(crate) fn closed(self) {
         for reply in self.closing {
             let _ = reply.send(());
         }
     }
 
-    /// Give others time to send their transactions, as long as more come: one write of many costs little more than one
-    /// of a single transaction.
+    /// Yield to other tasks for as long as more transactions arrive: writing many costs little more than writing one.
     async fn linger(&mut self) {
         let mut waiting = self.jobs.len();
         for _ in 0..LONGEST_LINGER {
@@ -172,8 +171,8 @@ impl<C> Queue<C> {
         }
     }
 
-    /// Those who were just answered will write again soon. If there are many writers, wait a moment for them. Otherwise they
-    /// take turns in small groups, each of which writes the same pages.
+    /// The callers of the last group will write again soon. If there are many writers, wait briefly for them. Otherwise
+    /// they would alternate in small groups, each of which writes the same pages.
     async fn wait_for(&mut self, writers: usize) {
         if writers < CROWD || !self.waiting.is_empty() {
             return;
@@ -188,7 +187,7 @@ impl<C> Queue<C> {
         let _ = timeout(COMMIT_DELAY, others).await;
     }
 
-    /// The group that begins with `first`: everything that waits and may share a write. What may not is left in
+    /// Form the group that starts with `first`, from all queued jobs that may share a write. The others stay in
     /// `waiting`.
     fn gather(&mut self, first: Member) -> Vec<Member> {
         let mut deleted = BTreeSet::new();
@@ -197,7 +196,7 @@ impl<C> Queue<C> {
             Member::Acquire(..) => true,
             Member::Commit(transaction, _) => {
                 let Some(workflow) = plan::workflow(transaction) else { return true };
-                // What a deletion removes is looked up before the group is written.
+                // The rows that a deletion removes are looked up before the group is written.
                 let deletes = plan::deletes(transaction);
                 if deleted.contains(workflow) || deletes && touched.contains(workflow) {
                     return false;
@@ -225,20 +224,21 @@ impl<C> Queue<C> {
     }
 }
 
-/// Transactions of a group at most, so that the first of them does not wait for ever.
+/// Maximum number of transactions in a group, which bounds the wait of the first.
 const MAX_GROUP: usize = 256;
 
-/// With fewer writers nobody waits. Under a moderate load they do not write again soon, so a group would wait in vain.
+/// With fewer writers, a group does not wait. Under moderate load they do not write again soon, so waiting gains
+/// nothing.
 const CROWD: usize = 24;
 
-/// A group of so many waits for no more.
+/// A group of this size stops waiting for more.
 const ENOUGH: usize = 128;
 
-/// How long a group waits at most. Timers round it up to the next millisecond.
+/// Maximum time that a group waits. Timers round it up to the next millisecond.
 const COMMIT_DELAY: Duration = Duration::from_micros(500);
 
-/// Turns of the other tasks that a write waits for at most.
+/// Maximum number of times that the writer yields before a write.
 const LONGEST_LINGER: usize = 8;
 
-/// How many jobs may wait for the writer. Further callers wait until they can queue theirs.
+/// Capacity of the writer's queue. Further callers wait for a free slot.
 pub(crate) const QUEUE: usize = 1024;

@@ -1,13 +1,14 @@
-//! What a cluster remembers.
+//! Persistence for a cluster.
 //!
-//! This crate never decides: it compares and writes what it is given. It reads no clock, draws no id and spawns no task
-//! by itself. It keeps no decoded state of a run. Of the records that it stores it reads only the search attributes, by
-//! which lists find runs. And it never acknowledges anything that could still be lost.
+//! This crate makes no decisions: it checks conditions and writes what it is given. It reads no clock, generates no id
+//! and spawns no task by itself. It keeps no decoded run state. The only part of the stored records that it parses is
+//! the search attributes, which visibility queries filter on. It never acknowledges a write that could still be lost.
 //!
-//! [`Store`] is the contract. Operations and outcomes are data of the core ([`replicator_types::io`]), so that every
-//! store can answer them. [`sqlite::open`] answers them from one file, or from memory, [`postgres::open`],
-//! [`mysql::open`] and [`cassandra::open`] from a server that several hosts may share. [`visibility::filter`] is the
-//! language of lists and counts, the same for every store. [`conformance`] is the contract as a program.
+//! [`Store`] is the contract. Operations and outcomes are types of the core ([`replicator_types::io`]), so that every
+//! store can implement them. [`sqlite::open`] serves them from one file or from memory; [`postgres::open`],
+//! [`mysql::open`] and [`cassandra::open`] from a database server that several hosts may share. [`visibility::filter`]
+//! is the query language for lists and counts, the same for every store. [`conformance`] is the contract as a test
+//! suite.
 
 pub mod contract;
 

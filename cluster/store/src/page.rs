@@ -1,5 +1,5 @@
-//! Puts pages of history together from the rows of a tree, in whichever database they rest: which batches count, what is
-//! missing, where a page ends.
+//! Assembles pages of history from the rows of a tree, for any database: picks the valid batches, detects gaps, and
+//! decides where a page ends.
 
 use std::future::Future;
 
@@ -11,22 +11,22 @@ use replicator_types::{
 
 use crate::{HistoryError, HistoryPage, Node, StoredBatch, Unavailable, table::node::Found};
 
-/// The part of a history that is wanted.
+/// The requested range of a history, with page limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     /// First event.
     pub(crate) first: EventId,
     /// Exclusive.
     pub(crate) end: EventId,
-    /// Events of a page, unless its first batch has more.
+    /// Maximum number of events in a page, unless its first batch has more.
     pub(crate) max_events: usize,
-    /// Bytes of a page, unless its first batch has more.
+    /// Maximum number of bytes in a page, unless its first batch has more.
     pub(crate) max_bytes: usize,
 }
 
 /// A tree whose rows can be read.
 pub(crate) trait Tree {
-    /// Rows of a branch after a place (event and transaction) and before an event, oldest first, at most `limit`.
+    /// Up to `limit` rows of a branch after a position (event id and transaction id) and before an event, oldest first.
     fn ascending(
         &mut self,
         branch: BranchId,
@@ -35,7 +35,7 @@ pub(crate) trait Tree {
         limit: usize,
     ) -> impl Future<Output = Result<Vec<Found>, Unavailable>> + Send;
 
-    /// Rows of a branch from an event on and before a place, youngest first, at most `limit`.
+    /// Up to `limit` rows of a branch from an event onwards and before a position, newest first.
     fn descending(
         &mut self,
         branch: BranchId,
@@ -45,10 +45,11 @@ pub(crate) trait Tree {
     ) -> impl Future<Output = Result<Vec<Found>, Unavailable>> + Send;
 }
 
-/// Bytes of a page of history, unless its first batch alone has more: what a client accepts in one message, with room.
+/// Maximum size of a history page, unless its first batch is larger: what a client accepts in one message, less
+/// headroom.
 pub(crate) const HISTORY_BYTES: usize = 3 << 20;
 
-/// A stretch of history, as a shard gets it.
+/// Convert a page of history to the result of a shard's read.
 pub(crate) fn loaded(page: Result<HistoryPage, HistoryError>) -> Result<Loaded, Unavailable> {
     match page {
         Ok(page) => Ok(Loaded::Branch {
@@ -61,7 +62,7 @@ pub(crate) fn loaded(page: Result<HistoryPage, HistoryError>) -> Result<Loaded, 
     }
 }
 
-/// Rows that are fetched at a time; a page is seldom more.
+/// Rows fetched per query; a page seldom has more.
 const STRIDE: usize = 128;
 
 /// Batches of a branch, oldest first.
@@ -95,7 +96,7 @@ pub(crate) async fn forward(
     page.finish()
 }
 
-/// Batches of a branch, youngest first.
+/// Batches of a branch, newest first.
 pub(crate) async fn backward(
     tree: &mut impl Tree,
     branch: &Branch,
@@ -124,12 +125,12 @@ pub(crate) async fn backward(
     page.finish()
 }
 
-/// Puts a page together, oldest batch first.
+/// Assembles a page, oldest batch first.
 struct Forward {
     batches: Vec<StoredBatch>,
-    /// What was read last and may still be replaced by a higher transaction at the same node.
+    /// The last row read, which a higher transaction at the same node may still supersede.
     candidate: Option<Found>,
-    /// Transaction of the last batch that counts.
+    /// The transaction id of the last valid batch.
     transaction: Option<i64>,
     expected: EventId,
     wanted: Wanted,
@@ -152,12 +153,12 @@ impl Forward {
         }
     }
 
-    /// Take the next row. Answers whether more is wanted.
+    /// Add the next row. Returns whether more rows are needed.
     fn take(&mut self, node: Found) -> Result<bool, HistoryError> {
         if self.candidate.as_ref().is_some_and(|candidate| candidate.node != node.node) && !self.settle()? {
             return Ok(false);
         }
-        // A write that lost: older than what it should follow, or made to follow something else.
+        // Skip a superseded write: one that is older than the last valid batch, or links to another predecessor.
         let follows = self
             .transaction
             .is_none_or(|last| node.transaction > last && (node.previous == 0 || node.previous == last));
@@ -167,7 +168,7 @@ impl Forward {
         Ok(true)
     }
 
-    /// There are no more rows at the node of the candidate. Answers whether more rows are needed.
+    /// Accept the candidate, whose node has no more rows. Returns whether more rows are needed.
     fn settle(&mut self) -> Result<bool, HistoryError> {
         let Some(node) = self.candidate.take() else { return Ok(!self.full) };
         if node.node != self.expected.0 || node.next <= node.node {
@@ -200,11 +201,11 @@ impl Forward {
     }
 }
 
-/// Puts a page together, youngest batch first.
+/// Assembles a page, newest batch first.
 struct Backward {
     page: HistoryPage,
     wanted: Wanted,
-    /// Node, transaction and previous transaction of the batch that was taken last.
+    /// Node, transaction and previous transaction of the last accepted batch.
     after: Option<(i64, i64, i64)>,
     events: usize,
     bytes: usize,
@@ -215,11 +216,11 @@ impl Backward {
         Self { page: HistoryPage::default(), wanted, after: None, events: 0, bytes: 0 }
     }
 
-    /// Take the row before. Answers whether more is wanted.
+    /// Add the preceding row. Returns whether more rows are needed.
     fn take(&mut self, node: Found) -> Result<bool, HistoryError> {
         if let Some((after, transaction, previous)) = self.after {
-            // At one node, the row with the highest transaction comes first. If the later batch names the one before
-            // it, that one counts; else the one that ends where it begins.
+            // At one node, the row with the highest transaction comes first. If the later batch links to a predecessor,
+            // that one is valid; otherwise the one that ends where the later batch begins.
             let follows = node.transaction < transaction
                 && if previous == 0 { node.next == after } else { node.transaction == previous };
             if node.node == after || !follows {

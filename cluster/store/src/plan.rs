@@ -1,10 +1,9 @@
-//! What a group of transactions comes to: which of them hold, and which rows they leave.
+//! Plans the write of a group of transactions: checks their conditions and collects the resulting rows.
 //!
-//! While this host has a shard, no other one writes its workflows. So the writer of a store remembers what it has read
-//! or written of a workflow, and need not read it again for the next transaction ([`View`]). Before anything is
-//! written, conditions are checked against the view, in the order of the group. Transactions whose conditions hold
-//! change the view and add rows to the [`Plan`], which each store writes in its own way. When a write fails, the view
-//! is dropped.
+//! While this host owns a shard, no other host writes its workflows. So the store's writer caches what it has read or
+//! written of a workflow, and need not read it again for the next transaction ([`View`]). Before anything is written,
+//! conditions are checked against the view, in group order. Transactions whose conditions hold update the view and add
+//! rows to the [`Plan`], which each store writes in its own way. When a write fails, the view is dropped.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -19,7 +18,7 @@ use replicator_types::{
 use crate::table::{attribute, dropped, item, name, node, run, start, task, visibility};
 pub(crate) use crate::tree::{Line, Tree};
 
-/// The rows that conditions need, as far as they are known.
+/// The writer's cache of the rows that conditions depend on.
 #[derive(Debug, Default)]
 pub(crate) struct View {
     /// Range ids and records of shards that were looked up; `None`: no such shard.
@@ -28,7 +27,7 @@ pub(crate) struct View {
     pub(crate) workflows: HashMap<WorkflowKey, Workflow>,
 }
 
-/// The known rows of a workflow.
+/// The cached rows of a workflow.
 #[derive(Debug, Default)]
 pub(crate) struct Workflow {
     /// The current run, if it was looked up.
@@ -37,58 +36,58 @@ pub(crate) struct Workflow {
     pub(crate) entries: HashMap<RunId, Option<Entry>>,
 }
 
-/// What a run id stands for.
+/// The rows that a run id refers to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
     /// Row number of the run and of its tree.
     pub(crate) row: i64,
-    /// The run; `None`: only its tree is left, or was there first.
+    /// The run; `None`: only its tree exists, because it outlived the run or was written first.
     pub(crate) run: Option<StoredRun>,
 }
 
-/// The known rows of a stored run.
+/// The cached fields of a stored run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoredRun {
     pub(crate) record: RecordVersion,
     pub(crate) listed: Option<run::Listed>,
-    /// Whether the table `attribute` has rows of it.
+    /// Whether the run has rows in the table `attribute`.
     pub(crate) is_indexed: bool,
 }
 
 /// Rows to be written.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// Entries, and the row that each leads to.
+    /// Entries, and the row number that each refers to.
     pub(crate) names: BTreeMap<name::Key, Option<i64>>,
     /// Records of runs, by row number.
     pub(crate) runs: BTreeMap<i64, Option<run::Row>>,
-    /// How runs were started, by row number.
+    /// The start items of runs, by row number.
     pub(crate) starts: BTreeMap<i64, Option<start::Row>>,
     /// Other items.
     pub(crate) items: BTreeMap<item::Key, Option<Bytes>>,
-    /// Batches, and where they lie.
+    /// Event batches and their positions.
     pub(crate) nodes: Vec<(node::Row, node::Place)>,
     /// Tasks of queues.
     pub(crate) tasks: BTreeMap<task::Key, Option<Bytes>>,
-    /// What lists see.
+    /// Visibility records.
     pub(crate) visibility: BTreeMap<visibility::Key, Option<visibility::Row>>,
-    /// Search attributes of runs, by where they stand.
+    /// Search attributes of runs, by visibility key.
     pub(crate) attributes: BTreeMap<visibility::Key, Vec<attribute::Row>>,
-    /// Where the search attributes that are stored now go.
+    /// Visibility keys whose stored search attributes are deleted.
     pub(crate) unindexed: BTreeSet<attribute::Place>,
-    /// Rows of runs that are not written, whose place in the list changed.
+    /// Runs whose record is not rewritten, but whose visibility position changed.
     pub(crate) moved: BTreeMap<i64, run::Listed>,
-    /// Shards that are taken over.
+    /// Shards that are acquired.
     pub(crate) ranges: BTreeMap<ShardId, RangeId>,
     /// Records of shards.
     pub(crate) states: BTreeMap<ShardId, Bytes>,
-    /// Up to where replication tasks of a shard go.
+    /// For each shard, the task id up to which replication tasks are deleted.
     pub(crate) replicated: BTreeMap<ShardId, TaskId>,
     /// Runs whose items are deleted.
     pub(crate) emptied: BTreeSet<i64>,
-    /// Trees that go.
+    /// Trees that are deleted.
     pub(crate) felled: BTreeSet<i64>,
-    /// Nodes of a branch from a node on that go.
+    /// Branches that are truncated, with the first node to delete.
     pub(crate) cut: BTreeMap<(i64, BranchId), i64>,
     /// Branches that belong to no run any more.
     pub(crate) dropped: BTreeSet<dropped::Row>,
@@ -96,15 +95,15 @@ pub(crate) struct Plan {
     pub(crate) adopted: BTreeSet<i64>,
 }
 
-/// Numbers for new rows. None is used twice while the program runs. After a restart, a number may be used again if no
-/// row has it.
+/// Numbers for new rows. None is reused while the process runs. After a restart, a number may be reused if no row has
+/// it.
 #[derive(Debug)]
 pub(crate) struct Numbers {
     pub(crate) row: i64,
     pub(crate) seq: i64,
 }
 
-/// The one workflow that a transaction concerns, if it concerns one.
+/// The single workflow that a transaction affects, if any.
 pub(crate) fn workflow(transaction: &Transaction) -> Option<&WorkflowKey> {
     let current = transaction.current.as_ref().map(|current| &current.workflow);
     let runs = transaction.runs.iter().map(|write| &write.run.workflow);
@@ -112,7 +111,8 @@ pub(crate) fn workflow(transaction: &Transaction) -> Option<&WorkflowKey> {
     current.into_iter().chain(runs).chain(listed).next()
 }
 
-/// Panic for a caller that breaks the contract. Otherwise its transaction would stop the writer, and with it everybody.
+/// Panic in the caller if it violates the contract. Otherwise its transaction would stop the writer, and all shards
+/// with it.
 pub(crate) fn validate(transaction: &Transaction) {
     match workflow(transaction) {
         None => assert!(transaction.history.is_empty(), "history belongs to a workflow"),
@@ -138,7 +138,7 @@ pub(crate) fn deletes(transaction: &Transaction) -> bool {
     transaction.runs.iter().any(|write| matches!(write.change, RunChange::Delete { .. }))
 }
 
-/// The entries whose conditions or rows a transaction needs; `None` is the pointer.
+/// The entries that a transaction checks or writes; `None` is the current-run pointer.
 pub(crate) fn needs(transaction: &Transaction) -> BTreeSet<Option<RunId>> {
     let mut needed = BTreeSet::new();
     if let Some(current) = &transaction.current {
@@ -158,7 +158,7 @@ pub(crate) fn needs(transaction: &Transaction) -> BTreeSet<Option<RunId>> {
 }
 
 impl View {
-    /// Rows of trees that a transaction's deletions concern.
+    /// Row numbers of the trees that a transaction's deletions affect.
     pub(crate) fn trees(&self, transaction: &Transaction) -> BTreeSet<i64> {
         let mut trees = BTreeSet::new();
         for write in &transaction.runs {
@@ -172,7 +172,8 @@ impl View {
         trees
     }
 
-    /// Forget workflows when there are many, so that memory stays bounded; those in use come back with their next write.
+    /// Clear the cached workflows when there are too many, to bound memory. Active ones are reloaded by their next
+    /// write.
     pub(crate) fn trim(&mut self) {
         if self.workflows.len() > MAX_WORKFLOWS {
             self.workflows.clear();
@@ -197,13 +198,13 @@ impl View {
     }
 }
 
-/// Whether the conditions on a workflow hold, given the versions of its stored runs and its pointer.
+/// Whether the conditions on a workflow hold, given the versions of its stored runs and its current-run pointer.
 pub(crate) fn check(
     transaction: &Transaction,
     stored: impl Fn(RunId) -> Option<RecordVersion>,
     pointer: impl Fn() -> Option<RunId>,
 ) -> CommitOutcome {
-    // Whether a run is stored when the transaction is done.
+    // Whether a run exists after the transaction.
     let remains = |run: RunId| match transaction.runs.iter().rev().find(|write| write.run.run == run) {
         Some(write) => matches!(write.change, RunChange::Put { .. }),
         None => stored(run).is_some(),
@@ -214,11 +215,11 @@ pub(crate) fn check(
     if holds { CommitOutcome::Committed } else { CommitOutcome::ConditionFailed }
 }
 
-/// Workflows of the view. Enough for those that are at work at one time; some 300 bytes each.
+/// Maximum number of workflows in the view: enough for those active at one time, at about 300 bytes each.
 const MAX_WORKFLOWS: usize = 8192;
 
 impl Plan {
-    /// Take over a shard: its new range id, and its record.
+    /// Acquire a shard. Returns its new range id and its record.
     pub(crate) fn acquire(&mut self, view: &mut View, shard: ShardId, leaps: bool) -> (RangeId, Bytes) {
         let known = view.shards.get_mut(&shard).expect("looked up before");
         let (range, state) = known.take().unwrap_or_default();
@@ -228,8 +229,8 @@ impl Plan {
         (range, state)
     }
 
-    /// Check the conditions of a transaction and, if they hold, take its rows in. Everything that it
-    /// [needs](fn@needs) has been looked up, and the trees that it deletes from are `trees`.
+    /// Check a transaction's conditions and, if they hold, add its rows to the plan. Everything that it
+    /// [needs](fn@needs) must have been looked up, and `trees` must contain the trees that it deletes from.
     pub(crate) fn admit(
         &mut self,
         view: &mut View,
@@ -346,7 +347,7 @@ impl Plan {
         }
     }
 
-    /// The search attributes of a run that stands there go.
+    /// Delete the search attributes of the run with this visibility key.
     fn unindex(&mut self, at: visibility::Key) {
         self.attributes.remove(&at);
         self.unindexed.insert(attribute::Place(at));
@@ -411,7 +412,8 @@ impl Plan {
         }
     }
 
-    /// Remove branches from a tree, but for what the branches that stay may read. Answers whether nothing of the tree is left.
+    /// Remove branches from a tree, except for the parts that the remaining branches may read. Returns whether the
+    /// whole tree is deleted.
     fn prune(&mut self, row: i64, own: &BTreeSet<BranchId>, tree: &Tree) -> bool {
         let Some(cuts) = tree.cuts(own) else {
             self.felled.insert(row);

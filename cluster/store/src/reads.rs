@@ -1,5 +1,5 @@
-//! What every store answers in the same way, whichever database has its tables: which read a shard's question means, how
-//! lists and counts begin, and how changes get to the writer.
+//! Logic common to all stores, whatever the database: dispatching a shard's reads, starting lists and counts, and
+//! sending changes to the writer.
 
 use std::future::Future;
 
@@ -25,12 +25,12 @@ use crate::{
     },
 };
 
-/// The tables of a database.
+/// Read access to a database.
 pub(crate) trait Reads: Send + Sync {
     /// A row that was read.
     type Row: Columns;
 
-    /// How filters are written.
+    /// The SQL dialect for filters.
     const DIALECT: &'static Dialect;
 
     /// The current run of a workflow.
@@ -39,7 +39,7 @@ pub(crate) trait Reads: Send + Sync {
     /// A run.
     fn run(&self, run: &RunKey) -> impl Future<Output = Result<Option<StoredRun>, Unavailable>> + Send;
 
-    /// Runs of a namespace in order, after one.
+    /// Runs of a namespace in order, after `after`.
     fn runs(
         &self,
         namespace: NamespaceId,
@@ -47,7 +47,7 @@ pub(crate) trait Reads: Send + Sync {
         limit: usize,
     ) -> impl Future<Output = Result<Vec<RunKey>, Unavailable>> + Send;
 
-    /// Tasks of a shard in order, after one.
+    /// Tasks of a shard in order, after `after`.
     fn tasks(
         &self,
         shard: ShardId,
@@ -56,7 +56,7 @@ pub(crate) trait Reads: Send + Sync {
         limit: usize,
     ) -> impl Future<Output = Result<Vec<HistoryTask>, Unavailable>> + Send;
 
-    /// Replication tasks of a shard with their events, after one.
+    /// Replication tasks of a shard with their events, after `after`.
     fn backlog(
         &self,
         shard: ShardId,
@@ -72,7 +72,7 @@ pub(crate) trait Reads: Send + Sync {
         wanted: Wanted,
     ) -> impl Future<Output = Result<HistoryPage, HistoryError>> + Send;
 
-    /// Rows by a statement from a filter. Callers decide how filters look, so these statements are not kept prepared.
+    /// Run a statement built from a filter. Filters come from callers, so these statements are not cached.
     fn filtered<T: Send>(
         &self,
         statement: Statement,
@@ -80,7 +80,7 @@ pub(crate) trait Reads: Send + Sync {
     ) -> impl Future<Output = Result<Vec<T>, Unavailable>> + Send;
 }
 
-/// Answer what a shard wants to know.
+/// Serve a shard's read request.
 pub(crate) async fn load<C: Send>(
     reads: &impl Reads,
     jobs: &mpsc::Sender<Job<C>>,
@@ -104,7 +104,7 @@ pub(crate) async fn load<C: Send>(
     loaded.unwrap_or_else(|cause| Loaded::Failed(cause.0))
 }
 
-/// Take a shard, in the life that the store has now.
+/// Acquire a shard in the current store incarnation.
 pub(crate) async fn acquire<C: Send>(
     jobs: &mpsc::Sender<Job<C>>,
     life: Life,
@@ -117,7 +117,7 @@ pub(crate) async fn acquire<C: Send>(
     Ok(Loaded::Shard { range, state, life })
 }
 
-/// Have a transaction written.
+/// Send a transaction to the writer and wait for the outcome.
 pub(crate) async fn commit<C: Send>(
     jobs: &mpsc::Sender<Job<C>>,
     transaction: Transaction,
@@ -155,7 +155,7 @@ pub(crate) async fn count<R: Reads>(
     Ok(counting.count(rows.map_err(VisibilityError::Unavailable)?))
 }
 
-/// The condition that a list or count begins with, if there is a choice.
+/// The most selective condition, which drives a list or count, if there is a choice.
 async fn narrowest<R: Reads>(
     reads: &R,
     namespace: NamespaceId,

@@ -1,4 +1,4 @@
-//! What the store has to know of tasks. Their bytes belong to the core, but some name batches.
+//! What the store has to know about tasks. Their encoding belongs to the core, but some refer to event batches.
 
 use bytes::Bytes;
 use replicator_types::{
@@ -12,12 +12,12 @@ use crate::{
     page::{self, Tree, Wanted},
 };
 
-/// The task at a place; `None` when it does not belong to that queue.
+/// Decode the task at a key; `None` if it does not belong to that queue.
 pub(crate) fn decode(category: Category, key: TaskKey, body: Bytes) -> Option<HistoryTask> {
     HistoryTask::decode(key, body).ok().filter(|task| task.kind.category() == category)
 }
 
-/// The batches that a task names: its own, and the first of the run that it started.
+/// The batches that a task refers to: its own, and the first batch of the run that it started.
 pub(crate) fn batches(task: &HistoryTask) -> Option<(&WrittenBatch, Option<&WrittenBatch>)> {
     match &task.kind {
         TaskKind::Replication(ReplicationTask::History(stretch)) => {
@@ -27,7 +27,7 @@ pub(crate) fn batches(task: &HistoryTask) -> Option<(&WrittenBatch, Option<&Writ
     }
 }
 
-/// A replication task with the events that it names. `tree` leads to the trees of its workflow.
+/// Load the events that a replication task refers to. `tree` opens a tree of its workflow.
 pub(crate) async fn with_events<T: Tree>(
     task: HistoryTask,
     tree: impl Fn(RunId) -> T,
@@ -42,7 +42,7 @@ pub(crate) async fn with_events<T: Tree>(
     Ok(BacklogTask { task, events, new_run_events })
 }
 
-/// All batches of a stretch; none when the run is gone.
+/// Read all batches of an event range; none if the run is gone.
 async fn read(mut tree: impl Tree, batch: &WrittenBatch) -> Result<Vec<Bytes>, Unavailable> {
     let wanted = Wanted { first: batch.first, end: batch.next, max_events: usize::MAX, max_bytes: usize::MAX };
     match page::forward(&mut tree, &batch.branch, wanted).await {

@@ -1,24 +1,25 @@
-//! What an upgrade of the tables does that SQL cannot: earlier releases kept search attributes in the records of lists alone.
+//! The part of a schema upgrade that SQL cannot do: earlier releases stored search attributes only in visibility
+//! records.
 
 use bytes::Bytes;
 use replicator_types::ids::{NamespaceId, RunId};
 
 use crate::table::{Columns, Key as _, Malformed, Values, attribute, bytes, run::Listed, visibility};
 
-/// A database whose tables are being upgraded.
+/// A database whose schema is being upgraded.
 pub(crate) trait Old {
-    /// Records that have search attributes, with where they stand: the first ones of those that a text selects.
+    /// The keys and search attributes of the visibility records that the query `text` selects.
     async fn records(
         &mut self,
         text: &'static str,
         values: Values,
     ) -> Result<Vec<(visibility::Key, Bytes)>, sqlx::Error>;
 
-    /// Add a row. It may be there already.
+    /// Add a row, which may already exist.
     async fn add(&mut self, row: attribute::Row) -> Result<(), sqlx::Error>;
 }
 
-/// Fill the table `attribute`. `text` selects a page of records after a key.
+/// Backfill the table `attribute`. `text` selects a page of records after a key.
 pub(crate) async fn index(old: &mut impl Old, text: &'static str) -> Result<(), sqlx::Error> {
     let (namespace, run) = (NamespaceId::from_bytes([0; 16]), RunId::from_bytes([0; 16]));
     let mut last = visibility::Key { namespace, listed: Listed { closed: i64::MIN, started: i64::MIN }, run };
@@ -41,7 +42,7 @@ pub(crate) fn record(row: &impl Columns) -> Result<(visibility::Key, Bytes), Mal
     Ok((attribute::place(row)?, bytes(row, 4)?))
 }
 
-/// A page of records for databases whose marks are numbered.
+/// Selects a page of records, for databases with numbered placeholders.
 pub(crate) const RECORDS: &str = "SELECT namespace, closed, started, run, search FROM visibility \
     WHERE (namespace, closed, started, run) > ($1, $2, $3, $4) AND length(search) > 0 \
     ORDER BY namespace, closed, started, run LIMIT 1000";

@@ -1,4 +1,4 @@
-//! Processes that die, disks that are full, files that are not ours.
+//! SQLite faults: killed processes, full disks, and files that are not ours.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime of its own, and a real clock")]
 #![allow(clippy::print_stdout, reason = "a child says what was acknowledged")]
@@ -62,7 +62,7 @@ async fn what_a_killed_process_acknowledged_is_there() {
     assert_eq!(checked.0, "ok");
 }
 
-/// Whoever copies the file of a server that was stopped needs nothing that lies beside it.
+/// After a clean shutdown, the database file can be copied without the files next to it.
 #[tokio::test]
 async fn a_file_is_whole_after_a_clean_stop() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -1,4 +1,4 @@
-//! The contract, held by MariaDB and by MySQL.
+//! The conformance suite on MariaDB and MySQL.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime of its own")]
 
@@ -11,7 +11,7 @@ use store::{
     mysql::{self, Options, schema},
 };
 
-/// A database of its own.
+/// A dedicated database.
 struct Scratch(Options);
 
 impl Scratch {
@@ -77,7 +77,7 @@ async fn a_database_that_was_brought_back_lives_another_life() {
     assert_eq!((before, after), (Life::FIRST, Ok(Life::counted(2))));
 }
 
-/// Each of them notes where the database is, because nobody has done so before.
+/// Each process stores the database's fingerprints, because none has done so before.
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_that_start_together_find_the_same_database() {
     let scratch = Arc::new(Scratch::new());
@@ -94,7 +94,8 @@ async fn processes_that_start_together_find_the_same_database() {
     }
 }
 
-/// Tables that are tidied up are younger as well, but nobody brought them back. Databases tell the age of tables in seconds.
+/// Optimizing tables also changes their creation time, but is not a restore. Creation times have a resolution of one
+/// second.
 #[tokio::test]
 async fn a_database_lives_on_when_it_is_optimized_and_not_when_a_dump_is_read() {
     let (scratch, server) = (Scratch::new(), scratch_mariadb::shared());
@@ -113,7 +114,7 @@ async fn a_database_lives_on_when_it_is_optimized_and_not_when_a_dump_is_read() 
     assert_eq!(life().await, Ok(Life::FIRST));
     optimize();
     assert_eq!(life().await, Ok(Life::FIRST));
-    // As older releases left it.
+    // The state that older releases left.
     server.query(&name, "DROP SEQUENCE meridian_sign; DELETE FROM counter WHERE counter = 7");
     assert_eq!(life().await, Ok(Life::FIRST));
     optimize();

@@ -1,4 +1,4 @@
-//! Processes that die, servers that die, shards that change hands, databases that are not ours.
+//! MariaDB faults: killed processes and servers, shards that change owner, and databases that are not ours.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime of its own")]
 #![allow(clippy::print_stdout, reason = "a child says what was acknowledged")]
@@ -22,7 +22,7 @@ use store::{
 mod kill;
 mod vanish;
 
-/// A prepared database of its own.
+/// A dedicated database with the schema set up.
 async fn database() -> Options {
     let options = Options::from_url(&scratch_mariadb::shared().database()).expect("a URL");
     schema::setup(&options).await.expect("prepared");
@@ -34,7 +34,7 @@ async fn open(options: &Options) -> MysqlStore {
     mysql::open(options, &spawner).await.expect("opens")
 }
 
-/// A host that takes the shard.
+/// A host that acquires the shard.
 async fn owner(options: &Options) -> Owner {
     let store = open(options).await;
     let (range, _) = acquire(&store, SHARD).await;
@@ -63,7 +63,7 @@ async fn what_a_killed_process_acknowledged_is_there() {
     acknowledged.check(&owner(&options).await).await;
 }
 
-/// Nobody opens anything again: the store finds back by itself.
+/// The store reconnects by itself, without being reopened.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_dies_is_unavailable_until_it_is_back() {
     let server = Server::start(&[]);
@@ -89,7 +89,7 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
             })
         });
         let writers: Vec<_> = writers.collect();
-        // Some are written before it dies.
+        // Make sure that some writes commit before the server dies.
         let early = run(&format!("early{round}"), 1);
         owner.commits(start(&early)).await;
         server.kill();
@@ -103,7 +103,7 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
         assert!(matches!(refused, Err(Unavailable(_))), "{refused:?}");
         assert!(owner.store.namespaces().await.is_err());
         server.restart();
-        // A connection that broke says so once.
+        // Each broken connection fails once.
         while owner.store.namespaces().await.is_err() {}
         let late = run(&format!("late{round}"), 1);
         owner.commits(start(&late)).await;
@@ -113,7 +113,7 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
         assert!(owner.run(run).await.is_some(), "{run:?} was acknowledged");
     }
     assert_eq!(owner.run(&run("gone", 1)).await, None);
-    // Of what is in doubt nothing is half there.
+    // Writes with an unknown outcome are still atomic.
     for run in &doubted {
         assert_eq!(owner.run(run).await.is_some(), owner.current(&run.workflow).await.is_some(), "{run:?}");
     }
@@ -132,7 +132,7 @@ async fn a_connection_that_is_ended_is_replaced() {
     scratch_mariadb::shared().query(&name, &ended);
     let outcome = owner.store.commit(Transaction { range: owner.range, ..start(&run("v", 2)) }).await;
     assert_ne!(outcome, Ok(CommitOutcome::Committed));
-    // The shard fences itself, as it does after every doubt.
+    // The shard fences itself, as it does after every unknown outcome.
     let (range, _) = acquire(&*owner.store, SHARD).await;
     let owner = Owner { range, ..owner };
     while owner.store.namespaces().await.is_err() {}
@@ -142,7 +142,7 @@ async fn a_connection_that_is_ended_is_replaced() {
     owner.commits(Transaction { runs: vec![put(&run("w", 1), Some(1), 2)], ..nothing() }).await;
 }
 
-/// What a host remembers of workflows is worth nothing once another one had the shard.
+/// A host's cached workflows are invalid once another host has owned the shard.
 #[tokio::test]
 async fn a_shard_goes_to_another_host_and_comes_back() {
     let options = database().await;
@@ -173,7 +173,7 @@ async fn a_shard_goes_to_another_host_and_comes_back() {
     assert_eq!(second.commit(Transaction { runs: vec![put(&w, Some(2), 3)], ..nothing() }).await, lost);
 }
 
-/// A write that was sent before and is carried out after the shard was taken.
+/// A write that is sent before another host acquires the shard, and executed afterwards.
 #[tokio::test]
 async fn a_write_that_comes_too_late_writes_nothing() {
     let options = database().await;
@@ -184,7 +184,7 @@ async fn a_write_that_comes_too_late_writes_nothing() {
     other.execute("UPDATE shard SET `range` = `range` + 1").await.expect("locks");
     let late = Transaction { range: owner.range, ..start(&run("v", 2)) };
     let (outcome, ()) = tokio::join!(owner.store.commit(late), async {
-        // It waits for the lock.
+        // Wait until the write is blocked on the lock.
         let waits = "SELECT count(*) FROM information_schema.processlist \
                      WHERE db = database() AND id <> connection_id() AND info LIKE '%FOR UPDATE'";
         while sqlx::query_scalar::<_, i64>(waits).fetch_one(&mut other).await.expect("read") == 0 {}
@@ -208,7 +208,7 @@ async fn a_lock_of_another_program_passes() {
     owner.commits(start(&run("w", 1))).await;
 }
 
-/// A workflow id that no index takes: only its own transaction fails.
+/// A workflow id that is too long for an index fails only its own transaction.
 #[tokio::test]
 async fn a_row_at_fault_leaves_its_neighbours_alone() {
     let options = database().await;
@@ -225,7 +225,7 @@ async fn a_row_at_fault_leaves_its_neighbours_alone() {
     }
 }
 
-/// What a host is told it may keep: the record of the shard.
+/// Each host gets a distinct range id for every shard, along with the shard's record.
 #[tokio::test]
 async fn two_hosts_take_many_shards_at_once() {
     let options = database().await;
@@ -305,7 +305,7 @@ async fn one_process_has_a_database_for_itself() {
     owner(&options).await.commits(start(&run("v", 2))).await;
 }
 
-/// An operator who says that a database was brought back has it for himself meanwhile.
+/// Marking a database as restored requires exclusive use of it.
 #[tokio::test]
 async fn a_database_in_use_was_not_brought_back() {
     let mut options = database().await;
@@ -321,7 +321,7 @@ async fn a_database_in_use_was_not_brought_back() {
     assert_eq!(schema::restored(&options).await, Ok(2));
 }
 
-/// A way to the server that a test may do something to, and a prepared database behind it.
+/// A fault-injecting proxy to the server, and a database behind it with the schema set up.
 async fn linked() -> (Link, Options) {
     let database = database().await;
     let link = Link::to_mariadb(&scratch_mariadb::shared().socket());
@@ -329,7 +329,7 @@ async fn linked() -> (Link, Options) {
     (link, Options::from_url(&url).expect("a URL"))
 }
 
-/// Whoever answers so may have committed before, and here he has.
+/// These errors may be returned after a commit, and here they are.
 #[tokio::test]
 async fn an_error_that_may_come_after_the_commit_is_a_doubt() {
     let (link, options) = linked().await;
@@ -342,14 +342,14 @@ async fn an_error_that_may_come_after_the_commit_is_a_doubt() {
         assert!(owner.run(&run).await.is_some(), "{doubt:?}");
         owner.commits(Transaction { runs: vec![put(&run, Some(1), 2)], ..nothing() }).await;
     }
-    // It was certified against others and lost.
+    // The transaction failed certification against others.
     let run = run("rolled back", 99);
     link.doubt(Doubt { severity: "ERROR", code: "1213 40001", text: "Deadlock found when trying to get lock" });
     let refused = owner.store.commit(Transaction { range: owner.range, ..start(&run) }).await;
     assert!(matches!(refused, Err(Unavailable(_))), "{refused:?}");
 }
 
-/// Everything that its machine sends is lost, and the server hears nothing of that.
+/// All packets of the host's machine are lost, without the server being notified.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_machine_that_vanishes_is_replaced() {
     let (link, mut options) = linked().await;
@@ -365,7 +365,7 @@ async fn a_machine_that_vanishes_is_replaced() {
     replacement.commits(start(&run("v", 2))).await;
 }
 
-/// A host that vanishes in the middle of a transaction leaves rows locked. Another one gets its shards all the same.
+/// A host that vanishes in the middle of a transaction leaves rows locked. Another host still acquires its shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_that_vanishes_leaves_its_shards_to_another() {
     let (link, options) = linked().await;
@@ -383,7 +383,7 @@ async fn a_host_that_vanishes_leaves_its_shards_to_another() {
     other.commits(start(&run("w", 2))).await;
 }
 
-/// The server has taken it for gone meanwhile. It notices that before it writes, and is in no doubt.
+/// The server has ended the paused process's session. The writer notices before it writes, so no outcome is unknown.
 #[tokio::test]
 async fn a_process_that_stood_still_goes_on() {
     let mut options = database().await;
@@ -394,7 +394,7 @@ async fn a_process_that_stood_still_goes_on() {
     owner.commits(start(&run("v", 2))).await;
 }
 
-/// The same of a real network, in the middle of writes: there are answers under way that nobody takes.
+/// The same on a real network, in the middle of writes: responses are in flight that are never received.
 #[tokio::test]
 async fn a_machine_that_vanishes_in_the_middle_of_writes_is_replaced() {
     let machine = vanish::Machine::new();
@@ -409,7 +409,7 @@ async fn a_machine_that_vanishes_in_the_middle_of_writes_is_replaced() {
     acknowledged.check(&owner(&options).await).await;
 }
 
-/// Preparing is done once, whoever begins.
+/// Concurrent setups create the schema once.
 #[tokio::test]
 async fn two_operators_prepare_one_database() {
     let options = Options::from_url(&scratch_mariadb::shared().database()).expect("a URL");

@@ -1,4 +1,4 @@
-//! The contract, held by PostgreSQL.
+//! The conformance suite on PostgreSQL.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime of its own")]
 
@@ -14,7 +14,7 @@ use store::{
     postgres::{self, Options, schema},
 };
 
-/// Tables of its own in a database that all cases share.
+/// A dedicated schema in a database that all cases share.
 struct Scratch(Options, String);
 
 impl Scratch {
@@ -69,7 +69,7 @@ async fn a_database_that_was_brought_back_lives_another_life() {
     assert_eq!((before, after), (Life::FIRST, Ok(Life::counted(2))));
 }
 
-/// Each of them notes where the database is, because nobody has done so before.
+/// Each process stores the database's fingerprints, because none has done so before.
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_that_start_together_find_the_same_database() {
     let scratch = Arc::new(Scratch::new());

@@ -1,4 +1,4 @@
-//! Processes that die, servers that die, shards that change hands, databases that are not ours.
+//! PostgreSQL faults: killed processes and servers, shards that change owner, and databases that are not ours.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime of its own")]
 #![allow(clippy::print_stdout, reason = "a child says what was acknowledged")]
@@ -24,7 +24,7 @@ use store::{
 mod kill;
 mod vanish;
 
-/// A prepared database of its own.
+/// A dedicated database with the schema set up.
 async fn database() -> Options {
     let options = Options::from_url(&scratch_postgres::shared().database()).expect("a URL");
     schema::setup(&options).await.expect("prepared");
@@ -36,7 +36,7 @@ async fn open(options: &Options) -> PostgresStore {
     postgres::open(options, &spawner).await.expect("opens")
 }
 
-/// A host that takes the shard.
+/// A host that acquires the shard.
 async fn owner(options: &Options) -> Owner {
     let store = open(options).await;
     let (range, _) = acquire(&store, SHARD).await;
@@ -65,7 +65,7 @@ async fn what_a_killed_process_acknowledged_is_there() {
     acknowledged.check(&owner(&options).await).await;
 }
 
-/// Nobody opens anything again: the store finds back by itself.
+/// The store reconnects by itself, without being reopened.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_dies_is_unavailable_until_it_is_back() {
     let server = Server::start(&[]);
@@ -91,7 +91,7 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
             })
         });
         let writers: Vec<_> = writers.collect();
-        // Some are written before it dies.
+        // Make sure that some writes commit before the server dies.
         let early = run(&format!("early{round}"), 1);
         owner.commits(start(&early)).await;
         server.kill();
@@ -105,7 +105,7 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
         assert!(matches!(refused, Err(Unavailable(_))), "{refused:?}");
         assert!(owner.store.namespaces().await.is_err());
         server.restart();
-        // A connection that broke says so once.
+        // Each broken connection fails once.
         while owner.store.namespaces().await.is_err() {}
         let late = run(&format!("late{round}"), 1);
         owner.commits(start(&late)).await;
@@ -115,7 +115,7 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
         assert!(owner.run(run).await.is_some(), "{run:?} was acknowledged");
     }
     assert_eq!(owner.run(&run("gone", 1)).await, None);
-    // Of what is in doubt nothing is half there.
+    // Writes with an unknown outcome are still atomic.
     for run in &doubted {
         assert_eq!(owner.run(run).await.is_some(), owner.current(&run.workflow).await.is_some(), "{run:?}");
     }
@@ -132,7 +132,7 @@ async fn a_connection_that_is_ended_is_replaced() {
     assert_ne!(scratch_postgres::shared().ask(&name, ended), "0");
     let outcome = owner.store.commit(Transaction { range: owner.range, ..start(&run("v", 2)) }).await;
     assert_ne!(outcome, Ok(CommitOutcome::Committed));
-    // The shard fences itself, as it does after every doubt.
+    // The shard fences itself, as it does after every unknown outcome.
     let (range, _) = acquire(&*owner.store, SHARD).await;
     let owner = Owner { range, ..owner };
     while owner.store.namespaces().await.is_err() {}
@@ -142,7 +142,7 @@ async fn a_connection_that_is_ended_is_replaced() {
     owner.commits(Transaction { runs: vec![put(&run("w", 1), Some(1), 2)], ..nothing() }).await;
 }
 
-/// What a host remembers of workflows is worth nothing once another one had the shard.
+/// A host's cached workflows are invalid once another host has owned the shard.
 #[tokio::test]
 async fn a_shard_goes_to_another_host_and_comes_back() {
     let options = database().await;
@@ -173,7 +173,7 @@ async fn a_shard_goes_to_another_host_and_comes_back() {
     assert_eq!(second.commit(Transaction { runs: vec![put(&w, Some(2), 3)], ..nothing() }).await, lost);
 }
 
-/// A write that was sent before and is carried out after the shard was taken.
+/// A write that is sent before another host acquires the shard, and executed afterwards.
 #[tokio::test]
 async fn a_write_that_comes_too_late_writes_nothing() {
     let options = database().await;
@@ -183,7 +183,7 @@ async fn a_write_that_comes_too_late_writes_nothing() {
     other.execute("BEGIN; UPDATE shard SET range = range + 1").await.expect("locks");
     let late = Transaction { range: owner.range, ..start(&run("v", 2)) };
     let (outcome, ()) = tokio::join!(owner.store.commit(late), async {
-        // It waits for the lock.
+        // Wait until the write is blocked on the lock.
         let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted";
         while sqlx::query_scalar::<_, i64>(waits).fetch_one(&mut other).await.expect("read") == 0 {}
         other.execute("COMMIT").await.expect("commits");
@@ -206,7 +206,7 @@ async fn a_lock_of_another_program_passes() {
     owner.commits(start(&run("w", 1))).await;
 }
 
-/// A workflow id that no index takes: only its own transaction fails.
+/// A workflow id that is too long for an index fails only its own transaction.
 #[tokio::test]
 async fn a_row_at_fault_leaves_its_neighbours_alone() {
     let options = database().await;
@@ -223,7 +223,7 @@ async fn a_row_at_fault_leaves_its_neighbours_alone() {
     }
 }
 
-/// What a host is told it may keep: the record of the shard.
+/// Each host gets a distinct range id for every shard, along with the shard's record.
 #[tokio::test]
 async fn two_hosts_take_many_shards_at_once() {
     let options = database().await;
@@ -300,7 +300,7 @@ async fn one_process_has_a_database_for_itself() {
     owner(&options).await.commits(start(&run("v", 2))).await;
 }
 
-/// An operator who says that a database was brought back has it for himself meanwhile.
+/// Marking a database as restored requires exclusive use of it.
 #[tokio::test]
 async fn a_database_in_use_was_not_brought_back() {
     let mut options = database().await;
@@ -314,7 +314,7 @@ async fn a_database_in_use_was_not_brought_back() {
     assert_eq!(schema::restored(&options).await, Ok(2));
 }
 
-/// A way to the server that a test may do something to, and a prepared database behind it.
+/// A fault-injecting proxy to the server, and a database behind it with the schema set up.
 async fn linked() -> (Link, Options) {
     let database = database().await;
     let link = Link::to_postgres(scratch_postgres::shared().folder());
@@ -322,7 +322,7 @@ async fn linked() -> (Link, Options) {
     (link, Options::from_url(&url).expect("a URL"))
 }
 
-/// A pooler refuses a request for a connection that names settings which it does not know. They hold all the same.
+/// A pooler rejects connections with unknown startup parameters. The settings still take effect.
 #[tokio::test]
 async fn a_pooler_takes_every_connection() {
     let (_link, mut options) = linked().await;
@@ -335,7 +335,7 @@ async fn a_pooler_takes_every_connection() {
     assert_eq!(refused, Err(Unavailable(text.into())));
 }
 
-/// Whoever answers so may have committed before, and here he has.
+/// These errors may be returned after a commit, and here they are.
 #[tokio::test]
 async fn an_error_that_may_come_after_the_commit_is_a_doubt() {
     let (link, options) = linked().await;
@@ -350,7 +350,7 @@ async fn an_error_that_may_come_after_the_commit_is_a_doubt() {
     }
 }
 
-/// Everything that its machine sends is lost, and the server hears nothing of that.
+/// All packets of the host's machine are lost, without the server being notified.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_machine_that_vanishes_is_replaced() {
     let (link, mut options) = linked().await;
@@ -366,7 +366,7 @@ async fn a_machine_that_vanishes_is_replaced() {
     replacement.commits(start(&run("v", 2))).await;
 }
 
-/// The server has taken it for gone meanwhile. It notices that before it writes, and is in no doubt.
+/// The server has ended the paused process's session. The writer notices before it writes, so no outcome is unknown.
 #[tokio::test]
 async fn a_process_that_stood_still_goes_on() {
     let mut options = database().await;
@@ -377,7 +377,7 @@ async fn a_process_that_stood_still_goes_on() {
     owner.commits(start(&run("v", 2))).await;
 }
 
-/// The same of a real network, in the middle of writes: there are answers under way that nobody takes.
+/// The same on a real network, in the middle of writes: responses are in flight that are never received.
 #[tokio::test]
 async fn a_machine_that_vanishes_in_the_middle_of_writes_is_replaced() {
     let machine = vanish::Machine::new();
@@ -393,7 +393,7 @@ async fn a_machine_that_vanishes_in_the_middle_of_writes_is_replaced() {
     acknowledged.check(&owner(&options).await).await;
 }
 
-/// The server has to be who it says it is, if anybody asks.
+/// The server's certificate is verified if the options require it.
 #[tokio::test]
 async fn a_database_is_reached_by_tls() {
     let server = TlsServer::start();
@@ -426,7 +426,7 @@ async fn a_database_is_reached_by_tls() {
     assert!(look(with(&server.stranger)).await.is_err());
 }
 
-/// Preparing is done once, whoever begins.
+/// Concurrent setups create the schema once.
 #[tokio::test]
 async fn two_operators_prepare_one_database() {
     let options = Options::from_url(&scratch_postgres::shared().database()).expect("a URL");
@@ -435,7 +435,7 @@ async fn two_operators_prepare_one_database() {
     assert_eq!(schema::update(&options).await, Ok(schema::VERSION));
 }
 
-/// Hosted servers have views of extensions in the schema, and withhold functions.
+/// Managed services have extension views in the schema, and withhold functions.
 #[tokio::test]
 async fn a_hosted_database_is_prepared_and_opened() {
     let server = scratch_postgres::shared();

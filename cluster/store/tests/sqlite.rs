@@ -1,4 +1,4 @@
-//! The contract, held by SQLite in a file and in memory.
+//! The conformance suite on SQLite, in a file and in memory.
 
 #![allow(clippy::disallowed_methods, reason = "a test has a runtime of its own")]
 
@@ -51,7 +51,7 @@ mod in_a_file {
     store::suite!(super::Scratch::new());
 }
 
-/// A copy in the place of a file is noticed, and so is an operator who says so. A restart is neither.
+/// Replacing the file with a copy starts a new store incarnation, as does marking it as restored. A restart does not.
 #[tokio::test]
 async fn a_file_that_was_brought_back_lives_another_life() {
     let scratch = Scratch::new();
@@ -71,7 +71,8 @@ async fn a_file_that_was_brought_back_lives_another_life() {
     assert_eq!(life().await, Life::counted(3));
 }
 
-/// A machine that starts may find its devices in another order. Releases that went by their numbers noted them.
+/// A machine may renumber its devices when it boots. Older releases included the device number in the stored
+/// fingerprint.
 #[tokio::test]
 async fn a_file_on_a_device_with_another_number_lives_on() {
     let scratch = Scratch::new();

@@ -1,6 +1,6 @@
-//! An empty list of authorities, in place of the crate `webpki-roots`.
+//! An empty list of root certificates that replaces the crate `webpki-roots`.
 //!
-//! sqlx adds a `caFile` to that list and has no option to leave the list out. The store names every authority itself.
+//! sqlx adds a `caFile` to that list and has no option to omit the list. The store supplies every trusted CA itself.
 
-/// Nobody.
+/// No trusted roots.
 pub const TLS_SERVER_ROOTS: &[rustls_pki_types::TrustAnchor<'static>] = &[];

@@ -1,8 +1,8 @@
-//! Deleting so that tombstones do not pile up.
+//! Range deletes that keep tombstones from accumulating.
 //!
-//! Cassandra refuses a read that meets 100,000 tombstones, and a busy queue deletes as many rows in minutes. So a record is
-//! deleted together with the whole gap between the records that stay. That tombstone covers all earlier ones in the gap. A
-//! read then meets about as many tombstones as records, however many were deleted.
+//! Cassandra rejects a read that scans 100,000 tombstones, and a busy queue deletes that many rows in minutes. So a
+//! record is deleted together with the whole gap between its surviving neighbours. That range tombstone covers all
+//! earlier ones in the gap. A read then scans about as many tombstones as live records, however many were deleted.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ use super::{
     records::Changes,
 };
 
-/// Turn the deletions of one kind into gaps. `stored` has at least the stored neighbours of each deleted key. Afterwards it
-/// is as if the changes were written.
+/// Widen the deletions of one kind to range deletes. `stored` must contain at least the stored neighbours of each
+/// deleted key, and is updated as if the changes had been written.
 pub(super) fn widen(changes: &mut Changes, kind: Kind, stored: &mut BTreeSet<Key>) {
     let mut deleted = Vec::new();
     for ((_, key), record) in changes.records.range((kind, Key::new())..(kind + 1, Key::new())) {

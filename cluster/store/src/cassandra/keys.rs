@@ -1,4 +1,4 @@
-//! Keys of records. They are bytes that are ordered as the things are. All of this is on disk.
+//! Order-preserving byte encodings of record keys. All of this is on-disk format.
 
 use std::ops::Range;
 
@@ -11,43 +11,44 @@ use replicator_types::{
 
 use crate::{Unavailable, table};
 
-/// What a record is. Each kind is a stretch of its partition.
+/// The type of a record. Each kind is a contiguous range of its partition.
 pub(super) type Kind = i8;
 
-/// Which record of a kind.
+/// Identifies a record within its kind.
 pub(super) type Key = Vec<u8>;
 
 /// The shard's own record, at [`ONLY`].
 pub(super) const STATE: Kind = 0;
-/// The pointer of a workflow at [`workflow`], followed by its runs at [`run`].
+/// A workflow's current-run pointer at [`workflow`], followed by its runs at [`run`].
 pub(super) const RUN: Kind = 1;
 /// Items of runs.
 pub(super) const ITEM: Kind = 2;
-/// The branches that trees have: where each begins, and whether it belongs to a run.
+/// The branches of history trees: where each begins, and whether it belongs to a run.
 pub(super) const BRANCH: Kind = 3;
 
-/// Values of items that were too large for the batch of their transaction, at `staging::key`.
+/// Item values that were too large for their transaction's batch, at `staging::key`.
 pub(super) const STAGED: Kind = 4;
 
 /// The key of a kind that has one record.
 pub(super) const ONLY: [u8; 1] = [0];
 
-/// The tasks of a queue.
+/// The kind that holds the tasks of a queue.
 pub(super) fn queue(category: Category) -> Kind {
     32 + Kind::try_from(table::task::number(category)).expect("there are few")
 }
 
-/// The partition of a shard.
+/// The partition key of a shard.
 pub(super) fn part(shard: ShardId) -> String {
     format!("shard {}", shard.0)
 }
 
-/// The shard of a partition, if it is one.
+/// The shard of a partition; `None` if it is not a shard partition.
 pub(super) fn shard_of(part: &str) -> Option<ShardId> {
     part.strip_prefix("shard ")?.parse().ok().map(ShardId)
 }
 
-/// Namespace, id, 0, 1. A 0 in the id is written as 0, 2. So no workflow's key begins with that of another.
+/// Namespace, workflow id, then the bytes 0, 1. A 0 in the id is escaped as 0, 2, so no workflow's key is a prefix of
+/// another's.
 pub(super) fn workflow(workflow: &WorkflowKey) -> Key {
     let mut key = workflow.namespace.as_bytes().to_vec();
     key.extend(workflow.workflow.as_str().replace('\0', "\0\x02").bytes());
@@ -57,12 +58,12 @@ pub(super) fn workflow(workflow: &WorkflowKey) -> Key {
 
 const END: [u8; 2] = [0, 1];
 
-/// A run, or the tree that has its id.
+/// The key of a run, or of the tree with the same id.
 pub(super) fn run(of: &WorkflowKey, run: RunId) -> Key {
     [&workflow(of)[..], run.as_bytes()].concat()
 }
 
-/// What a key of [`RUN`] names; the pointer has no run.
+/// Decode a key of kind [`RUN`]. The current-run pointer has no run id.
 pub(super) fn read_run(key: &[u8]) -> Result<(WorkflowKey, Option<RunId>), Unavailable> {
     let (namespace, rest) = key.split_first_chunk().ok_or_else(malformed)?;
     let end = rest.windows(2).position(|pair| pair == END).ok_or_else(malformed)?;
@@ -74,25 +75,25 @@ pub(super) fn read_run(key: &[u8]) -> Result<(WorkflowKey, Option<RunId>), Unava
     ))
 }
 
-/// An item of the run with this key.
+/// The key of an item of the run with key `run`.
 pub(super) fn item(run: &[u8], item: &ItemKey) -> Key {
     [run, &[u8::try_from(table::item::number(item.kind)).expect("there are few")], &item.key].concat()
 }
 
-/// How many bytes at the beginning of the key of an item name its run.
+/// The length of the run key that prefixes an item key.
 pub(super) fn run_length(item: &[u8]) -> usize {
     let namespace = size_of::<NamespaceId>();
     let id = item[namespace..].windows(END.len()).position(|pair| pair == END).expect("it was made by `item`");
     namespace + id + END.len() + size_of::<RunId>()
 }
 
-/// What follows the run in the key of an item.
+/// Decode the part of an item key that follows the run key.
 pub(super) fn read_item(rest: &[u8]) -> Result<ItemKey, Unavailable> {
     let (kind, key) = rest.split_first().ok_or_else(malformed)?;
     Ok(ItemKey { kind: table::item::kind((*kind).into()).ok_or_else(malformed)?, key: key.to_vec().into() })
 }
 
-/// A branch of the tree with this key.
+/// The key of a branch of the tree with key `tree`.
 pub(super) fn branch(tree: &[u8], branch: BranchId) -> Key {
     [tree, branch.as_bytes()].concat()
 }
@@ -106,7 +107,7 @@ pub(super) fn read_task(key: &[u8]) -> Result<TaskKey, Unavailable> {
     Ok(TaskKey { fire_time: Timestamp(read_number(time)?), id: TaskId(read_number(id)?) })
 }
 
-/// Negative numbers come first.
+/// Encode a number so that negative numbers sort first.
 pub(super) fn number(number: i64) -> Key {
     (number ^ i64::MIN).to_be_bytes().into()
 }
@@ -120,9 +121,9 @@ pub(super) fn next(key: &[u8]) -> Key {
     [key, &[0]].concat()
 }
 
-/// All keys that begin so.
+/// The range of all keys with this prefix.
 pub(super) fn below(prefix: &[u8]) -> Range<Key> {
-    // No id is as long, and no text has such a byte.
+    // Ids are shorter than 17 bytes, and UTF-8 never contains 0xff.
     prefix.to_vec()..[prefix, &[u8::MAX; 17]].concat()
 }
 
@@ -131,7 +132,7 @@ pub(super) fn all() -> Range<Key> {
     vec![0]..below(&[]).end
 }
 
-/// Bytes of a known length.
+/// Convert to a fixed-length array.
 pub(super) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], Unavailable> {
     bytes.try_into().map_err(|_| malformed())
 }

@@ -1,7 +1,8 @@
-//! The store over Cassandra, and over ScyllaDB by the same protocol.
+//! The Cassandra store, which also works with ScyllaDB over the same protocol.
 //!
-//! A shard is one partition of `records`, and has a `writer` of its own. History is in `nodes`, and is written before the
-//! batch that makes it count. This store has no lists: they need a visibility store beside it.
+//! Each shard is one partition of `records` and has its own `writer`. History is stored in `nodes`, and is written
+//! before the batch that commits it. This store does not support visibility queries: those need a separate visibility
+//! store.
 
 use std::{
     collections::BTreeMap,
@@ -55,12 +56,12 @@ use crate::{
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
-/// Open a keyspace whose tables are prepared ([`schema::setup`]). Its writers run on `spawner`.
+/// Open a keyspace whose schema is set up ([`schema::setup`]). Its writers run on `spawner`.
 ///
 /// # Errors
 ///
-/// It cannot be reached. Or its tables are missing, belong to another program, or have a version that this release does
-/// not know.
+/// The keyspace is unreachable, or its schema is missing, belongs to another application, or has a version that this
+/// release does not support.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<CassandraStore, Failed> {
     let tables = Arc::new(Tables::open(options).await?);
     let life = tables.life(false).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
@@ -77,9 +78,9 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<CassandraStore
 struct Tables {
     records: Records,
     nodes: Nodes,
-    /// Differs from that of a copy.
+    /// A fingerprint that differs in a copy of the keyspace.
     place: i64,
-    /// By shared partition.
+    /// One lock per shared partition, which serializes this process's writes to it.
     turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
@@ -111,7 +112,8 @@ pub struct CassandraStore {
 }
 
 impl CassandraStore {
-    /// Remove history that belongs to no run, and answer of how many runs. The store does so by itself twice a day.
+    /// Remove history that belongs to no run, and return the number of trees removed. The store also does this
+    /// automatically twice a day.
     ///
     /// # Errors
     ///

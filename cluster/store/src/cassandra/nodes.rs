@@ -1,7 +1,7 @@
-//! The table `nodes`: batches of events, in a partition for each tree.
+//! The table `nodes`: event batches, in one partition per history tree.
 //!
-//! Writes have no condition. Their timestamps are not times but stamps of the shard's head. So nothing that a former owner
-//! sends late can replace or delete what a later one wrote.
+//! Writes are unconditional. Their write timestamps come from the shard's head, not from a clock, so a late write of a
+//! former owner can never overwrite or delete what a later owner wrote.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(super) struct Nodes {
     fell: PreparedStatement,
 }
 
-/// One of its partitions.
+/// The partition of one tree.
 pub(super) struct Tree<'a> {
     nodes: &'a Nodes,
     shard: i32,
@@ -87,7 +87,7 @@ impl Tree<'_> {
         self.nodes.change(&self.nodes.put, values).await
     }
 
-    /// Delete a branch from a node on, or the whole tree, as far as it was written up to `stamp`.
+    /// Delete a branch from a node onwards, or the whole tree. Affects only rows written up to `stamp`.
     pub(super) async fn cut(self, from: Option<(BranchId, i64)>, stamp: i64) -> Result<(), Unavailable> {
         match from {
             Some((branch, node)) => {
@@ -97,7 +97,7 @@ impl Tree<'_> {
         }
     }
 
-    /// Where its batches end.
+    /// The branch and end event id of each batch in the tree.
     pub(super) async fn ends(self) -> Result<Vec<(Uuid, i64)>, Unavailable> {
         session::rows(&self.nodes.session, &self.nodes.ends, (self.shard, self.key)).await
     }

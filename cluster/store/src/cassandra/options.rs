@@ -1,4 +1,4 @@
-//! Where a keyspace is, and how it is used.
+//! Connection options for a keyspace.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -7,25 +7,25 @@ pub use scylla::statement::{Consistency, SerialConsistency};
 /// A keyspace of Cassandra or ScyllaDB.
 #[derive(Clone)]
 pub struct Options {
-    /// Some of its nodes, as `host:port`. They name the others.
+    /// Contact points, as `host:port`. The other nodes are discovered from them.
     pub nodes: Vec<String>,
-    /// Its name.
+    /// The name of the keyspace.
     pub keyspace: String,
-    /// The only datacenter that is asked; `None`: there is only one.
+    /// The only datacenter that is queried; `None`: the cluster has only one.
     pub datacenter: Option<String>,
     /// A user and a password.
     pub login: Option<(String, String)>,
     /// TLS to the nodes.
     pub tls: Option<Arc<rustls::ClientConfig>>,
-    /// Of reads and writes. Each read must meet each write in one replica.
+    /// Consistency level of reads and writes. Every read must overlap every write in at least one replica.
     pub consistency: Consistency,
-    /// Of conditions.
+    /// Consistency level of conditional writes.
     pub serial_consistency: SerialConsistency,
     /// Connections to each node.
     pub connections: usize,
-    /// How long a connection may take to stand.
+    /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// How long an answer may take.
+    /// Timeout of a request.
     pub timeout: Duration,
 }
 

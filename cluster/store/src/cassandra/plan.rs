@@ -1,4 +1,4 @@
-//! What the transactions of one shard come to: which of them hold, and which records and nodes they leave.
+//! Plans the write of one shard's transactions: checks their conditions and collects the resulting records and nodes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -22,17 +22,17 @@ use crate::{
     tree::{Line, Tree},
 };
 
-/// What the owner of a shard has read or written. Nobody else writes there, so it stays true.
+/// A cache of what the shard's owner has read or written. It stays valid because the owner is the only writer.
 #[derive(Debug, Default)]
 pub(super) struct Known {
-    /// Pointers, branches, and runs without their state. `None`: there is no such record.
+    /// Current-run pointers, branches, and runs without their state. `None`: there is no such record.
     records: HashMap<(Kind, Key), Option<Record>>,
-    /// Branches behind whose end no failed write has left nodes.
+    /// Branches known to have no leftover nodes of failed writes beyond their end.
     clean: HashSet<Key>,
 }
 
 impl Known {
-    /// Read what these transactions need and is not known.
+    /// Read the records that these transactions need and that are not cached.
     pub(super) async fn look_up(
         &mut self,
         tables: &Tables,
@@ -49,7 +49,7 @@ impl Known {
             runs.extend(plan::needs(transaction).into_iter().map(key));
             for write in &transaction.history {
                 let branch = keys::branch(&key(Some(write.tree)), write.branch);
-                // Whatever is stored, this branch begins here.
+                // The branch begins here, regardless of what is stored.
                 if write.node.0 == 1 {
                     self.records.entry((BRANCH, branch.clone())).or_default();
                 }
@@ -82,7 +82,7 @@ impl Known {
     }
 }
 
-/// Enough for the workflows that a shard has at work at one time.
+/// Enough for the workflows that are active in a shard at one time.
 const MOST_KNOWN: usize = 4096;
 
 /// The value of a branch that belongs to no run.
@@ -120,24 +120,24 @@ async fn tree(tables: &Tables, shard: ShardId, key: Key) -> Result<(Key, Tree), 
     Ok((key, tree))
 }
 
-/// Nodes that go: a tree, and in it a branch from a node on, or everything.
+/// Nodes to delete: a tree, and either a branch of it from a node onwards or (`None`) all of it.
 pub(super) type Cut = (Key, Option<(BranchId, i64)>);
 
-/// What is to be written.
+/// The writes of one batch, and the history writes before and after it.
 #[derive(Debug, Default)]
 pub(super) struct Plan<'t> {
-    /// Before the batch: where failed writes may have left nodes.
+    /// Before the batch: ranges to clear, because failed writes may have left nodes there.
     pub(super) leftovers: Vec<Cut>,
     /// Before the batch: new nodes, with their trees.
     pub(super) nodes: Vec<(Key, &'t HistoryWrite)>,
     /// The batch.
     pub(super) changes: Changes,
-    /// After the batch: history of deleted runs.
+    /// After the batch: history of deleted runs to remove.
     pub(super) cuts: Vec<Cut>,
 }
 
 impl<'t> Plan<'t> {
-    /// Check the conditions of a transaction on its workflow and, if they hold, take it in.
+    /// Check a transaction's conditions on its workflow and, if they hold, add it to the plan.
     pub(super) fn admit(
         &mut self,
         known: &mut Known,
@@ -189,7 +189,7 @@ impl<'t> Plan<'t> {
         } else if !is_clean {
             self.leftovers.push((tree.clone(), Some((write.branch, write.node.0))));
         }
-        // The same transaction deletes a run of this tree. Where the batches of a single branch end was not read.
+        // The same transaction deletes a run of this tree. Batch ends were not read if the tree had a single branch.
         if let Some(tree) = trees.get_mut(&tree) {
             tree.branches.values_mut().for_each(|line| _ = line.ends.insert(write.node.0));
             tree.branches.entry(write.branch).or_insert(Line { first: write.node.0, ends: BTreeSet::new() });

@@ -1,4 +1,4 @@
-//! Reads of what shards have written.
+//! Reads of shard data.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,7 +22,7 @@ use crate::{
 };
 
 impl Tables {
-    /// Answer what a shard wants to know.
+    /// Serve a shard's read request.
     pub(super) async fn load(&self, shard: ShardId, load: Load) -> Result<Loaded, Unavailable> {
         let part = keys::part(shard);
         match load {
@@ -39,7 +39,7 @@ impl Tables {
                 });
                 each(Vec::from_iter(tasks)).await.map(Loaded::Backlog)
             }
-            // The shard would pass over the runs of the others.
+            // Scan only this shard: the caller would skip the runs of other shards.
             Load::Runs { namespace, after, limit } => {
                 let runs = self.scan(vec![shard], namespace, after, limit).await?;
                 let key = |run: ScannedRun| RunKey {
@@ -102,12 +102,12 @@ impl Tables {
         tasks.collect()
     }
 
-    /// The shards that were ever taken.
+    /// The shards that have ever been acquired.
     pub(super) async fn shards(&self) -> Result<Vec<ShardId>, Unavailable> {
         Ok(self.records.parts().await?.iter().filter_map(|part| keys::shard_of(part)).collect())
     }
 
-    /// Runs of a namespace in these shards, merged into one order. Each shard is asked for about its share.
+    /// Runs of a namespace in these shards, merged in order. Each shard is read in pages of about its share of `limit`.
     pub(super) async fn scan(
         &self,
         shards: Vec<ShardId>,
@@ -118,7 +118,7 @@ impl Tables {
         let all = keys::below(namespace.as_bytes());
         let start = after
             .map_or(all.start, |(workflow, run)| keys::next(&keys::run(&WorkflowKey { namespace, workflow }, run)));
-        // Most runs have a pointer.
+        // Most runs also have a pointer record.
         let stride = (limit / shards.len().max(1)).saturating_add(2).saturating_mul(2);
         let cursors = shards.into_iter().map(|shard| {
             let (next, end) = (Some(start.clone()), all.end.clone());
@@ -136,19 +136,19 @@ impl Tables {
     }
 }
 
-/// How far the runs of one shard were read.
+/// The scan position in one shard.
 struct Cursor {
     part: String,
     /// `None`: everything was read.
     next: Option<Key>,
     end: Key,
-    /// The workflow that was met last, and the id of its current run.
+    /// The last workflow seen, and the id of its current run.
     pointer: Option<(WorkflowKey, bytes::Bytes)>,
     runs: VecDeque<ScannedRun>,
 }
 
 impl Cursor {
-    /// The cursor with the place of its next run, if it has one.
+    /// Refill the cursor and return it with the sort key of its next run; `None` if it is exhausted.
     async fn filled(
         mut self,
         tables: &Tables,
@@ -165,7 +165,7 @@ impl Cursor {
                     self.pointer = Some((workflow, record.value));
                     continue;
                 };
-                // The scan may have begun behind the pointer.
+                // The scan may have started after the pointer.
                 if self.pointer.is_none() {
                     let pointer = tables.records.one(&self.part, RUN, &keys::workflow(&workflow)).await?;
                     self.pointer = Some((workflow.clone(), pointer.unwrap_or_default().value));

@@ -1,7 +1,7 @@
-//! The table `records`: partitions of ordered records. Only conditional batches change it.
+//! The table `records`: partitions of ordered records, changed only by conditional batches.
 //!
-//! Each partition has a [`Head`]. A batch names the head that it expects and sets another one. So one condition covers any
-//! number of records, and the head tells afterwards whether a batch was written.
+//! Each partition has a [`Head`]. A batch is conditional on the expected head and sets a new one. So one condition
+//! covers any number of records, and the head later shows whether a batch was applied.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -29,17 +29,17 @@ use crate::{
     group::{Trouble, TroubleKind},
 };
 
-/// What every write of a partition changes. Both are 0 before the first one.
+/// The version of a partition, changed by every write. Both fields are 0 before the first write.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct Head {
     /// The range id of a shard.
     pub(super) range: i64,
-    /// Names the last write under that range.
+    /// Identifies the last write under that range id.
     pub(super) serial: i64,
 }
 
 impl Head {
-    /// A timestamp for history that grows with every write of the shard, whatever clocks do.
+    /// A write timestamp for history that increases with every write of the shard, independent of clocks.
     pub(super) fn stamp(self) -> i64 {
         (self.range << 32) + self.serial
     }
@@ -49,19 +49,19 @@ impl Head {
     }
 }
 
-/// A column of a head that was never written is null.
+/// The value to expect in a head column: null if the head was never written.
 fn expected(head: Head, column: i64) -> Option<i64> {
     (head != Head::default()).then_some(column)
 }
 
-/// What is at a key. Its kind says what the parts mean.
+/// The value at a key. The meaning of the fields depends on the record's kind.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Record {
     pub(super) version: i64,
     pub(super) value: Bytes,
 }
 
-/// What a batch does. All of it has one timestamp, so a stretch that is cleared takes what is put there, too.
+/// The changes of a batch. They share one timestamp, so a range delete also removes what the batch puts in that range.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// `None` deletes.
@@ -131,17 +131,18 @@ impl Records {
         Ok(session::rows(&self.session, &self.parts, ()).await?.into_iter().map(|(part,)| part).collect())
     }
 
-    /// A head that is good for a condition: if a write is under way, the condition may fail.
+    /// Read the head for use in a condition. The condition may fail if a write is in flight.
     pub(super) async fn head(&self, part: &str) -> Result<Head, Unavailable> {
         Ok(Head::of(session::rows(&self.session, &self.head, (part,)).await?.pop().unwrap_or_default()))
     }
 
-    /// A head whose write every later read sees. This finishes a write that was left half-way.
+    /// Read the head at serial consistency, so that every later read sees its write. This completes a partially applied
+    /// write.
     pub(super) async fn settled_head(&self, part: &str) -> Result<Head, Unavailable> {
         Ok(Head::of(session::rows(&self.session, &self.settled_head, (part,)).await?.pop().unwrap_or_default()))
     }
 
-    /// Those of these records that exist.
+    /// The records that exist at these keys.
     pub(super) async fn get(&self, part: &str, kind: Kind, keys: &[Key]) -> Result<Vec<(Key, Record)>, Unavailable> {
         let mut found = Vec::new();
         for keys in keys.chunks(KEYS_AT_ONCE) {
@@ -156,7 +157,7 @@ impl Records {
         Ok(self.get(part, kind, &[key.to_vec()]).await?.pop().map(|(_, record)| record))
     }
 
-    /// The first records of some kinds within a stretch of keys. Each page of them is of one moment.
+    /// The first records of the given kinds in a key range. Each page of the result is a consistent snapshot.
     pub(super) async fn stretch(
         &self,
         part: &str,
@@ -169,7 +170,7 @@ impl Records {
         Ok(rows.into_iter().take(most).map(|(kind, key, version, value)| (kind, key, record(version, value))).collect())
     }
 
-    /// The first keys within a stretch.
+    /// The first keys in a key range.
     pub(super) async fn keys(
         &self,
         part: &str,
@@ -181,7 +182,7 @@ impl Records {
         Ok(rows.into_iter().map(|(key,)| key).collect())
     }
 
-    /// The keys right before and after one, as far as there are any.
+    /// The keys immediately before and after `key`, where they exist.
     pub(super) async fn neighbours(&self, part: &str, kind: Kind, key: &[u8]) -> Result<Vec<Key>, Unavailable> {
         let all = keys::all();
         let before = session::rows(&self.session, &self.last_key, (part, kind, all.start, key)).await?;
@@ -189,14 +190,14 @@ impl Records {
         Ok(before.into_iter().map(|(key,)| key).chain(after).collect())
     }
 
-    /// Begin another range, however many writes the present one makes meanwhile. Answers whether this call began it.
+    /// Set a new range id, regardless of concurrent writes under the current one. Returns whether this call set it.
     pub(super) async fn take(&self, part: &str, from: Head, to: Head) -> Result<bool, Unavailable> {
         let values = (to.range, to.serial, part, expected(from, from.range));
         let answer = self.session.execute_unpaged(&self.take, values).await.map_err(unavailable)?;
         Ok(refusal(answer)?.is_none())
     }
 
-    /// Change a partition if its head is `from`. Otherwise answers the head that it has.
+    /// Change a partition if its head is `from`. Otherwise returns the actual head.
     pub(super) async fn write(
         &self,
         part: &str,
@@ -204,7 +205,7 @@ impl Records {
         to: Head,
         changes: &Changes,
     ) -> Result<Option<Head>, Trouble> {
-        // Within one partition a batch is atomic without the log of batches.
+        // A single-partition batch is atomic without the batch log.
         let mut batch = Batch::new(BatchType::Unlogged);
         batch.set_retry_policy(Some(Arc::new(FallthroughRetryPolicy)));
         batch.append_statement(self.advance.clone());
@@ -233,7 +234,8 @@ fn record(version: i64, value: Vec<u8>) -> Record {
     Record { version, value: value.into() }
 }
 
-/// What is certain about a batch that failed. Even "not enough replicas" may come after they have accepted it.
+/// Classify the error of a failed batch. Even "not enough replicas" may be reported after the replicas have accepted
+/// it.
 fn certainty(error: &ExecutionError) -> TroubleKind {
     match error {
         // A batch that is too large is invalid.
@@ -248,7 +250,7 @@ fn certainty(error: &ExecutionError) -> TroubleKind {
     }
 }
 
-/// The head that stood in the way of a conditional write. Cassandra and ScyllaDB answer with different columns.
+/// The head that made a conditional write fail, if it failed. Cassandra and ScyllaDB return different columns.
 fn refusal(answer: QueryResult) -> Result<Option<Head>, Unavailable> {
     let answer = answer.into_rows_result().map_err(unavailable)?;
     let row: Row = answer.first_row().map_err(unavailable)?;
@@ -258,5 +260,5 @@ fn refusal(answer: QueryResult) -> Result<Option<Head>, Unavailable> {
     Ok((!is_applied).then(|| Head::of((number("range_id"), number("serial")))))
 }
 
-/// ScyllaDB takes no more in one `IN`.
+/// ScyllaDB's limit for one `IN` clause.
 const KEYS_AT_ONCE: usize = 100;

@@ -1,4 +1,4 @@
-//! The tables of a keyspace. No server makes or changes them.
+//! The schema of a keyspace. A server never creates or changes it.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,12 @@ use super::{Options, Tables, session};
 pub use crate::server::schema::Found;
 use crate::{Failed, Unavailable, server};
 
-/// The version of the tables that this program makes and works with.
+/// The schema version that this binary creates and requires.
 pub const VERSION: i64 = 1;
 
-/// Records are replaced all the time and read one by one: levels keep each in few files. Nodes are written once.
-/// Cassandra copies the range tombstones of a partition with each write, so they do not stay in memory for long.
+/// Records are overwritten constantly and read individually, so leveled compaction keeps each in few files. Nodes are
+/// written once. Cassandra copies a partition's range tombstones on every write, so the memtable is flushed
+/// periodically.
 const TABLES: [(&str, &str); 2] = [
     (
         "nodes",
@@ -28,23 +29,23 @@ const TABLES: [(&str, &str); 2] = [
     ),
 ];
 
-/// How the comment of our tables begins. The version follows.
+/// The prefix of our tables' comment. The schema version follows it.
 const MARK: &str = "meridian schema ";
 
-/// What a keyspace holds.
+/// Inspect the schema of a keyspace.
 ///
 /// # Errors
 ///
-/// It cannot be reached.
+/// The keyspace is unreachable.
 pub async fn inspect(options: &Options) -> Result<Found, Failed> {
     Ok(look(&session::connect(options).await?, options).await?.0)
 }
 
-/// Make the tables, unless they are there. With `replicas` the keyspace is made, too. Answers their version.
+/// Create the tables unless they exist. With `replicas`, also create the keyspace. Returns the schema version.
 ///
 /// # Errors
 ///
-/// The keyspace cannot be reached, is missing, or holds other tables.
+/// The keyspace is unreachable, is missing, or holds other tables.
 pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Failed> {
     let session = session::connect(options).await?;
     match look(&session, options).await?.0 {
@@ -70,20 +71,20 @@ pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Fail
     Ok(VERSION)
 }
 
-/// Bring the tables to [`VERSION`]. There is no earlier one yet.
+/// Upgrade the schema to [`VERSION`]. There is no earlier version yet.
 ///
 /// # Errors
 ///
-/// The keyspace cannot be reached, or has no tables that this program knows.
+/// The keyspace is unreachable, or has no schema that this binary supports.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
     server::schema::known(options, inspect(options).await?, VERSION)
 }
 
-/// The keyspace was restored from a backup: begin another life. Returns its number.
+/// Start a new store incarnation after the keyspace was restored from a backup. Returns its number.
 ///
 /// # Errors
 ///
-/// It cannot be reached, or is not ours.
+/// The keyspace is unreachable, or is not ours.
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     Tables::open(options)
         .await?
@@ -92,7 +93,7 @@ pub async fn restored(options: &Options) -> Result<i64, Failed> {
         .map_err(|cause| Failed(format!("{options} cannot be changed: {cause}")))
 }
 
-/// What a keyspace holds, and a number that is different for a copy of it.
+/// The schema state of a keyspace, and a fingerprint that differs in a copy of it.
 pub(super) async fn look(session: &Session, options: &Options) -> Result<(Found, i64), Failed> {
     let failed = |cause: Unavailable| Failed(format!("{options} cannot be read: {cause}"));
     let text = "SELECT table_name, comment, id FROM system_schema.tables WHERE keyspace_name = ?";
@@ -103,7 +104,7 @@ pub(super) async fn look(session: &Session, options: &Options) -> Result<(Found,
     let tables = rows.into_iter().filter(|(name, ..)| !name.contains('$'));
     let ours = tables.map(|(name, comment, id)| Some((name, (comment.strip_prefix(MARK)?.parse().ok()?, id))));
     let Some(tables) = ours.collect::<Option<BTreeMap<_, _>>>() else { return Ok((Found::Foreign, 0)) };
-    // This one is made last.
+    // This table is created last.
     Ok(tables.get("records").map_or((Found::Empty, 0), |(version, id)| {
         (Found::Ours(*version), farmhash::fingerprint64(id.as_bytes()).cast_signed() | 1)
     }))

@@ -39,9 +39,9 @@ pub(super) async fn connect(options: &Options) -> Result<Session, Failed> {
     builder.build().await.map_err(|error| Failed(format!("{options} cannot be reached: {error}")))
 }
 
-/// Local quorums of two datacenters have no replica in common. Each could let another process have a shard.
+/// Connect to a single datacenter: the configured one, or else the only one. Another may be added later.
 ///
-/// So connect to one alone: the one that is named, or else the only one. Another one may be added later.
+/// Local quorums of two datacenters share no replica, so each could grant a shard to a different process.
 pub(super) async fn connect_to_one_datacenter(options: &Options) -> Result<Session, Failed> {
     let session = connect(options).await?;
     if options.datacenter.is_some() {
@@ -55,7 +55,7 @@ pub(super) async fn connect_to_one_datacenter(options: &Options) -> Result<Sessi
     connect(&Options { datacenter: all.pop_first(), ..options.clone() }).await
 }
 
-/// Prepare a statement that may be sent to another node if one fails.
+/// Prepare an idempotent statement, which the driver may retry on another node.
 pub(super) async fn prepare(session: &Session, text: &str) -> Result<PreparedStatement, Unavailable> {
     let mut statement = session.prepare(text).await.map_err(unavailable)?;
     statement.set_is_idempotent(true);
@@ -63,7 +63,7 @@ pub(super) async fn prepare(session: &Session, text: &str) -> Result<PreparedSta
     Ok(statement)
 }
 
-/// All rows of an answer, page by page.
+/// Fetch all rows of a query, page by page.
 pub(super) async fn rows<R>(
     session: &Session,
     statement: &PreparedStatement,
@@ -81,7 +81,7 @@ where
     Ok(rows)
 }
 
-/// One page of an answer, and where the next one begins.
+/// Fetch one page of a query, and the paging state of the next.
 pub(super) async fn page<R>(
     session: &Session,
     statement: &PreparedStatement,
@@ -97,7 +97,7 @@ where
     Ok((rows, next.into_paging_control_flow().continue_value()))
 }
 
-/// Wait for many calls, a limited number at a time. The answers are in their order.
+/// Run many calls with bounded concurrency. Results are in the order of the calls.
 pub(super) async fn each<T>(calls: Vec<impl Future<Output = Result<T, Unavailable>>>) -> Result<Vec<T>, Unavailable> {
     futures_util::StreamExt::buffered(futures_util::stream::iter(calls), AT_ONCE).try_collect().await
 }
@@ -106,7 +106,7 @@ pub(super) fn unavailable(error: impl Display) -> Unavailable {
     Unavailable(format!("Cassandra: {error}"))
 }
 
-/// A limit as statements take it.
+/// Convert a row count to a valid `LIMIT` value.
 pub(super) fn limit(rows: usize) -> i32 {
     i32::try_from(rows).unwrap_or(i32::MAX).max(1)
 }

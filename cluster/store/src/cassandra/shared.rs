@@ -1,4 +1,5 @@
-//! What all shards share. Any process writes it: it reads a partition, and writes on condition that the head is unchanged.
+//! Data shared by all shards. Any process may write it: it reads a partition, then writes on condition that the head is
+//! unchanged.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,16 +18,16 @@ use crate::{
     table::counter::Counter,
 };
 
-/// Partitions. The first has namespaces, their queue, and all counters.
+/// Partition keys. The first partition holds the namespaces, their replication queue, and all counters.
 pub(super) const CLUSTER: &str = "cluster";
 pub(super) const ACKS: &str = "acknowledgements";
 pub(super) const CLUSTERS: &str = "clusters";
 pub(super) const MEMBERS: &str = "members";
 const SWEEPS: &str = "sweeps";
-/// How the partition of a document begins.
+/// The prefix of a document's partition key.
 pub(super) const DOCUMENT: &str = "document ";
 
-/// Kinds: counters, what the partition is about, and messages.
+/// Record kinds: counters, the partition's main entries, and messages.
 const COUNTER: Kind = 0;
 pub(super) const ENTRY: Kind = 1;
 pub(super) const MESSAGE: Kind = 2;
@@ -40,7 +41,7 @@ impl Tables {
         Ok(records.into_iter().map(|(_, key, record)| (key, record)).collect())
     }
 
-    /// Change a partition, given its records of one kind. `decide` is asked again if somebody else wrote meanwhile.
+    /// Read-modify-write a partition, given its records of one kind. `decide` is called again after a concurrent write.
     pub(super) async fn change<T>(
         &self,
         part: &str,
@@ -48,7 +49,7 @@ impl Tables {
         decide: impl Fn(&Found, &mut Changes) -> T,
     ) -> Result<T, Trouble> {
         let unread = |cause: Unavailable| Trouble { text: cause.0, kind: TroubleKind::World, reconnect: false };
-        // Conditional writes that meet slow each other down, so those of one process take turns.
+        // Contending conditional writes slow each other down, so each process serializes its own.
         let turn = self.turn(part);
         let _turn = turn.lock().await;
         for attempt in 0..ATTEMPTS {
@@ -62,7 +63,7 @@ impl Tables {
                 Ok(None) => return Ok(answer),
                 Ok(Some(_)) => tokio::time::sleep(PAUSE * attempt).await,
                 Err(trouble) => {
-                    // Then whoever reads again sees what became of it.
+                    // Complete a pending write, so that a later read sees its outcome.
                     let _ = self.records.settled_head(part).await;
                     return Err(trouble);
                 }
@@ -75,13 +76,13 @@ impl Tables {
         self.all(CLUSTER, COUNTER).await
     }
 
-    /// Change counters, and what they order.
+    /// Change counters, and the records whose writes they order.
     pub(super) async fn count<T>(&self, decide: impl Fn(&Found, &mut Changes) -> T) -> Result<T, Trouble> {
         self.change(CLUSTER, COUNTER, decide).await
     }
 
     pub(super) async fn namespaces(&self) -> Result<NamespaceTable, Unavailable> {
-        // The number comes first. If a namespace is newer, the next write conflicts, and its caller reads again.
+        // Read the counter first. If a namespace is newer, the next write conflicts and its caller reads again.
         let notification = value(&self.counters().await?, Counter::Notification);
         let namespaces = self.all(CLUSTER, ENTRY).await?.into_iter().map(|(id, record)| {
             Ok(NamespaceRecord {
@@ -120,7 +121,7 @@ impl Tables {
         }
     }
 
-    /// Write an entry if its version is the expected one. Answers its version from now on.
+    /// Write an entry if it has the expected version. Returns the new version.
     pub(super) async fn compare_and_put(
         &self,
         part: &str,
@@ -147,7 +148,8 @@ impl Tables {
         Ok(begun.await?)
     }
 
-    /// The number of the life. Another one begins if the rows are in another table than before: they are a copy.
+    /// The store incarnation number. It is incremented if the table id has changed, which means that the rows are a
+    /// copy.
     pub(super) async fn life(&self, is_restored: bool) -> Result<i64, Unavailable> {
         let life = self.count(|counters, changes| {
             let before = value(counters, Counter::Place);
@@ -161,7 +163,7 @@ impl Tables {
         Ok(life.await?)
     }
 
-    /// Whether this process is to sweep: nobody began to since it last looked.
+    /// Whether this process should sweep: true if no process has started a sweep since its last check.
     pub(super) async fn claim_sweep(&self, seen: &mut Option<i64>) -> Result<bool, Unavailable> {
         let before = *seen;
         let claim = self.change(SWEEPS, ENTRY, |found, changes| {
@@ -200,7 +202,7 @@ pub(super) fn identity(counters: &Found) -> Option<Identity> {
     Some(Identity { id, incarnation: value(counters, Counter::Incarnation) })
 }
 
-/// Append messages. Answers the id of the last one that there is.
+/// Append messages. Returns the id of the last message in the queue.
 pub(super) fn append(counters: &Found, changes: &mut Changes, messages: &[Bytes]) -> i64 {
     let mut last = value(counters, Counter::LastMessage);
     for message in messages {

@@ -1,21 +1,21 @@
 //! Transactions whose items are too large for one batch.
 //!
-//! The large values are written first, in batches of their own, as records of the kind [`STAGED`]. In the transaction's batch
-//! each of these items has no value, and as its version the stamp under which that was staged. So the transaction still counts
-//! as a whole or not at all. A staged value goes when its item is staged again, or with its run.
+//! The large values are written first, in separate batches, as records of kind [`STAGED`]. In the transaction's own
+//! batch, each such item has no value, and its version is the stamp under which the value was staged. So the
+//! transaction remains atomic. A staged value is deleted when its item is staged again, or with its run.
 
 use super::{
     keys::{self, ITEM, Key, STAGED},
     records::{Changes, Record},
 };
 
-/// The key of the value that was staged for an item of a run. The length keeps each item's keys together.
+/// The key of a staged value of a run's item. The length prefix keeps each item's keys contiguous.
 pub(super) fn key(run: &[u8], item: &[u8], stamp: i64) -> Key {
     let length = u32::try_from(item.len()).expect("keys are short").to_be_bytes();
     [run, &length, item, &keys::number(stamp)].concat()
 }
 
-/// Take the large items out of `changes` if they do not fit into one batch. Answers the batches to be written before it.
+/// Move the large items out of `changes` if they do not fit into one batch. Returns the batches to write first.
 pub(super) fn stage(changes: &mut Changes, stamp: i64) -> Vec<Changes> {
     let bytes: usize = changes.records.values().flatten().map(|record| record.value.len()).sum();
     let (mut batches, mut room) = (Vec::<Changes>::new(), 0);
@@ -39,8 +39,8 @@ pub(super) fn stage(changes: &mut Changes, stamp: i64) -> Vec<Changes> {
     batches
 }
 
-/// Half of what Cassandra takes by default.
+/// Half of Cassandra's default limit.
 const LARGEST_BATCH: usize = 8 << 20;
 
-/// An item of this size stays in its batch.
+/// Items up to this size are never staged.
 const SMALL: usize = 256;

@@ -1,5 +1,5 @@
-//! Removes trees of history that belong to no run: the batch that was to start the run failed, or a process died after
-//! it had deleted the run.
+//! Removes orphaned history trees. A tree is orphaned when the batch that would have started its run failed, or when a
+//! process died after deleting the run.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -17,7 +17,7 @@ use super::{
 use crate::Unavailable;
 
 impl Tables {
-    /// Look at every tree, one at a time. Answers how many belonged to no run.
+    /// Check every tree, one at a time. Returns the number of orphaned trees removed.
     pub(super) async fn sweep(&self) -> Result<u64, Unavailable> {
         let (mut heads, mut next, mut swept) = (BTreeMap::new(), Some(PagingState::start()), 0);
         while let Some(state) = next {
@@ -25,7 +25,7 @@ impl Tables {
             (trees, next) = self.nodes.trees(state).await?;
             for (shard, tree) in trees {
                 let part = keys::part(shard);
-                // The head comes first. A write that is not decided by then has a higher stamp, so its nodes stay.
+                // Read the head first. A write that is still undecided has a higher stamp, so its nodes survive.
                 let head = match heads.entry(shard) {
                     Entry::Occupied(head) => *head.get(),
                     Entry::Vacant(head) => *head.insert(self.records.settled_head(&part).await?),
@@ -40,7 +40,7 @@ impl Tables {
     }
 }
 
-/// Sweep now and then, unless another process has begun a sweep meanwhile.
+/// Sweep periodically, unless another process has started a sweep in the meantime.
 pub(super) async fn run(tables: Weak<Tables>) {
     let mut seen = None;
     while let Some(tables) = tables.upgrade() {

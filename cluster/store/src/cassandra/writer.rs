@@ -1,4 +1,4 @@
-//! The writer of one shard. All transactions that wait for it share its next conditional batch.
+//! The writer of one shard. All queued transactions share its next conditional batch.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
@@ -29,14 +29,14 @@ pub(super) struct Writer {
     tables: Arc<Tables>,
     shard: ShardId,
     part: String,
-    /// As this writer left it; `None`: the shard is not ours.
+    /// The head after this writer's last write; `None`: this process does not own the shard.
     head: Option<Head>,
-    /// The last serial that was tried. None is used twice.
+    /// The last serial attempted. Serials are never reused.
     serial: i64,
     /// Whether the outcome of the last batch is unknown.
     doubts: bool,
     known: Known,
-    /// Keys of the stored tasks, for [`gaps`]. A queue is read when it is first changed.
+    /// Keys of the stored tasks, for [`gaps`]. A queue is loaded when it is first changed.
     queues: BTreeMap<Kind, BTreeSet<Key>>,
 }
 
@@ -92,7 +92,7 @@ impl Writer {
         *self = Self::new(self.tables.clone(), self.shard);
     }
 
-    /// The head of the next attempt. The stamp before its own is free for clearing leftovers.
+    /// The head for the next attempt. The stamp just before it is reserved for clearing leftovers.
     fn next(&mut self, head: Head) -> Head {
         self.serial += 2;
         Head { serial: self.serial, ..head }
@@ -102,7 +102,7 @@ impl Writer {
         self.read_back().await.map_err(unwritten)?;
         let all: Vec<&Transaction> = members.iter().filter_map(Member::transaction).collect();
         let lost = || Ok(all.iter().map(|_| Outcome::Commit(CommitOutcome::ShardOwnershipLost)).collect());
-        // Stamps have no room for more writes under one range. The shard takes another one.
+        // When the stamps of a range id are exhausted, the shard has to acquire a new one.
         let Some(mut head) = self.head.filter(|_| self.serial < i32::MAX.into()) else { return lost() };
         self.known.look_up(&self.tables, &self.part, &all).await.map_err(unwritten)?;
         let mut trees = plan::trees(&self.tables, self.shard, &all).await.map_err(unwritten)?;
@@ -115,7 +115,7 @@ impl Writer {
             }));
         }
 
-        // No serial is used twice, so this names what is staged now.
+        // Serials are never reused, so this stamp identifies the values staged here.
         for staged in staging::stage(&mut plan.changes, Head { serial: self.serial + 1, ..head }.stamp()) {
             let next = self.next(head);
             match self.write(head, next, &staged).await {
@@ -146,10 +146,10 @@ impl Writer {
         Ok(outcomes)
     }
 
-    /// Send the batch. Answers whether the shard was still ours.
+    /// Send the batch. Returns whether this process still owned the shard.
     async fn write(&mut self, head: Head, next: Head, changes: &Changes) -> Result<bool, Trouble> {
         match self.tables.records.write(&self.part, head, next, changes).await {
-            // A reader may have finished our own write before its coordinator did.
+            // A reader may have completed our write before its coordinator did.
             Ok(found) if found.is_none_or(|found| found == next) => self.head = Some(next),
             Ok(_) => self.let_go(),
             Err(trouble) if trouble.kind == TroubleKind::Unknown => {
@@ -166,8 +166,8 @@ impl Writer {
         Ok(self.head.is_some())
     }
 
-    /// Learn what became of a batch without an answer. A read would not do: the batch may still be on its way. So an empty
-    /// one with the same condition competes with it. Exactly one of the two is written.
+    /// Resolve the outcome of a batch that got no response. A read is not enough, because the batch may still be in
+    /// flight. So an empty batch with the same condition races it, and exactly one of the two is applied.
     async fn read_back(&mut self) -> Result<(), Unavailable> {
         let Some(head) = self.head.filter(|_| self.doubts) else { return Ok(()) };
         let fence = self.next(head);
@@ -179,7 +179,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Turn deletions of runs and tasks into gaps. The replication queue is cleared from its beginning, and needs none.
+    /// Widen deletions of runs and tasks to range deletes. The replication queue needs none: it is trimmed from its
+    /// start.
     async fn widen(&mut self, changes: &mut Changes) -> Result<(), Unavailable> {
         let records = &self.tables.records;
         let runs = changes.records.iter().filter(|((kind, _), record)| *kind == RUN && record.is_none());
@@ -208,7 +209,7 @@ fn unwritten(cause: Unavailable) -> Trouble {
     Trouble { text: cause.0, kind: TroubleKind::World, reconnect: false }
 }
 
-/// Members in their order, in batches that Cassandra takes. A shard is taken on its own.
+/// Split members, in order, into batches within Cassandra's size limit. A shard acquisition is a batch of its own.
 fn batches(group: Vec<Member>) -> VecDeque<Vec<Member>> {
     let (mut batches, mut room) = (VecDeque::<Vec<Member>>::new(), 0);
     for member in group {
@@ -225,7 +226,7 @@ fn batches(group: Vec<Member>) -> VecDeque<Vec<Member>> {
     batches
 }
 
-/// About how many bytes a transaction adds to a batch.
+/// The estimated number of bytes that a transaction adds to a batch.
 fn weight(transaction: &Transaction) -> usize {
     let runs = transaction.runs.iter().map(|write| match &write.change {
         RunChange::Put { state, upserts, deletes, .. } => {
@@ -239,9 +240,9 @@ fn weight(transaction: &Transaction) -> usize {
     runs.chain(tasks).sum::<usize>() + transaction.completed.len() * ROW_BYTES
 }
 
-/// By default Cassandra takes 16 MiB. A single transaction may be larger than this; see [`staging`].
+/// Cassandra's default limit is 16 MiB. A single transaction may exceed this constant; see [`staging`].
 const BATCH_BYTES: usize = 2 << 20;
 const ROW_BYTES: usize = 200;
 
-/// How often a shard is taken while others take it, too.
+/// Attempts to acquire a shard while other processes compete for it.
 const ATTEMPTS: usize = 5;

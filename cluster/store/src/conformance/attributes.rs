@@ -1,4 +1,4 @@
-//! Lists and counts by search attributes that only some runs have.
+//! List and count queries on search attributes that only some runs have.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::{
     visibility::filter::{self, Query},
 };
 
-/// What the namespace registered.
+/// Parse a query for a namespace with these registered search attributes.
 fn parse(query: &str) -> Query {
     let registered: BTreeMap<_, _> = [
         ("Keyword01", "Colour"),
@@ -37,7 +37,7 @@ fn parse(query: &str) -> Query {
     filter::parse(query, Names::new(&registered)).unwrap_or_else(|error| panic!("{query}: {error}"))
 }
 
-/// Search attributes: names, types and JSON.
+/// Encode search attributes from names, types and JSON values.
 fn attributes(all: &[(&str, Type, &str)]) -> Bytes {
     let field = |(name, kind, json): &(&str, Type, &str)| {
         let metadata = [("encoding", "json/plain"), (TYPE, kind.name())];
@@ -47,7 +47,7 @@ fn attributes(all: &[(&str, Type, &str)]) -> Bytes {
     SearchAttributes { indexed_fields: all.iter().map(field).collect() }.encode_to_vec().into()
 }
 
-/// Runs `a` to `g`; lists show them in this order, but for `f`, which is closed and comes last.
+/// Runs `a` to `g`. They are listed in this order, except `f`, which is closed and comes last.
 fn runs() -> Vec<VisibilityRecord> {
     use Type::{Bool, Datetime, Double, Int, Keyword, KeywordList, Text};
     let all = [
@@ -77,7 +77,7 @@ fn runs() -> Vec<VisibilityRecord> {
         &[("Colour", Keyword, "\"it's \\\"50%\\\" _ \\\\\""), ("Tags", KeywordList, "[\"a b\",\"x\"]")],
         &[("BuildIds", KeywordList, "[\"unversioned\"]")],
         &[("Colour", Keyword, "\"red\""), ("Size", Int, "10"), ("Price", Double, "1.5")],
-        // The name had another type once.
+        // This name was once registered with another type.
         &[("Colour", Int, "7"), ("BuildIds", KeywordList, "[\"unversioned\",\"unversioned:1\"]")],
     ];
     let names = ["a", "b", "c", "d", "e", "f", "g"];
@@ -94,7 +94,7 @@ fn runs() -> Vec<VisibilityRecord> {
     runs
 }
 
-/// Query, and the runs it finds in order.
+/// Queries, and the runs that each returns, in order.
 const QUERIES: &[(&str, &str)] = &[
     ("", "abcdegf"),
     ("Colour = 'red'", "af"),
@@ -187,24 +187,24 @@ async fn add(owner: &Owner, record: &VisibilityRecord) {
     owner.commits(Transaction { visibility: vec![show(record)], ..start(&record.run) }).await;
 }
 
-/// A run that was written so often is seen differently.
+/// Update the visibility record of a run whose record version is `written`.
 async fn change(owner: &Owner, record: &VisibilityRecord, written: i64) {
     let runs = vec![put(&record.run, Some(written), written + 1)];
     owner.commits(Transaction { runs, visibility: vec![show(record)], ..nothing() }).await;
 }
 
-/// Write a run with a search attribute, for tests of what becomes of it.
+/// Write a run with search attributes, for tests that check that it survives.
 pub async fn leave_one(owner: &Owner) {
     add(owner, &runs()[0]).await;
 }
 
-/// Whether the store finds that run.
+/// Whether the store finds the run written by [`leave_one`].
 pub async fn finds_it(store: &dyn Store) -> bool {
     let page = store.list(namespace(), &parse("Colour = 'red' AND Tags = 'y' AND Note = 'creme'"), 0, b"").await;
     page.expect("a list").records == runs()[..1]
 }
 
-/// In pages of any size, as the model says, and counted.
+/// Results are the same at any page size, and agree with the model and with counts.
 pub async fn runs_are_found_by_what_was_set(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     for record in runs() {
@@ -234,7 +234,7 @@ pub async fn runs_are_found_by_what_was_set(fixture: &dyn Fixture) {
     assert_eq!((count.total, count.groups), (3, Some(vec![(1, 2), (2, 1)])));
 }
 
-/// Set, changed, closed, removed, set again, deleted; also by a store that knows nothing of the run yet.
+/// An attribute is set, changed, kept on close, removed, set again and deleted, also by a store with a cold cache.
 pub async fn what_is_set_changes_with_its_run(fixture: &dyn Fixture) {
     let mut owner = Owner::of(fixture).await;
     let key = run("w", 1);
@@ -264,7 +264,7 @@ pub async fn what_is_set_changes_with_its_run(fixture: &dyn Fixture) {
     assert_eq!(owner.store.count(namespace(), &parse("Colour = 'red'")).await.map(|count| count.total), Ok(0));
 }
 
-/// What is added or closes between two pages neither hides nor repeats what was there.
+/// Runs that start or close between two pages cause no other run to be skipped or repeated.
 pub async fn pages_by_an_attribute_do_not_shift(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let red = |name: &str, number: u128, started: i64| VisibilityRecord {

@@ -1,4 +1,4 @@
-//! Conditions, groups, ranges, rows.
+//! Commits: conditions, group commit, range ids and rows.
 
 use bytes::Bytes;
 use replicator_types::{
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::visibility::filter::Query;
 
-/// The range first, then the pointer and the records; what fails writes nothing.
+/// The range id is checked first, then the pointer and the record versions. A failed transaction writes nothing.
 pub async fn conditions_are_checked_in_order(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let (first, second) = (run("w", 1), run("w", 2));
@@ -44,7 +44,7 @@ pub async fn conditions_are_checked_in_order(fixture: &dyn Fixture) {
     assert_eq!((found.run, found.record, found.state), (first, RecordVersion(1), Bytes::from_static(b"state 1")));
 }
 
-/// Transactions that wait together share a write, not a fate.
+/// Transactions in a group share a write, but each has its own outcome.
 pub async fn a_failed_condition_leaves_its_neighbours_alone(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let runs: Vec<_> = (0..60).map(|number| run(&format!("w{number}"), number)).collect();
@@ -69,7 +69,7 @@ pub async fn a_failed_condition_leaves_its_neighbours_alone(fixture: &dyn Fixtur
     assert_eq!(tasks(&owner, Category::Transfer, None, 100).await.len(), 20);
 }
 
-/// Whoever takes a shard fences its last owner.
+/// Acquiring a shard fences its previous owner.
 pub async fn a_range_fences_older_ones(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let kept = Transaction { shard_state: Some(Bytes::from_static(b"acks")), ..start(&run("w", 1)) };
@@ -84,8 +84,8 @@ pub async fn a_range_fences_older_ones(fixture: &dyn Fixture) {
     assert_eq!((other, state), (RangeId(1), Bytes::new()), "shards are apart");
 }
 
-/// The new range is above every one that was ever given, even those that the store has lost, and even if others take
-/// the shard at the same moment.
+/// After a leap, the range id is above every one ever issued, even those that the store has lost, and even if other
+/// hosts acquire the shard concurrently.
 pub async fn a_range_may_leap_and_a_restart_is_no_other_life(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let life = owner.store.life().await.expect("it says");
@@ -109,7 +109,7 @@ pub async fn a_range_may_leap_and_a_restart_is_no_other_life(fixture: &dyn Fixtu
     assert_eq!((again.range, again.store.life().await), (leapt.next(false).next(false), Ok(life)));
 }
 
-/// Close and open.
+/// Acknowledged writes survive closing and reopening the store.
 pub async fn what_was_answered_is_there_after_a_restart(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let (first, second) = (run("w", 1), run("v", 2));
@@ -143,7 +143,7 @@ async fn tasks(owner: &Owner, category: Category, after: Option<TaskKey>, limit:
     }
 }
 
-/// Queues are ranges of their own.
+/// Each task queue is a separate key range.
 pub async fn tasks_come_in_order_and_go_when_done(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let run = run("w", 1);
@@ -169,7 +169,7 @@ pub async fn tasks_come_in_order_and_go_when_done(fixture: &dyn Fixture) {
     assert_eq!(tasks(&owner, Category::Transfer, None, 9).await, [transfer(&run, 7)]);
 }
 
-/// To write an existing row again replaces it.
+/// Writing an existing row replaces it.
 pub async fn a_row_that_is_there_is_replaced(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let (first, second) = (run("w", 1), run("v", 2));
@@ -186,7 +186,7 @@ pub async fn a_row_that_is_there_is_replaced(fixture: &dyn Fixture) {
     assert_eq!(events, [Bytes::from_static(b"1-4@10")]);
 }
 
-/// A write names the items that change.
+/// A write contains only the items that change.
 pub async fn items_change_one_by_one(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let run = run("w", 1);
@@ -215,7 +215,7 @@ pub async fn items_change_one_by_one(fixture: &dyn Fixture) {
     assert_eq!(items(owner.run(&run).await), [signal]);
 }
 
-/// A deleted run is not the current run any more, and its id may be used again.
+/// A deleted run stops being the current run, and its id may be reused.
 pub async fn a_pointer_goes_with_its_run(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let (first, second) = (run("w", 1), run("w", 2));
@@ -250,7 +250,7 @@ pub async fn a_workflow_without_runs_says_so(fixture: &dyn Fixture) {
     assert_eq!(asked().await, Loaded::NoRuns);
 }
 
-/// A full resend walks over all runs of a namespace: it gets each once, and nothing that is no run.
+/// A resync scans all runs of a namespace. It must get each run once, and nothing but runs.
 pub async fn runs_of_a_namespace_come_in_order(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let other = RunKey {
@@ -278,7 +278,7 @@ pub async fn runs_of_a_namespace_come_in_order(fixture: &dyn Fixture) {
     assert_eq!(page(Some(&expected[3]), 100).await, []);
 }
 
-/// Sent together, decided one after the other.
+/// Transactions that are sent together are evaluated one after the other.
 pub async fn members_of_a_group_see_those_before(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let runs: Vec<_> = (1..=8).map(|number| run("w", number)).collect();

@@ -40,7 +40,7 @@ async fn read_back(
     owner.store.read_history_reverse(SHARD, &run.workflow, branch, EventId(first), EventId(end), max).await
 }
 
-/// A page as its batches, then where it goes on.
+/// Format a page as its batches, followed by its continuation point.
 fn picture(page: Result<HistoryPage, HistoryError>) -> String {
     let page = match page {
         Ok(page) => page,
@@ -57,7 +57,7 @@ fn picture(page: Result<HistoryPage, HistoryError>) -> String {
     parts.join(" ")
 }
 
-/// Never part of a batch, always at least one.
+/// A page contains only whole batches, and at least one.
 pub async fn batches_come_whole_and_in_pages(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let run = run("w", 1);
@@ -119,7 +119,7 @@ pub async fn a_fork_reads_its_ancestors(fixture: &dyn Fixture) {
     assert_eq!(picture(read_back(&owner, &run, &right, 3, ALL, 4).await), "8-9@15 5-8@13 then 5");
 }
 
-/// Leftovers of writes that lost are stepped over.
+/// Batches left by superseded writes are skipped.
 pub async fn the_highest_transaction_counts(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let run = run("w", 1);
@@ -127,13 +127,13 @@ pub async fn the_highest_transaction_counts(fixture: &dyn Fixture) {
     let mut transaction = start(&run);
     transaction.history = vec![
         batch(&branch, 1, 3, 10, 0),
-        // Replaced by the next, as is what follows it.
+        // Superseded by the batch of transaction 20, as is its successor.
         batch(&branch, 3, 5, 11, 10),
         batch(&branch, 5, 7, 12, 11),
         batch(&branch, 3, 8, 20, 10),
-        // Backfilled: it follows no other batch.
+        // Backfilled: has no predecessor.
         batch(&branch, 8, 9, 21, 0),
-        // Made to follow a write that lost.
+        // The successor of a superseded write.
         batch(&branch, 9, 12, 22, 12),
         batch(&branch, 9, 10, 23, 21),
     ];
@@ -156,9 +156,9 @@ pub async fn a_gap_is_data_loss(fixture: &dyn Fixture) {
     assert_eq!(picture(read(&owner, &run, &branch, 5, ALL, 100).await), "5-7@11");
 }
 
-/// Deleting counts references.
+/// Deletion keeps the events that another branch still references.
 pub async fn a_shared_stretch_outlives_its_run(fixture: &dyn Fixture) {
-    // The base run goes first, or last; and once more after a restart in the middle.
+    // Delete the base run first or last, and once with a restart in between.
     for (base_first, restart) in [(true, false), (false, false), (true, true)] {
         let owner = Owner::of(fixture).await;
         let name = format!("w{base_first}{restart}");
@@ -211,7 +211,8 @@ pub async fn a_shared_stretch_outlives_its_run(fixture: &dyn Fixture) {
     }
 }
 
-/// Branches that diverged: the one that was not written to last is added to without a chain, and read as it is.
+/// Diverged branches: a batch appended to the branch that was not written last has no predecessor link, and is still
+/// read.
 pub async fn branches_of_one_run_are_read_and_go_together(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let run = run("w", 1);
@@ -237,7 +238,7 @@ pub async fn branches_of_one_run_are_read_and_go_together(fixture: &dyn Fixture)
             first: EventId(first),
             end: EventId(end),
         };
-        // All of it, in as many pages as the store likes.
+        // Read the whole branch, in as many pages as the store chooses.
         let (mut first, mut parts) = (Some(EventId(1)), Vec::new());
         while let Some(at) = first {
             match owner.store.load(SHARD, load(at.0)).await {
@@ -260,7 +261,7 @@ pub async fn branches_of_one_run_are_read_and_go_together(fixture: &dyn Fixture)
     }
 }
 
-/// What is sent to a peer that was disconnected.
+/// The backlog is what a peer receives after being disconnected.
 pub async fn a_backlog_comes_with_its_events(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let (first, second) = (run("w", 1), run("w", 2));

@@ -1,4 +1,4 @@
-//! Lists and counts.
+//! List and count queries.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +22,11 @@ use crate::visibility::{
 
 const SECOND: i64 = 1_000_000_000;
 
-/// Start runs and let lists see them.
+/// Start runs and write their visibility records.
 async fn add(owner: &Owner, records: &[VisibilityRecord]) {
     for record in records {
         let mut transaction = start(&record.run);
-        // Seen open first, so that runs that closed move.
+        // Write each as open first, so that the records of closed runs have to move.
         let open = VisibilityRecord { close_time: None, status: 1, ..record.clone() };
         transaction.visibility = vec![show(&open)];
         owner.commits(transaction).await;
@@ -67,7 +67,7 @@ fn runs() -> Vec<VisibilityRecord> {
     all
 }
 
-/// A query about the search attributes that every namespace has.
+/// Parse a query that uses only built-in search attributes.
 fn parse(query: &str) -> Query {
     let registered = BTreeMap::new();
     filter::parse(query, Names::new(&registered)).unwrap_or_else(|error| panic!("{query}: {error}"))
@@ -84,7 +84,7 @@ fn names(records: &[VisibilityRecord]) -> String {
     records.iter().map(first).collect()
 }
 
-/// Query, and the runs it finds in order.
+/// Queries, and the runs that each returns, in order.
 const QUERIES: &[(&str, &str)] = &[
     ("", "fdaceb"),
     ("  ", "fdaceb"),
@@ -155,7 +155,7 @@ const QUERIES: &[(&str, &str)] = &[
     ("ORDER BY TemporalScheduledStartTime DESC, TemporalScheduledById, WorkflowId", "abcdef"),
 ];
 
-/// Against SQL and against the model of `filter`.
+/// Checks both the SQL translation and the in-memory model in `filter`.
 pub async fn filters_find_what_they_say(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     add(&owner, &runs()).await;
@@ -184,7 +184,7 @@ pub async fn filters_find_what_they_say(fixture: &dyn Fixture) {
     assert_eq!(owner.store.list(elsewhere, &parse("WorkflowId = 'a'"), 0, b"").await, Ok(Page::default()));
 }
 
-/// What is added or closes between two pages neither hides nor repeats what was there.
+/// Runs that start or close between two pages cause no other run to be skipped or repeated.
 pub async fn pages_do_not_shift(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     add(&owner, &runs()).await;
@@ -208,7 +208,7 @@ pub async fn pages_do_not_shift(fixture: &dyn Fixture) {
     assert!(matches!(refused, Err(VisibilityError::InvalidArgument(_))));
 }
 
-/// Page by page gives what one page gives.
+/// Paginated results equal those of a single page.
 pub async fn orders_and_pages_agree(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     add(&owner, &runs()).await;
@@ -229,7 +229,7 @@ pub async fn orders_and_pages_agree(fixture: &dyn Fixture) {
     }
 }
 
-/// By status.
+/// Counts are grouped by status.
 pub async fn counts_come_in_groups(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let count = async |query| {
@@ -247,7 +247,7 @@ pub async fn counts_come_in_groups(fixture: &dyn Fixture) {
     );
 }
 
-/// Nor counted.
+/// A deleted run is neither listed nor counted.
 pub async fn a_deleted_run_is_not_listed(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     add(&owner, &runs()).await;
@@ -259,7 +259,7 @@ pub async fn a_deleted_run_is_not_listed(fixture: &dyn Fixture) {
     assert_eq!(owner.store.count(namespace(), &parse("")).await.map(|count| count.total), Ok(4));
 }
 
-/// With a text that names what is wrong: groups belong to counts, orders to lists.
+/// The error names the problem: `GROUP BY` is only for counts, `ORDER BY` only for lists.
 pub async fn wrong_queries_are_refused(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let refused = owner.store.list(namespace(), &parse("WorkflowId = 'a' GROUP BY ExecutionStatus"), 0, b"").await;

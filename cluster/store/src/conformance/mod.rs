@@ -1,7 +1,7 @@
-//! The contract as a program: what every store must answer.
+//! The conformance suite: the store contract as tests that every store must pass.
 //!
-//! A case is given a [`Fixture`] that holds nothing yet, does operations, and compares answers. [`suite!`](crate::suite)
-//! makes a test of each case:
+//! Each case gets an empty [`Fixture`], performs operations, and checks the results. [`suite!`](crate::suite) generates
+//! a test for each case:
 //!
 //! ```text
 //! mod on_file { store::suite!(Scratch::new()); }
@@ -20,16 +20,16 @@ pub mod lists;
 pub mod scans;
 pub mod shared;
 
-/// A place for one store at a time.
+/// Storage on which one store at a time can be opened.
 pub trait Fixture: Send + Sync {
-    /// Open the store: empty at first, afterwards with what the closed one left.
+    /// Open the store: empty the first time, then with the data that the previous store left.
     fn open(&self) -> Answer<'_, Arc<dyn Store>>;
 
-    /// Whether anything is left by a closed one.
+    /// Whether data survives closing the store.
     fn survives(&self) -> bool;
 }
 
-/// A test for every case, or for those about lists.
+/// Generates a test for every case, or only for the visibility cases.
 #[macro_export]
 macro_rules! suite {
     (lists of $fixture:expr) => {

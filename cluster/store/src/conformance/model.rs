@@ -1,4 +1,4 @@
-//! The vocabulary of the cases.
+//! Helpers shared by the cases.
 
 use std::sync::Arc;
 
@@ -20,19 +20,19 @@ use uuid::Uuid;
 use super::Fixture;
 use crate::Store;
 
-/// The shard of the cases.
+/// The shard that the cases use.
 pub const SHARD: ShardId = ShardId(3);
 
-/// An open store whose shard is owned.
+/// An open store that has acquired the shard.
 pub struct Owner {
     /// The store.
     pub store: Arc<dyn Store>,
-    /// The shard's range.
+    /// The shard's range id.
     pub range: RangeId,
 }
 
 impl Owner {
-    /// Open the store and take the shard.
+    /// Open the store and acquire the shard.
     pub async fn of(fixture: &dyn Fixture) -> Self {
         let store = fixture.open().await;
         let (range, _) = acquire(&*store, SHARD).await;
@@ -44,7 +44,7 @@ impl Owner {
         self.store.commit(Transaction { range: self.range, ..transaction }).await.expect("nothing stands in the way")
     }
 
-    /// Commit what must hold.
+    /// Commit, and assert that the transaction succeeds.
     pub async fn commits(&self, transaction: Transaction) {
         assert_eq!(self.commit(transaction).await, CommitOutcome::Committed);
     }
@@ -67,7 +67,7 @@ impl Owner {
     }
 }
 
-/// Take a shard: its range and record.
+/// Acquire a shard. Returns its range id and record.
 pub async fn acquire(store: &dyn Store, shard: ShardId) -> (RangeId, Bytes) {
     match store.load(shard, Load::AcquireShard { leaps: false }).await {
         Loaded::Shard { range, state, .. } => (range, state),
@@ -75,7 +75,7 @@ pub async fn acquire(store: &dyn Store, shard: ShardId) -> (RangeId, Bytes) {
     }
 }
 
-/// The namespace of the cases.
+/// The namespace that the cases use.
 #[must_use]
 pub fn namespace() -> NamespaceId {
     NamespaceId(Uuid::from_u128(0xa))
@@ -87,13 +87,13 @@ pub fn workflow(id: &str) -> WorkflowKey {
     WorkflowKey { namespace: namespace(), workflow: id.into() }
 }
 
-/// A run of a workflow, by a small number.
+/// A run of a workflow, with an id derived from `number`.
 #[must_use]
 pub fn run(workflow_id: &str, number: u128) -> RunKey {
     RunKey { workflow: workflow(workflow_id), run: RunId(Uuid::from_u128(number)) }
 }
 
-/// A branch of the tree of a run, by a small number.
+/// A root branch of a run's tree, with an id derived from `number`.
 #[must_use]
 pub fn root(run: &RunKey, number: u128) -> Branch {
     Branch { tree: run.run, id: BranchId(Uuid::from_u128(number)), ancestors: Vec::new() }
@@ -138,21 +138,21 @@ pub fn delete(run: &RunKey, expected: i64, branches: &[&Branch]) -> RunWrite {
     RunWrite { run: run.clone(), expected: Some(RecordVersion(expected)), change: RunChange::Delete { branches } }
 }
 
-/// A change of the pointer.
+/// A change of the current-run pointer.
 #[must_use]
 pub fn point(workflow: &WorkflowKey, expected: Option<&RunKey>, next: Option<&RunKey>) -> CurrentWrite {
     let id = |run: Option<&RunKey>| run.map(|run| run.run);
     CurrentWrite { workflow: workflow.clone(), expected: id(expected), next: id(next) }
 }
 
-/// A start: a new run that is current.
+/// A transaction that starts a run and makes it current.
 #[must_use]
 pub fn start(run: &RunKey) -> Transaction {
     let current = Some(point(&run.workflow, None, Some(run)));
     Transaction { current, runs: vec![put(run, None, 1)], ..nothing() }
 }
 
-/// A batch of events `first` to before `next`.
+/// A batch of the events `first..next`.
 #[must_use]
 pub fn batch(branch: &Branch, first: i64, next: i64, transaction: i64, previous: i64) -> HistoryWrite {
     HistoryWrite {
@@ -192,7 +192,7 @@ pub fn task(run: &RunKey, fire_time: i64, id: i64, kind: TaskKind) -> HistoryTas
     HistoryTask { key, run: run.clone(), version: FailoverVersion(1), kind }
 }
 
-/// What lists see of an open run.
+/// The visibility record of an open run.
 #[must_use]
 pub fn listed(run: &RunKey, started: i64) -> VisibilityRecord {
     VisibilityRecord {
@@ -213,7 +213,7 @@ pub fn listed(run: &RunKey, started: i64) -> VisibilityRecord {
     }
 }
 
-/// A write of what lists see.
+/// A write of a visibility record.
 #[must_use]
 pub fn show(record: &VisibilityRecord) -> VisibilityWrite {
     VisibilityWrite::Put(Box::new(record.clone()))

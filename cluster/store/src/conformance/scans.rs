@@ -1,4 +1,4 @@
-//! All runs of a namespace, as they rest.
+//! Scans of all stored runs of a namespace.
 
 use bytes::Bytes;
 use replicator_types::{
@@ -12,7 +12,7 @@ use super::{
     model::{Owner, batch, delete, fork, namespace, nothing, point, put, root, run, start},
 };
 
-/// All runs in pages of a size, as `workflow/run#record`, `*` before those that are current.
+/// Scan all runs in pages of the given size. Formats each as `workflow/run#record`, prefixed with `*` if it is current.
 async fn scan(owner: &Owner, page: usize) -> String {
     let mut seen = Vec::new();
     let mut after = None;
@@ -29,13 +29,13 @@ async fn scan(owner: &Owner, page: usize) -> String {
     }
 }
 
-/// A workflow that went on in a second run.
+/// Continue a workflow in a second run.
 async fn go_on(owner: &Owner, from: &RunKey, to: &RunKey) {
     let current = Some(point(&from.workflow, Some(from), Some(to)));
     owner.commits(Transaction { current, runs: vec![put(from, Some(1), 2), put(to, None, 1)], ..nothing() }).await;
 }
 
-/// The order is that of workflow ids and then of run ids, whatever was written first, and pages neither skip nor repeat.
+/// Runs are ordered by workflow id and run id, regardless of write order, and pages neither skip nor repeat any.
 pub async fn runs_come_in_the_order_of_their_names(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     assert_eq!(scan(&owner, 10).await, "");

@@ -1,4 +1,4 @@
-//! What all shards share: namespaces, their queue, clusters, identity.
+//! Data shared by all shards: namespaces, their replication queue, clusters, identity.
 
 use bytes::Bytes;
 use replicator_types::{ids::NamespaceId, time::Timestamp};
@@ -15,7 +15,7 @@ fn text(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())
 }
 
-/// One number orders all writes of namespaces.
+/// One counter orders all namespace writes.
 pub async fn namespaces_are_written_by_one_at_a_time(fixture: &dyn Fixture) {
     let store = fixture.open().await;
     assert_eq!(store.namespaces().await.expect("read").notification, 0);
@@ -42,7 +42,7 @@ pub async fn namespaces_are_written_by_one_at_a_time(fixture: &dyn Fixture) {
     assert_eq!(store.namespaces().await.expect("read").namespaces.len(), 1);
 }
 
-/// A message is there if and only if its namespace is.
+/// A namespace write and its replication message are atomic.
 pub async fn messages_are_published_with_what_they_tell(fixture: &dyn Fixture) {
     let store = fixture.open().await;
     assert_eq!(store.last_published().await, Ok(-1));
@@ -71,7 +71,7 @@ pub async fn messages_are_published_with_what_they_tell(fixture: &dyn Fixture) {
     assert_eq!(store.publish(vec![text("e")]).await, Ok(4));
 }
 
-/// Records of clusters have versions.
+/// Cluster records are versioned.
 pub async fn clusters_are_compared_and_set(fixture: &dyn Fixture) {
     let store = fixture.open().await;
     assert_eq!(store.put_cluster("b", None, text("1")).await, Ok(Some(1)));
@@ -88,7 +88,7 @@ pub async fn clusters_are_compared_and_set(fixture: &dyn Fixture) {
     assert_eq!(store.clusters().await.expect("read").len(), 1);
 }
 
-/// Documents have versions, too, and names of their own.
+/// Documents are versioned too, and their names are separate from cluster names.
 pub async fn documents_are_compared_and_set(fixture: &dyn Fixture) {
     let store = fixture.open().await;
     assert_eq!(store.document("a").await, Ok(None));
@@ -101,7 +101,7 @@ pub async fn documents_are_compared_and_set(fixture: &dyn Fixture) {
     assert_eq!(store.clusters().await, Ok(Vec::new()));
 }
 
-/// A process is written again and again, and forgotten.
+/// A member record can be overwritten repeatedly, and removed.
 pub async fn members_write_themselves_down(fixture: &dyn Fixture) {
     let store = fixture.open().await;
     let member = |id, heartbeat, record| {
@@ -119,7 +119,7 @@ pub async fn members_write_themselves_down(fixture: &dyn Fixture) {
     assert_eq!(store.members().await, Ok(vec![member(2, 30, "zwei")]));
 }
 
-/// The id of a cluster stays; its starts are counted.
+/// A cluster's id never changes; its starts are counted.
 pub async fn an_identity_is_given_once(fixture: &dyn Fixture) {
     let store = fixture.open().await;
     let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));

@@ -1,18 +1,18 @@
-//! MD5 as the names of locks and the marks of a database have it. MySQL 9 has no such function, and earlier releases used the
-//! server's.
+//! MD5 for lock names and database fingerprints. Earlier releases used the server's function, which MySQL 9 does not
+//! have.
 
 use md5::{Digest as _, Md5};
 use sqlx::MySqlConnection;
 
 use crate::table::Columns as _;
 
-/// As `MD5(DATABASE())`.
+/// Equivalent to `MD5(DATABASE())`.
 pub(crate) async fn of_database(connection: &mut MySqlConnection) -> Result<String, sqlx::Error> {
     let row = sqlx::query("SELECT CAST(DATABASE() AS BINARY)").fetch_one(connection).await?;
     Ok(format!("{:032x}", md5(row.blob(0)?.unwrap_or_default())))
 }
 
-/// The first 15 hexadecimal digits.
+/// The first 15 hexadecimal digits of the digest, as a number.
 pub(crate) fn number(text: &[u8]) -> i64 {
     i64::try_from(md5(text) >> 68).expect("60 bits")
 }

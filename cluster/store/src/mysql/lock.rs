@@ -1,8 +1,8 @@
-//! Locks that show who uses a database.
+//! Advisory locks that show which processes use a database.
 //!
-//! Every writer holds a lock for as long as its session exists. A process that needs the database for itself has one
-//! lock for that. Hosts of one cluster each have a lock of their own, because locks cannot be shared here. `meridian
-//! schema restored` holds all of them meanwhile.
+//! Every writer holds a lock for the lifetime of its session. There is one lock for a process that needs exclusive use.
+//! Hosts of one cluster each take a lock of their own, because MySQL has no shared locks. `meridian schema restored`
+//! holds all of them while it runs.
 
 use sqlx::{AssertSqlSafe, MySqlConnection};
 
@@ -13,10 +13,11 @@ use crate::{
     table::Columns as _,
 };
 
-/// Use a database. The server waits for a process that has just ended, as long as it may wait for anything.
+/// Take the lock for using a database. The server waits, up to the statement timeout, for a process that has just
+/// exited to release it.
 pub(crate) async fn join(connection: &mut MySqlConnection, options: &Options) -> Result<(), Trouble> {
     if !options.exclusive {
-        // If all of them are taken, the host goes on without one.
+        // If all host locks are taken, the host proceeds without one.
         let host = host(&before(options.patience(), digest::of_database(connection)).await?);
         let free = format!("{HOSTS} SELECT host FROM hosts WHERE GET_LOCK({host}, 0) = 1 LIMIT 1");
         let taken = sqlx::query(AssertSqlSafe(free)).fetch_optional(connection);
@@ -30,14 +31,14 @@ pub(crate) async fn join(connection: &mut MySqlConnection, options: &Options) ->
     }
 }
 
-/// Lock out everybody until the session ends. Answers whether the database was unused.
+/// Lock out all other processes until the session ends. Returns whether the database was unused.
 pub(crate) async fn keep_out(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
     let host = host(&digest::of_database(connection).await?);
     let used = format!("{HOSTS} SELECT host FROM hosts WHERE GET_LOCK({host}, 3) <> 1 LIMIT 1");
     Ok(alone(connection, 3).await? && sqlx::query(AssertSqlSafe(used)).fetch_optional(connection).await?.is_none())
 }
 
-/// Take the lock for a single user. Answers whether that worked.
+/// Take the exclusive-use lock. Returns whether it was acquired.
 async fn alone(connection: &mut MySqlConnection, seconds: i64) -> Result<bool, sqlx::Error> {
     let database = digest::of_database(connection).await?;
     let take = format!("SELECT CAST(GET_LOCK('meridian {database}', {seconds}) AS SIGNED)");
@@ -45,10 +46,10 @@ async fn alone(connection: &mut MySqlConnection, seconds: i64) -> Result<bool, s
     Ok(row.integer(0)? == Some(1))
 }
 
-/// The lock of a host, in a database with this digest.
+/// The SQL expression for the name of a host's lock, in the database with this digest.
 fn host(database: &str) -> String {
     format!("CONCAT('meridian ', host, ' {database}')")
 }
 
-/// As many as there are locks for.
+/// One row per host lock.
 const HOSTS: &str = "WITH RECURSIVE hosts (host) AS (SELECT 0 UNION ALL SELECT host + 1 FROM hosts WHERE host < 255)";

@@ -14,15 +14,15 @@ use crate::{
     table::{Key as _, Value, Values, bytes, column, name, run::listed, sixteen},
 };
 
-/// Lock the rows of shards and read their ranges. What the view knows of workflows is valid only while these are the
-/// same.
+/// Lock the shards' rows and read their range ids. The view's cached workflows are valid only while these are
+/// unchanged.
 pub(crate) async fn shards(
     connection: &mut MySqlConnection,
     view: &mut View,
     wanted: &BTreeSet<ShardId>,
 ) -> Result<(), sqlx::Error> {
     let ids: Vec<_> = wanted.iter().map(|shard| Value::Integer(shard.0.into())).collect();
-    // In the order of the shards, so that two hosts do not wait for each other.
+    // Lock in shard order, so that two hosts cannot deadlock.
     let text = |rows| {
         format!(
             "SELECT s.id, s.`range`, s.state FROM shard AS s WHERE s.id IN ({}) ORDER BY s.id FOR UPDATE",
@@ -45,7 +45,7 @@ pub(crate) async fn shards(
     Ok(())
 }
 
-/// Read entries of workflows; `None` is the pointer.
+/// Read entries of workflows; `None` is the current-run pointer.
 pub(crate) async fn entries(
     connection: &mut MySqlConnection,
     view: &mut View,
@@ -127,7 +127,7 @@ pub(crate) async fn trees(
     Ok(trees)
 }
 
-/// `{trees}` stands for the marks of the trees.
+/// `{trees}` is replaced by one placeholder per tree.
 const LINES: &str = "SELECT tree, branch, min(node) FROM node WHERE tree IN ({trees}) GROUP BY tree, branch";
 const ENDS: &str = "SELECT tree, branch, next FROM node WHERE tree IN ({trees})";
 const DROPPED: &str = "SELECT tree, branch FROM dropped WHERE tree IN ({trees})";
@@ -141,7 +141,7 @@ async fn of_trees(
     ask(connection, |rows| text.replace("{trees}", &marks(rows)), &trees, 1).await
 }
 
-/// Read rows that match any of some conditions, each of so many values. Duplicate conditions do no harm.
+/// Read the rows that match any of several conditions, each with `columns` values. Duplicate conditions are harmless.
 async fn ask(
     connection: &mut MySqlConnection,
     text: impl Fn(usize) -> String,
@@ -158,5 +158,5 @@ async fn ask(
     Ok(found)
 }
 
-/// Conditions of a statement at most.
+/// Maximum number of conditions in a statement.
 const CONDITIONS: usize = 128;

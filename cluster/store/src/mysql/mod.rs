@@ -1,9 +1,9 @@
-//! The store over MariaDB and MySQL. MariaDB 10.11 is what it is tested with.
+//! The MariaDB and MySQL store. It is tested with MariaDB 10.11.
 //!
-//! Several hosts may use one database. A group of transactions is one transaction of the database (`writer`, `script`,
-//! `statement`). It begins by locking the rows of its shards, so what it reads stays true until it commits. A host that
+//! Several hosts may use one database. A group of transactions is one database transaction (`writer`, `script`,
+//! `statement`). It first locks the rows of its shards, so what it reads stays valid until it commits. A host that has
 //! lost a shard can write nothing, whenever its write was sent. Text is stored as bytes, because these databases
-//! compare text by the rules of a language.
+//! compare text by language-specific collations.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -38,12 +38,13 @@ use crate::{
 /// The store.
 pub type MysqlStore = ServerStore<Pool>;
 
-/// Open a database whose tables are prepared ([`schema::setup`]), and start its writer on `spawner`.
+/// Open a database whose schema is set up ([`schema::setup`]), and start its writer on `spawner`.
 ///
 /// # Errors
 ///
-/// The database cannot be reached. Or its tables are missing, belong to another program, or have a version that this
-/// release does not know. Or another process has exclusive use of it. Or it could lose what it has committed.
+/// The database is unreachable; its schema is missing, belongs to another application, or has a version that this
+/// release does not support; another process has exclusive use of it; or it is configured so that it could lose
+/// commits.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Failed> {
     schema::known(options, schema::inspect(options).await?)?;
     schema::add_sign(options).await;
@@ -59,7 +60,7 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Fa
     Ok(ServerStore::new(jobs, pool, life))
 }
 
-/// Open a database to read it as it is now, whoever writes to it.
+/// Open a read-only snapshot of a database, unaffected by concurrent writes.
 ///
 /// # Errors
 ///
@@ -74,7 +75,7 @@ pub async fn snapshot(options: &Options) -> Result<Arc<dyn Whole>, Failed> {
 
 fn connections(options: &Options, primary: &Primary) -> sqlx::MySqlPool {
     let (settings, admits, trusts) = (session::settings(options), primary.clone(), primary.clone());
-    // The server ends a session that was idle for `silence`.
+    // The server ends a session that has been idle for `silence`.
     let idle = options.silence / 2;
     MySqlPoolOptions::new()
         .max_connections(options.max_connections.saturating_sub(1).max(1))

@@ -1,4 +1,4 @@
-//! Where a database is, and how it is used.
+//! Connection options for MariaDB and MySQL.
 
 use std::str::FromStr as _;
 
@@ -12,16 +12,16 @@ use crate::{
     server::{self, Address, authorities},
 };
 
-/// A database of a MariaDB or MySQL server, and how it is used.
+/// Options for a database on a MariaDB or MySQL server.
 pub type Options = server::Options<MySqlConnectOptions>;
 
 impl Options {
-    /// A database by its URL: `mysql://USER:PASSWORD@HOST:PORT/DATABASE?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE`. A socket is
-    /// given as `?socket=/FILE`.
+    /// Parse a URL:
+    /// `mysql://USER:PASSWORD@HOST:PORT/DATABASE?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE`. A socket is given as `?socket=/FILE`.
     ///
     /// # Errors
     ///
-    /// The text is no such URL. The error does not repeat it, because of the password.
+    /// The URL is invalid. The error does not include it, because it may contain a password.
     pub fn from_url(url: &str) -> Result<Self, Failed> {
         if !["mysql://", "mariadb://"].iter().any(|scheme| url.starts_with(scheme)) {
             return Err(Failed("the URL of the store does not begin with mysql://".into()));
@@ -36,7 +36,7 @@ impl Options {
             MySqlSslMode::VerifyCa | MySqlSslMode::VerifyIdentity if !has_file => {
                 connect.ssl_ca_from_pem(authorities::of_system())
             }
-            // Whoever names an authority wants it checked.
+            // Specifying a CA implies verification.
             MySqlSslMode::Preferred | MySqlSslMode::Required if has_file && connect.get_socket().is_none() => {
                 connect.ssl_mode(MySqlSslMode::VerifyCa)
             }
@@ -44,7 +44,7 @@ impl Options {
         }))
     }
 
-    /// A database by the parts of its address.
+    /// Build options from the parts of an address.
     #[must_use]
     pub fn from_address(address: &Address) -> Self {
         let mut connect =
@@ -87,13 +87,13 @@ impl Options {
         Self::at(connect, &database, &place)
     }
 
-    /// How a connection is made.
+    /// The driver's connection options.
     pub(crate) fn connecting(&self) -> MySqlConnectOptions {
         self.connect.clone().statement_cache_capacity(PREPARED).disable_statement_logging()
     }
 }
 
-/// Texts that a connection keeps prepared: those of all tables with the numbers of rows that there are.
+/// Size of a connection's statement cache: enough for every table with every padded row count.
 const PREPARED: usize = 384;
 
 #[cfg(test)]

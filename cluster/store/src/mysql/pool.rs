@@ -1,4 +1,4 @@
-//! The connections beside the writer.
+//! The connection pool, separate from the writer's connection.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ use crate::{
     table::{Malformed, Values},
 };
 
-/// Connections for reads, and for what shards share.
+/// Connections for reads, and for data shared by all shards.
 #[derive(Clone, Debug)]
 pub struct Pool {
     pool: MySqlPool,
     patience: Duration,
 }
 
-/// A transaction on one of them.
+/// A transaction on a pooled connection.
 pub(crate) struct Changing {
     transaction: sqlx::Transaction<'static, MySql>,
     patience: Duration,

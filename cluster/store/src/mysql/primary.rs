@@ -1,4 +1,4 @@
-//! Which server a connection leads to.
+//! Identifies the server behind a connection.
 
 use sqlx::{Executor as _, MySqlConnection};
 
@@ -8,7 +8,7 @@ use crate::{
     table::{Columns as _, counter::Counter},
 };
 
-/// Ask the server.
+/// Query the server's role and fingerprints.
 pub(crate) async fn find(connection: &mut MySqlConnection) -> Result<Found, sqlx::Error> {
     if is_standby(connection).await? {
         return Ok(Found { is_standby: true, marks: Vec::new() });
@@ -23,20 +23,20 @@ pub(crate) async fn find(connection: &mut MySqlConnection) -> Result<Found, sqlx
     Ok(Found { is_standby: false, marks })
 }
 
-/// A primary becomes a standby without closing its connections, so this is asked again and again.
+/// Checked repeatedly, because a primary can become a standby without closing its connections.
 pub(crate) async fn is_standby(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
     Ok(sqlx::query(READ_ONLY).fetch_one(connection).await?.integer(0)? != Some(0))
 }
 
 const READ_ONLY: &str = "SELECT CAST(CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only AS SIGNED)";
 
-/// The files of a restored database are younger, by whatever means it was restored.
+/// The creation time of the sequence. The files of a restored database are newer, however it was restored.
 const SEQUENCE: &str = "SELECT CAST(CONCAT(create_time) AS BINARY) FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name = 'meridian_sign'";
 
-/// Those of a table are also younger after it was optimized. MySQL has no sequences.
+/// The creation time of a table, which also changes when the table is optimized. MySQL has no sequences.
 const TABLE: &str = "SELECT CAST(CONCAT(create_time) AS BINARY) FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name = 'meridian_schema'";
 
-/// A replica may have made its tables in the same second as its primary, but the two never have the same id.
+/// A replica may have created its tables in the same second as its primary, but the two never have the same server id.
 const SERVER: &str = "SELECT CAST(CONCAT(@@server_id /*!80000 , @@server_uuid */) AS BINARY)";

@@ -1,8 +1,8 @@
-//! Whether a database is ours, and of which age; and how it becomes ours.
+//! Schema inspection, setup and upgrade.
 //!
-//! A server never changes tables: an operator does so before it starts. These databases cannot create tables in a
-//! transaction. So the table with the version comes first, with version 0 until the other tables exist. If that is
-//! interrupted, it can be repeated.
+//! A server never changes the schema: an operator does so before starting it. These databases cannot create tables in a
+//! transaction, so the version table is created first and holds version 0 until the other tables exist. An interrupted
+//! setup can be rerun.
 
 use bytes::Bytes;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, MySqlConnection};
@@ -23,16 +23,17 @@ use crate::{
     upgrade,
 };
 
-/// Version of the tables of this program.
+/// The schema version of this binary.
 pub const VERSION: i64 = STEPS.len() as i64;
 
 /// From this version on, search attributes have a table of their own.
 const INDEXED: i64 = 3;
 
-/// The step from each version to the next, from 0 on. What is in a column: the module of its table. Each may be taken again.
+/// The migration from each version to the next, starting at 0. Each is idempotent. Columns are documented in the module
+/// of their table.
 const STEPS: [&str; 4] = [TABLES, LIVES, ATTRIBUTES, DOCUMENTS];
 
-/// Ids of workflows have a thousand bytes at most.
+/// Workflow ids are at most 1,000 bytes.
 const TABLES: &str = "
 CREATE TABLE IF NOT EXISTS shard (id BIGINT PRIMARY KEY, `range` BIGINT NOT NULL, state LONGBLOB NOT NULL) ENGINE = InnoDB;
 CREATE TABLE IF NOT EXISTS name (
@@ -83,7 +84,7 @@ INSERT IGNORE INTO counter VALUES (5, 1), (6, 0);
 UPDATE meridian_schema SET version = 2;
 ";
 
-/// The version is written when the table is filled ([`FILLED`]).
+/// The version is written once the table has been backfilled ([`FILLED`]).
 const ATTRIBUTES: &str = "
 CREATE TABLE IF NOT EXISTS attribute (
     namespace BINARY(16) NOT NULL, closed BIGINT NOT NULL, started BIGINT NOT NULL, run BINARY(16) NOT NULL,
@@ -99,8 +100,8 @@ CREATE TABLE IF NOT EXISTS document (
 
 const FILLED: &str = "UPDATE meridian_schema SET version = 4";
 
-/// An empty object whose age is that of the database. It is created again with all tables when a backup is restored,
-/// and stays when tables are optimized. MySQL does not have this.
+/// An empty object whose creation time is that of the database. It is recreated with all tables when a backup is
+/// restored, and is unaffected when tables are optimized. MySQL has no sequences.
 const SIGN: &str = "CREATE SEQUENCE IF NOT EXISTS meridian_sign";
 
 const MARK: &str = "
@@ -108,11 +109,11 @@ CREATE TABLE IF NOT EXISTS meridian_schema (single BOOLEAN PRIMARY KEY, version 
 INSERT IGNORE INTO meridian_schema VALUES (1, 0);
 ";
 
-/// Look at a database without changing it.
+/// Inspect a database without changing it.
 ///
 /// # Errors
 ///
-/// It cannot be reached or read.
+/// The database is unreachable or cannot be read.
 pub async fn inspect(options: &Options) -> Result<Found, Failed> {
     let mut connection = connect(options).await?;
     let found = look(&mut connection, options).await;
@@ -120,11 +121,11 @@ pub async fn inspect(options: &Options) -> Result<Found, Failed> {
     found
 }
 
-/// Make the tables in an empty database, or leave ours as they are. Answers their version.
+/// Create the schema in an empty database, or leave an existing one of ours unchanged. Returns the schema version.
 ///
 /// # Errors
 ///
-/// It cannot be reached or changed, or it is not ours, or of another version.
+/// The database is unreachable, cannot be changed, is not ours, or has another schema version.
 pub async fn setup(options: &Options) -> Result<i64, Failed> {
     change(options, |found| match found {
         Found::Empty | Found::Ours(0) => Ok(0),
@@ -133,11 +134,11 @@ pub async fn setup(options: &Options) -> Result<i64, Failed> {
     .await
 }
 
-/// Bring our tables to [`VERSION`]. Answers the version they have then.
+/// Upgrade the schema to [`VERSION`]. Returns the resulting version.
 ///
 /// # Errors
 ///
-/// It cannot be reached or changed, it is not ours, or it has no tables yet.
+/// The database is unreachable, cannot be changed, is not ours, or has no schema yet.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
     change(options, |found| match found {
         Found::Ours(version) if (1..VERSION).contains(&version) => Ok(version),
@@ -146,11 +147,11 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
     .await
 }
 
-/// The database was restored from a backup: begin another life. Returns its number.
+/// Start a new store incarnation after the database was restored from a backup. Returns its number.
 ///
 /// # Errors
 ///
-/// It cannot be reached or changed, is in use, or has no tables of this version.
+/// The database is unreachable, cannot be changed, is in use, or has no schema of this version.
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
     let mut connection = alone(options).await?;
@@ -161,27 +162,27 @@ pub async fn restored(options: &Options) -> Result<i64, Failed> {
     Ok(life.unwrap_or_default())
 }
 
-/// Create the sequence of a database that was prepared without it. If that fails, another mark is used.
+/// Create the sequence in a database that was set up without it. If that fails, another fingerprint is used.
 pub(crate) async fn add_sign(options: &Options) {
     let Ok(mut connection) = connect(options).await else { return };
-    // A user with many rights could write to a standby.
+    // A privileged user could write even to a standby.
     if let Ok(false) = primary::is_standby(&mut connection).await {
         let _ = connection.execute(SIGN).await;
     }
     let _ = connection.close().await;
 }
 
-/// Refuse a database that a server is using.
+/// Check that no server is using the database.
 ///
 /// # Errors
 ///
-/// It is in use, cannot be reached, or is not ours.
+/// The database is in use, is unreachable, or is not ours.
 pub async fn check_unused(options: &Options) -> Result<(), Failed> {
     let _ = alone(options).await?.close().await;
     Ok(())
 }
 
-/// A connection that keeps all servers out.
+/// Open a connection that locks out all servers.
 async fn alone(options: &Options) -> Result<MySqlConnection, Failed> {
     let mut connection = connect(options).await?;
     known(options, look(&mut connection, options).await?)?;
@@ -192,7 +193,7 @@ async fn alone(options: &Options) -> Result<MySqlConnection, Failed> {
     }
 }
 
-/// The version of tables that this program can work with, or why it cannot.
+/// Returns the schema version if this binary supports it, and otherwise the reason.
 pub(crate) fn known(options: &Options, found: Found) -> Result<i64, Failed> {
     match found {
         Found::Ours(0) => Err(Failed(format!(
@@ -202,12 +203,12 @@ pub(crate) fn known(options: &Options, found: Found) -> Result<i64, Failed> {
     }
 }
 
-/// Take the steps from the version that `from` makes of what is found.
+/// Run the migrations, starting at the version that `from` derives from the schema state.
 async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Failed>) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be prepared: {}", text(&error)));
     let mut connection = connect(options).await?;
-    // If two processes prepare the database at the same time, the second one waits here, and then finds it prepared.
-    // The lock is released with the connection.
+    // If two processes set up the database concurrently, the second waits here and then finds it set up. The lock is
+    // released with the connection.
     let database = digest::of_database(&mut connection).await.map_err(failed)?;
     let lock = sqlx::query(AssertSqlSafe(format!("SELECT CAST(GET_LOCK('meridian schema {database}', 60) AS SIGNED)")));
     let locked = lock.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
@@ -233,7 +234,7 @@ async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Faile
     Ok(VERSION)
 }
 
-/// Look at a database on a connection.
+/// Inspect a database on an open connection.
 pub(crate) async fn look(connection: &mut MySqlConnection, options: &Options) -> Result<Found, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be read: {}", text(&error)));
     let look = "SELECT count(*), count(CASE WHEN table_name = 'meridian_schema' THEN 1 END) \
@@ -253,7 +254,7 @@ async fn connect(options: &Options) -> Result<MySqlConnection, Failed> {
     connected.map_err(|error| Failed(format!("{options} cannot be opened: {error}")))
 }
 
-/// Tables of an earlier release.
+/// A database with the schema of an earlier release.
 struct Old<'c>(&'c mut MySqlConnection);
 
 impl upgrade::Old for Old<'_> {

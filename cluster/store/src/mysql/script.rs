@@ -1,4 +1,4 @@
-//! What a group does to each table. Where a row may be there already it is replaced, as in every store.
+//! The statements that write a group, per table. As in every store, an existing row is replaced.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub(crate) fn batch(plan: Plan) -> Batch {
     batch
 }
 
-/// The rows to put, and those to delete.
+/// Split into the rows to upsert and the keys to delete.
 fn split<K, V>(rows: impl IntoIterator<Item = (K, Option<V>)>) -> (Vec<(K, V)>, Vec<K>) {
     let (mut put, mut gone) = (Vec::new(), Vec::new());
     for (key, value) in rows {

@@ -4,8 +4,8 @@ use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection};
 
 use super::options::Options;
 
-/// Settings of every session. Values that do not fit are refused, not cut off.
-/// Statements have a time limit. And if this machine disappears, the server notices soon.
+/// Settings of every session. Values that do not fit are rejected rather than truncated, statements have a timeout, and
+/// the server soon notices if this machine disappears.
 pub(crate) fn settings(options: &Options) -> String {
     let seconds = options.statement_timeout.as_secs().max(1);
     let (silence, pause) = (options.silence.as_secs().max(1), options.pause().as_secs().max(1));
@@ -17,11 +17,11 @@ pub(crate) fn settings(options: &Options) -> String {
     )
 }
 
-/// Give a session its settings. A statement sees what was committed before it.
+/// Apply the settings to a session, and set its isolation level to read committed.
 pub(crate) async fn prepare(connection: &mut MySqlConnection, settings: String) -> Result<(), sqlx::Error> {
     connection.execute(AssertSqlSafe(settings)).await?;
     connection.execute("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await.map(drop)
 }
 
-/// As many bytes of a text as its columns have are looked at when rows are sorted.
+/// The number of bytes of a value that sorting compares: the full width of the text columns.
 const SORTED_BYTES: usize = 1024;

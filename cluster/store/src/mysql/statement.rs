@@ -1,40 +1,40 @@
-//! Statements over many rows, of which there are few texts.
+//! Multi-row statements with few distinct SQL texts.
 //!
-//! A group's changes of one table are one statement for any number of rows. A statement is prepared for a fixed number
-//! of rows. So numbers are rounded up to one of a few, and the rest is filled with a repeated row: to put or delete a
-//! row twice does no harm.
+//! A group's changes to one table are one statement for any number of rows. A prepared statement has a fixed number of
+//! rows, so the row count is rounded up to one of a few sizes and padded with a repeated row. Upserting or deleting a
+//! row twice is harmless.
 
 use sqlx::{AssertSqlSafe, MySqlConnection};
 
 use super::value::{arguments, size};
 use crate::table::{Value, Values};
 
-/// What a group does to one table.
+/// A group's changes to one table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Part {
-    /// Puts rows; one that is there already is replaced.
+    /// Upserts rows.
     Put {
         /// The table with its columns.
         table: &'static str,
-        /// How many they are.
+        /// The number of columns.
         columns: usize,
-        /// What is replaced.
+        /// The assignments of `ON DUPLICATE KEY UPDATE`.
         replace: &'static str,
     },
     /// Deletes rows.
     Delete {
         /// The table.
         table: &'static str,
-        /// Which rows; any of these conditions.
+        /// The condition that selects rows; repeated per key and joined with `OR`.
         which: &'static str,
-        /// How many values a condition has.
+        /// The number of values in the condition.
         columns: usize,
     },
-    /// Is done for each row by itself, because it is rare.
+    /// Runs once per row; for rare changes.
     Each {
         /// The statement.
         text: &'static str,
-        /// How many values it has.
+        /// The number of values in the statement.
         columns: usize,
     },
 }
@@ -46,7 +46,7 @@ impl Part {
         }
     }
 
-    /// The statement for so many rows.
+    /// The SQL for this number of rows.
     fn text(self, rows: usize) -> String {
         match self {
             Self::Put { table, columns, replace } => {
@@ -59,7 +59,7 @@ impl Part {
     }
 }
 
-/// Any of these conditions.
+/// The condition repeated `rows` times, joined with `OR`.
 pub(crate) fn any(which: &str, rows: usize) -> String {
     vec![format!("({which})"); rows].join(" OR ")
 }
@@ -69,14 +69,14 @@ pub(crate) fn marks(count: usize) -> String {
     vec!["?"; count].join(", ")
 }
 
-/// Parts with their rows, in the order in which they are done.
+/// Parts with their rows, in execution order.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     steps: Vec<(&'static Part, Vec<Value>)>,
 }
 
 impl Batch {
-    /// Do something for these rows.
+    /// Add a part with these rows.
     pub(crate) fn add<R>(
         &mut self,
         part: &'static Part,
@@ -98,7 +98,7 @@ impl Batch {
         self.steps.is_empty()
     }
 
-    /// Do it.
+    /// Execute the statements.
     pub(crate) async fn carry_out(&self, connection: &mut MySqlConnection) -> Result<(), sqlx::Error> {
         for (part, values) in &self.steps {
             for chunk in chunks(**part, values) {
@@ -107,7 +107,7 @@ impl Batch {
                 let last = &chunk[chunk.len() - part.columns()..];
                 let fill = (rows..filled).flat_map(|_| last);
                 let arguments = arguments(chunk.iter().chain(fill).copied());
-                // A large text is not worth keeping prepared.
+                // A large statement is not worth caching.
                 let query = sqlx::query_with(AssertSqlSafe(part.text(filled)), arguments).persistent(is_small(&chunk));
                 query.execute(&mut *connection).await?;
             }
@@ -116,7 +116,7 @@ impl Batch {
     }
 }
 
-/// Rows that go together, flat.
+/// Split the values into one flat list per statement.
 fn chunks(part: Part, values: &[Value]) -> Vec<Vec<&Value>> {
     let most = if matches!(part, Part::Each { .. }) { 1 } else { ROWS };
     let mut chunks: Vec<Vec<&Value>> = Vec::new();
@@ -137,20 +137,20 @@ fn is_small(chunk: &[&Value]) -> bool {
     chunk.iter().map(|value| size(value)).sum::<usize>() <= SMALL
 }
 
-/// A number of rows for which there is a text.
+/// Round a row count up to the next size that has a statement.
 pub(crate) fn filled(rows: usize) -> usize {
     let power = rows.next_power_of_two();
     let between = power / 4 * 3;
     if rows <= between { between } else { power }
 }
 
-/// Rows of a statement at most.
+/// Maximum number of rows in a statement.
 const ROWS: usize = 128;
 
-/// The most bytes of a statement, unless one row has more. By default a server accepts 16 MiB.
+/// Maximum size of a statement, unless a single row is larger. By default a server accepts 16 MiB.
 const BYTES: usize = 4 << 20;
 
-/// Bytes up to which filling up is cheaper than a text of its own.
+/// Size up to which padding is cheaper than preparing a separate statement.
 const SMALL: usize = 64 << 10;
 
 #[cfg(test)]

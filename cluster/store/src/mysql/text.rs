@@ -1,8 +1,9 @@
-//! Statements that all databases share, in the words of MySQL and MariaDB.
+//! Translates the SQL shared by all databases into the dialect of MySQL and MariaDB.
 
 use crate::table::{Value, Values};
 
-/// A statement and what is bound, mark by mark: values come in the order of the marks, as often as they are named.
+/// Translate a statement and its values. The values are returned in placeholder order, repeated as often as they are
+/// referenced.
 pub(crate) fn translate(text: &str, values: Values) -> (String, Vec<Value>) {
     let values: Vec<Value> = values.into_iter().collect();
     let text = rows(text).replace(" AS BIGINT)", " AS SIGNED)").replace(" AS BYTEA)", " AS BINARY)");
@@ -19,8 +20,7 @@ pub(crate) fn translate(text: &str, values: Values) -> (String, Vec<Value>) {
     (said, bound)
 }
 
-/// Rows that are compared as rows, taken apart: an index is used for `a > x OR (a = x AND b > y)` and not for
-/// `(a, b) > (x, y)`.
+/// Expand row-value comparisons: an index is used for `a > x OR (a = x AND b > y)`, but not for `(a, b) > (x, y)`.
 fn rows(text: &str) -> String {
     let mut text = text.to_owned();
     for sign in ['<', '>'] {

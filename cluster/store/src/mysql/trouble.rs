@@ -1,4 +1,4 @@
-//! Errors of MariaDB, and what they mean for a write.
+//! Classifies MariaDB errors by what they mean for a write.
 
 use std::{future::Future, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{
     server::CONNECT_TIMEOUT,
 };
 
-/// Connect, or return the reason why not.
+/// Connect, or return the reason for the failure.
 pub(crate) async fn connect(options: &MySqlConnectOptions) -> Result<MySqlConnection, String> {
     match timeout(CONNECT_TIMEOUT, options.connect()).await {
         Ok(connected) => connected.map_err(|error| text(&error)),
@@ -22,18 +22,18 @@ pub(crate) async fn connect(options: &MySqlConnectOptions) -> Result<MySqlConnec
     }
 }
 
-/// Something failed before the commit, so nothing was written.
+/// Classify an error that occurred before the commit, so nothing was written.
 pub(crate) fn unwritten(error: &sqlx::Error) -> Trouble {
     let kind = match said(error) {
-        // What does not fit into a column or a packet, and broken rules of a table.
+        // A value too large for a column or a packet, or a constraint violation.
         Some(cause) if cause.number() == TOO_LARGE || is_about_rows(cause) => TroubleKind::Rows,
         _ => TroubleKind::World,
     };
     Trouble { text: unavailable(error).0, kind, reconnect: is_lost(error) }
 }
 
-/// A commit failed. Unless the server says that it rolled back, the outcome is unknown: the end of the session or of
-/// the server, a time limit, and any error of a proxy about a broken connection may all come after the commit.
+/// Classify the error of a failed commit. Unless the server reports a rollback, the outcome is unknown: the end of the
+/// session or the server, a timeout, and any proxy error about a broken connection may all come after the commit.
 pub(crate) fn uncommitted(error: &sqlx::Error) -> Trouble {
     let is_rolled_back = |code: &str| code.starts_with("40") && code != "40003";
     let kind = match said(error).and_then(MySqlDatabaseError::code) {
@@ -43,13 +43,12 @@ pub(crate) fn uncommitted(error: &sqlx::Error) -> Trouble {
     Trouble { text: unavailable(error).0, kind, reconnect: true }
 }
 
-/// The server did not answer in time.
+/// The error for a server that did not respond in time.
 pub(crate) fn silent(kind: TroubleKind) -> Trouble {
     Trouble { text: "the database does not answer in time".into(), kind, reconnect: true }
 }
 
-/// Wait for something before the commit, with a time limit. A connection that still expects an answer cannot be used
-/// again.
+/// Await an operation before the commit, with a timeout. A connection with an outstanding response cannot be reused.
 pub(crate) async fn before<T>(
     patience: Duration,
     work: impl Future<Output = Result<T, sqlx::Error>>,
@@ -73,7 +72,7 @@ pub(crate) fn unavailable(error: &sqlx::Error) -> Unavailable {
     Unavailable(text)
 }
 
-/// The error of the server or of the connection in one line, without our own part.
+/// The server's or the connection's error message on one line, without our prefix.
 pub(crate) fn text(error: &sqlx::Error) -> String {
     match error {
         sqlx::Error::Database(cause) => cause.message().to_owned(),
@@ -90,15 +89,15 @@ fn said(error: &sqlx::Error) -> Option<&MySqlDatabaseError> {
     }
 }
 
-/// Whether values are bad or break a rule of a table.
+/// Whether the error is invalid data or a constraint violation.
 fn is_about_rows(cause: &MySqlDatabaseError) -> bool {
     cause.code().is_some_and(|code| code.starts_with("22") || code.starts_with("23"))
 }
 
-/// Whether the connection cannot be used any more: it is broken, or the server is ending or read-only.
+/// Whether the connection is unusable: it is broken, or the server is shutting down or read-only.
 fn is_lost(error: &sqlx::Error) -> bool {
     match said(error) {
-        // 08 is a connection that broke, and from 2000 on are numbers that proxies take from clients.
+        // SQLSTATE class 08 is a broken connection. Numbers from 2000 are client errors, which proxies pass through.
         Some(cause) => {
             matches!(cause.number(), 1053 | TOO_LARGE | 1290 | 1792 | 1836 | 1927 | 2000..3000 | 4031)
                 || cause.code().is_some_and(|code| code.starts_with("08"))

@@ -1,4 +1,4 @@
-//! Values and rows in the forms of the MySQL driver. Text is stored as bytes.
+//! Conversion of values and rows for the MySQL driver. Text is stored as bytes.
 
 use sqlx::{
     Arguments as _, Row as _,
@@ -22,7 +22,7 @@ pub(crate) fn arguments<'v>(values: impl IntoIterator<Item = &'v Value>) -> MySq
     arguments
 }
 
-/// About how many bytes a value has in a message.
+/// The approximate size of a value on the wire, in bytes.
 pub(crate) fn size(value: &Value) -> usize {
     match value {
         Value::Null | Value::Integer(_) => 8,

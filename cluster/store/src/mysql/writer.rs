@@ -27,18 +27,18 @@ use crate::{
     table::{Columns as _, Value, bytes, column},
 };
 
-/// The hand of the writer.
+/// The MariaDB backend of the writer.
 pub(crate) struct Writer {
     options: Options,
     primary: Primary,
     connection: Option<Session<MySqlConnection>>,
     numbers: Numbers,
-    /// Row numbers that are left of those that were drawn.
+    /// The number of allocated row numbers that are still unused.
     left: i64,
     view: View,
 }
 
-/// Row numbers that are drawn at a time.
+/// The number of row numbers allocated at a time.
 const DRAWN: i64 = 65_536;
 
 impl Writer {
@@ -47,7 +47,7 @@ impl Writer {
         Self { options, primary, connection: None, numbers, left: 0, view: View::default() }
     }
 
-    /// Connect, so that opening the store fails if that is impossible.
+    /// Connect eagerly, so that opening the store fails if that is impossible.
     pub(crate) async fn open(&mut self) -> Result<(), Failed> {
         let options = self.options.clone();
         let failed = |text: &str| Failed(format!("{options} cannot be opened: {text}"));
@@ -64,7 +64,7 @@ impl Writer {
         }
     }
 
-    /// Take shards and return their rows.
+    /// Acquire shards and return their rows.
     async fn take(
         &mut self,
         times: &BTreeMap<ShardId, i64>,
@@ -85,7 +85,7 @@ impl Writer {
         Ok(taken)
     }
 
-    /// Decide a group and write what holds, in one transaction.
+    /// Check a group's conditions and write the transactions that pass, in one database transaction.
     async fn write(&mut self, group: &[Member]) -> Result<Vec<Outcome>, Trouble> {
         self.draw(group).await?;
         let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
@@ -127,7 +127,7 @@ impl Writer {
         Ok(outcomes)
     }
 
-    /// See that there are numbers for the rows of a group.
+    /// Make sure that enough row numbers are allocated for a group.
     async fn draw(&mut self, group: &[Member]) -> Result<(), Trouble> {
         let needed = group.iter().filter_map(Member::transaction).map(|transaction| plan::needs(transaction).len());
         let needed = i64::try_from(needed.sum::<usize>()).unwrap_or(i64::MAX);
@@ -147,7 +147,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Clean up after a failed transaction: no lock may remain, and nothing that the next transaction would commit.
+    /// Roll back a failed transaction, so that it leaves no lock and nothing that the next transaction would commit.
     async fn undo(&mut self, mut trouble: Trouble) -> Trouble {
         let Some(session) = self.connection.as_mut().filter(|_| !trouble.reconnect) else { return trouble };
         trouble.reconnect = before(self.options.patience(), session.connection.execute("ROLLBACK")).await.is_err();
@@ -203,7 +203,7 @@ impl Hand for Writer {
     }
 }
 
-/// Commit. From here on a connection that breaks leaves it unknown what was written.
+/// Commit. If the connection breaks from here on, the outcome is unknown.
 async fn commit(patience: Duration, connection: &mut MySqlConnection) -> Result<(), Trouble> {
     match timeout(patience, connection.execute("COMMIT")).await {
         Ok(committed) => committed.map(drop).map_err(|error| uncommitted(&error)),
@@ -211,7 +211,7 @@ async fn commit(patience: Duration, connection: &mut MySqlConnection) -> Result<
     }
 }
 
-/// The connection, a new one if there is none or it is too old.
+/// Returns the connection, reconnecting if there is none or it is too old.
 async fn connect<'c>(
     slot: &'c mut Option<Session<MySqlConnection>>,
     options: &Options,
@@ -233,7 +233,7 @@ async fn connect<'c>(
     Ok((options.patience(), &mut slot.insert(session).connection))
 }
 
-/// Whether the server may lose what it has answered.
+/// Whether the server may lose acknowledged commits.
 const FORGETFUL: &str =
     "SELECT CAST(@@innodb_flush_log_at_trx_commit <> 1 OR (@@log_bin AND @@sync_binlog <> 1) AS SIGNED)";
 

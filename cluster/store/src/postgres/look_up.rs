@@ -11,7 +11,7 @@ use crate::{
     table::{Key as _, Value, Values, bytes, column, name, run::listed, sixteen},
 };
 
-/// Read the ranges of shards. What the view knows of workflows is valid only while these are the same.
+/// Read the shards' range ids. The view's cached workflows are valid only while these are unchanged.
 pub(crate) async fn shards(
     connection: &mut PgConnection,
     view: &mut View,
@@ -40,7 +40,7 @@ pub(crate) async fn shards(
 
 const SHARDS: &str = "SELECT s.id, s.range, s.state FROM unnest($1) AS w (id) JOIN shard AS s ON s.id = w.id";
 
-/// Read entries of workflows; `None` is the pointer.
+/// Read entries of workflows; `None` is the current-run pointer.
 pub(crate) async fn entries(
     connection: &mut PgConnection,
     view: &mut View,

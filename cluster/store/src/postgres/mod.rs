@@ -1,9 +1,9 @@
-//! The store over PostgreSQL, 15 and later.
+//! The PostgreSQL store, for version 15 and later.
 //!
-//! Several hosts may use one database. Each has one writer. All transactions that wait for it share its next statement,
-//! which is a transaction of the database (`writer`, `script`, `statement`). The statement does nothing unless every
-//! shard in it still has the range under which the transactions were decided. So what the writer remembers of workflows
-//! is valid for as long as its writes succeed.
+//! Several hosts may use one database, each with one writer. All queued transactions share the writer's next statement,
+//! which is one database transaction (`writer`, `script`, `statement`). The statement has no effect unless every shard
+//! in it still has the range id under which the transactions were checked. So the writer's cache of workflows is valid
+//! for as long as its writes succeed.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -36,12 +36,12 @@ use crate::{
 /// The store.
 pub type PostgresStore = ServerStore<Pool>;
 
-/// Open a database whose tables are prepared ([`schema::setup`]), and start its writer on `spawner`.
+/// Open a database whose schema is set up ([`schema::setup`]), and start its writer on `spawner`.
 ///
 /// # Errors
 ///
-/// The database cannot be reached. Or its tables are missing, belong to another program, or have a version that this
-/// release does not know. Or another process has exclusive use of it.
+/// The database is unreachable; its schema is missing, belongs to another application, or has a version that this
+/// release does not support; or another process has exclusive use of it.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore, Failed> {
     schema::known(options, schema::inspect(options).await?)?;
     let primary = Primary::new(options.fence.clone());
@@ -56,7 +56,7 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore,
     Ok(ServerStore::new(jobs, pool, life))
 }
 
-/// Open a database to read it as it is now, whoever writes to it.
+/// Open a read-only snapshot of a database, unaffected by concurrent writes.
 ///
 /// # Errors
 ///

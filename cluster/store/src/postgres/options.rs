@@ -1,4 +1,4 @@
-//! Where a database is, and how it is used.
+//! Connection options for PostgreSQL.
 
 use std::str::FromStr as _;
 
@@ -9,16 +9,16 @@ use crate::{
     server::{self, Address, authorities},
 };
 
-/// A database of a PostgreSQL server, and how it is used.
+/// Options for a database on a PostgreSQL server.
 pub type Options = server::Options<PgConnectOptions>;
 
 impl Options {
-    /// A database by its URL: `postgres://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=verify-full&sslrootcert=FILE`. A
-    /// socket's folder is given as `?host=/FOLDER`.
+    /// Parse a URL:
+    /// `postgres://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=verify-full&sslrootcert=FILE`. A socket directory is given as `?host=/FOLDER`.
     ///
     /// # Errors
     ///
-    /// The text is no such URL. The error does not repeat it, because of the password.
+    /// The URL is invalid. The error does not include it, because it may contain a password.
     pub fn from_url(url: &str) -> Result<Self, Failed> {
         if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
             return Err(Failed("the URL of the store does not begin with postgres://".into()));
@@ -35,7 +35,7 @@ impl Options {
             PgSslMode::VerifyCa | PgSslMode::VerifyFull if !has_file => {
                 connect.ssl_root_cert_from_pem(authorities::of_system())
             }
-            // Whoever names an authority wants it checked.
+            // Specifying a CA implies verification.
             PgSslMode::Allow | PgSslMode::Prefer | PgSslMode::Require if has_file && connect.get_socket().is_none() => {
                 connect.ssl_mode(PgSslMode::VerifyCa)
             }
@@ -43,7 +43,7 @@ impl Options {
         }))
     }
 
-    /// A database by the parts of its address.
+    /// Build options from the parts of an address.
     #[must_use]
     pub fn from_address(address: &Address) -> Self {
         let mut connect = PgConnectOptions::new_without_pgpass()
@@ -88,15 +88,15 @@ impl Options {
         Self::at(connect, &database, &place)
     }
 
-    /// Options for connecting. Other settings are sent afterwards (`session`), because poolers refuse connections with
-    /// settings that they do not know.
+    /// The driver's connection options. Other settings are sent after connecting (`session`), because poolers reject
+    /// connections with unknown startup parameters.
     pub(crate) fn connecting(&self) -> PgConnectOptions {
         let connect = self.connect.clone().application_name("meridian").statement_cache_capacity(PREPARED);
         connect.extra_float_digits(None)
     }
 }
 
-/// Texts that a connection keeps prepared.
+/// Size of a connection's statement cache.
 const PREPARED: usize = 128;
 
 #[cfg(test)]

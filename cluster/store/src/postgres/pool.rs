@@ -1,4 +1,4 @@
-//! The connections beside the writer.
+//! The connection pool, separate from the writer's connection.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use crate::{
     table::{Malformed, Values},
 };
 
-/// Connections for reads, and for what shards share.
+/// Connections for reads, and for data shared by all shards.
 #[derive(Clone, Debug)]
 pub struct Pool {
     pool: PgPool,
     patience: Duration,
 }
 
-/// A transaction on one of them.
+/// A transaction on a pooled connection.
 pub(crate) struct Changing {
     transaction: sqlx::Transaction<'static, Postgres>,
     patience: Duration,
@@ -112,7 +112,7 @@ impl Connection for Changing {
     }
 }
 
-/// Wait for something before the commit.
+/// Await an operation before the commit, with a timeout.
 async fn before<T>(patience: Duration, work: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, Trouble> {
     match timeout(patience, work).await {
         Ok(done) => done.map_err(|error| unwritten(&error)),

@@ -1,7 +1,7 @@
-//! Whether a database is ours, and of which age; and how it becomes ours.
+//! Schema inspection, setup and upgrade.
 //!
-//! A server never changes tables: an operator does so before it starts. So several hosts never compete for it, and a
-//! server needs no rights for it. One table says to which program the tables belong, and which version they have.
+//! A server never changes the schema: an operator does so before starting it. So hosts never race to migrate, and a
+//! server needs no DDL privileges. One table identifies the schema as ours and holds its version.
 
 use bytes::Bytes;
 use sqlx::{Connection as _, Executor as _, PgConnection};
@@ -24,13 +24,13 @@ use crate::{
 /// From this version on, search attributes have a table of their own.
 const INDEXED: i64 = 4;
 
-/// Version of the tables of this program.
+/// The schema version of this binary.
 pub const VERSION: i64 = STEPS.len() as i64;
 
-/// The step from each version to the next. What is in a column: the module of its table.
+/// The migration from each version to the next. Columns are documented in the module of their table.
 const STEPS: [&str; 5] = [TABLES, MEMBERS, LIVES, ATTRIBUTES, DOCUMENTS];
 
-/// The rows of `shard` and `run` change in place, and room in their pages keeps the indexes out of it.
+/// Rows of `shard` and `run` are updated in place; free space in their pages avoids index updates.
 const TABLES: &str = "
 CREATE TABLE meridian_schema (single BOOLEAN PRIMARY KEY DEFAULT true CHECK (single), version BIGINT NOT NULL);
 CREATE TABLE shard (id BIGINT PRIMARY KEY, range BIGINT NOT NULL, state BYTEA NOT NULL) WITH (fillfactor = 20);
@@ -93,11 +93,11 @@ CREATE TABLE document (name BYTEA PRIMARY KEY, version BIGINT NOT NULL, record B
 UPDATE meridian_schema SET version = 5;
 ";
 
-/// Look at a database without changing it.
+/// Inspect a database without changing it.
 ///
 /// # Errors
 ///
-/// It cannot be reached or read.
+/// The database is unreachable or cannot be read.
 pub async fn inspect(options: &Options) -> Result<Found, Failed> {
     let mut connection = connect(options).await?;
     let found = look(&mut connection, options).await;
@@ -105,11 +105,11 @@ pub async fn inspect(options: &Options) -> Result<Found, Failed> {
     found
 }
 
-/// Make the tables in an empty database, or leave ours as they are. Answers their version.
+/// Create the schema in an empty database, or leave an existing one of ours unchanged. Returns the schema version.
 ///
 /// # Errors
 ///
-/// It cannot be reached or changed, or it is not ours, or of another version.
+/// The database is unreachable, cannot be changed, is not ours, or has another schema version.
 pub async fn setup(options: &Options) -> Result<i64, Failed> {
     change(options, |found| match found {
         Found::Empty => Ok(0),
@@ -118,11 +118,11 @@ pub async fn setup(options: &Options) -> Result<i64, Failed> {
     .await
 }
 
-/// Bring our tables to [`VERSION`]. Answers the version they have then.
+/// Upgrade the schema to [`VERSION`]. Returns the resulting version.
 ///
 /// # Errors
 ///
-/// It cannot be reached or changed, it is not ours, or it has no tables yet.
+/// The database is unreachable, cannot be changed, is not ours, or has no schema yet.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
     change(options, |found| match found {
         Found::Ours(version @ 1..VERSION) => Ok(version),
@@ -131,11 +131,11 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
     .await
 }
 
-/// The database was restored from a backup: begin another life. Returns its number.
+/// Start a new store incarnation after the database was restored from a backup. Returns its number.
 ///
 /// # Errors
 ///
-/// It cannot be reached or changed, is in use, or has no tables of this version.
+/// The database is unreachable, cannot be changed, is in use, or has no schema of this version.
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
     let mut connection = alone(options).await?;
@@ -145,17 +145,17 @@ pub async fn restored(options: &Options) -> Result<i64, Failed> {
     Ok(life.unwrap_or_default())
 }
 
-/// Refuse a database that a server is using.
+/// Check that no server is using the database.
 ///
 /// # Errors
 ///
-/// It is in use, cannot be reached, or is not ours.
+/// The database is in use, is unreachable, or is not ours.
 pub async fn check_unused(options: &Options) -> Result<(), Failed> {
     let _ = alone(options).await?.close().await;
     Ok(())
 }
 
-/// A connection that keeps all servers out.
+/// Open a connection that locks out all servers.
 async fn alone(options: &Options) -> Result<PgConnection, Failed> {
     let mut connection = connect(options).await?;
     known(options, look(&mut connection, options).await?)?;
@@ -166,17 +166,17 @@ async fn alone(options: &Options) -> Result<PgConnection, Failed> {
     }
 }
 
-/// The version of tables that this program can work with, or why it cannot.
+/// Returns the schema version if this binary supports it, and otherwise the reason.
 pub(crate) fn known(options: &Options, found: Found) -> Result<i64, Failed> {
     schema::known(options, found, VERSION)
 }
 
-/// Take the steps from the version that `from` makes of what is found.
+/// Run the migrations, starting at the version that `from` derives from the schema state.
 async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Failed>) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be prepared: {}", text(&error)));
     let mut connection = connect(options).await?;
     let mut transaction = connection.begin().await.map_err(failed)?;
-    // If two processes prepare the database at the same time, the second one waits here, and then finds it prepared.
+    // If two processes set up the database concurrently, the second waits here and then finds it set up.
     sqlx::query("SELECT pg_advisory_xact_lock($1)").bind(LOCK).execute(&mut *transaction).await.map_err(failed)?;
     let from = from(look(&mut transaction, options).await?)?;
     for (_, step) in (0..).zip(STEPS).skip_while(|(version, _)| *version < from) {
@@ -190,7 +190,7 @@ async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Faile
     Ok(VERSION)
 }
 
-/// Look at a database on a connection.
+/// Inspect a database on an open connection.
 pub(crate) async fn look(connection: &mut PgConnection, options: &Options) -> Result<Found, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be read: {}", text(&error)));
     let look = "SELECT CAST(to_regclass('meridian_schema') IS NOT NULL AS INT)::BIGINT, \
@@ -216,10 +216,10 @@ async fn connect(options: &Options) -> Result<PgConnection, Failed> {
     Ok(connection)
 }
 
-/// The lock for changing tables: "Mrdn" in ASCII.
+/// The key of the lock for schema changes: "Mrdn" in ASCII.
 const LOCK: i64 = 0x4d72_646e;
 
-/// Tables of an earlier release.
+/// A database with the schema of an earlier release.
 struct Old<'c>(&'c mut PgConnection);
 
 impl upgrade::Old for Old<'_> {

@@ -1,6 +1,6 @@
-//! What a group does to each table.
+//! The statement parts that write a group, per table.
 //!
-//! An existing row is replaced, as in every store. Two parts concern many rows of one key (`felled`, `emptied`). No
+//! As in every store, an existing row is replaced. Two parts affect many rows of one key (`felled`, `emptied`). No
 //! other part writes these rows, because a workflow with deletions has only one transaction in its group.
 
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ pub(crate) fn batch(plan: Plan) -> Batch {
     batch
 }
 
-/// The rows to put, and those to delete.
+/// Split into the rows to upsert and the keys to delete.
 fn split<K, V>(rows: impl IntoIterator<Item = (K, Option<V>)>) -> (Vec<(K, V)>, Vec<K>) {
     let (mut put, mut gone) = (Vec::new(), Vec::new());
     for (key, value) in rows {
@@ -101,7 +101,7 @@ const CUT: Part = Part {
     replace: "",
     columns: &[("tree", Integer), ("branch", Bytes), ("node", Integer)],
 };
-// An update where there is a row already: it wins over a deletion in the same statement.
+// Updates an existing row, because an update wins over a deletion in the same statement.
 const DROP: Part = Part {
     text: "INSERT INTO dropped SELECT * FROM {rows} WHERE {owned} \
            ON CONFLICT (tree, branch) DO UPDATE SET branch = excluded.branch",
@@ -243,7 +243,7 @@ const UNINDEX: Part = Part {
     replace: "",
     columns: &[("namespace", Bytes), ("closed", Integer), ("started", Integer), ("run", Bytes)],
 };
-// An update where there is a row already: it wins over a deletion in the same statement.
+// Updates an existing row, because an update wins over a deletion in the same statement.
 const INDEX: Part = Part {
     text: "INSERT INTO attribute SELECT * FROM {rows} WHERE {owned} \
            ON CONFLICT (namespace, closed, started, run, name, value) DO UPDATE SET name = excluded.name",

@@ -6,7 +6,7 @@ use sqlx::{AssertSqlSafe, Executor as _, PgConnection};
 
 use super::options::Options;
 
-/// Settings of a session that reads, or changes what shards share.
+/// Settings of a pooled session, which reads, or changes data shared by all shards.
 pub(crate) fn reading(options: &Options) -> String {
     let (timeout, pause) = (options.statement_timeout.as_millis(), options.pause().as_millis());
     format!(
@@ -16,27 +16,28 @@ pub(crate) fn reading(options: &Options) -> String {
     )
 }
 
-/// Settings of the session that writes.
+/// Settings of the writer's session.
 pub(crate) fn writing(options: &Options) -> String {
     let silence = options.silence.as_millis().max(1);
     format!("{}; {PLANS} SET idle_session_timeout = {silence}", reading(options))
 }
 
-/// Give a session its settings.
+/// Apply the settings to a session.
 pub(crate) async fn prepare(connection: &mut PgConnection, settings: String) -> Result<(), sqlx::Error> {
     connection.execute(AssertSqlSafe(settings)).await.map(drop)
 }
 
-/// A commit is durable before it is answered, whatever the database's own settings are. Tables are always read by their
-/// keys, because the planner may still take a table for empty. And if this machine disappears, the server notices soon.
+/// A commit is durable before it is acknowledged, regardless of the database's own settings. Tables are always read by
+/// index, because the planner may still assume that a table is empty. The server soon notices if this machine
+/// disappears.
 const SETTINGS: &str = "
 SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off';
 SET default_transaction_isolation = 'read committed';
 SET enable_seqscan = off; SET jit = off;
 SET tcp_keepalives_idle = 5; SET tcp_keepalives_interval = 3; SET tcp_keepalives_count = 3;";
 
-/// A plan for each shape of a write, made once.
+/// Plan each shape of write once.
 const PLANS: &str = "SET enable_hashjoin = off; SET enable_mergejoin = off; SET plan_cache_mode = force_generic_plan;";
 
-/// How long a machine may leave an answer without a sign that it came.
+/// How long data sent by the server may remain unacknowledged.
 const GONE: Duration = Duration::from_secs(15);

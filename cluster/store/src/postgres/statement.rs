@@ -1,13 +1,13 @@
-//! One statement for all that a group writes.
+//! A single statement for all writes of a group.
 //!
-//! A single statement is a transaction by itself, so a group needs one round trip. Each table's changes are one part of
-//! a `WITH`, for any number of rows, which are sent as arrays. The first part locks the shards of the group, and counts
-//! those that still have the range under which the group was decided. The other parts do nothing unless that is all of
-//! them. So a host that lost a shard can write nothing, whenever its write was sent. And whoever takes a shard waits
-//! until a write under way is done.
+//! A single statement is its own transaction, so a group needs one round trip. Each table's changes are one part of a
+//! `WITH`, for any number of rows, which are sent as arrays. The first part locks the group's shards and counts those
+//! that still have the range id under which the group was checked. The other parts have no effect unless all of them
+//! do. So a host that has lost a shard can write nothing, whenever its write was sent, and a host that acquires a shard
+//! waits for a write in flight to finish.
 //!
-//! All parts see the database as it was before the statement, so no two of them may be about the same row; the plan of a
-//! group has one change for each.
+//! All parts see the database as it was before the statement, so no two of them may affect the same row. The plan of a
+//! group has one change per row.
 
 use std::collections::BTreeMap;
 
@@ -17,24 +17,25 @@ use sqlx::postgres::PgArguments;
 use super::value::{Kind, bind_column};
 use crate::table::{Value, Values};
 
-/// A group's changes of one table, for any number of rows.
+/// A group's changes to one table, for any number of rows.
 #[derive(Debug)]
 pub(crate) struct Part {
-    /// Its text. `{rows}` stands for the rows, as `w`; `{owned}` for whether the shards are still owned.
+    /// The SQL. `{rows}` is replaced by the rows, aliased as `w`; `{owned}` by the condition that the shards are still
+    /// owned.
     pub(crate) text: &'static str,
-    /// What follows where rows may be there already, of a part whose rows are hardly ever; else nothing.
+    /// For a part whose rows rarely exist already, the `ON CONFLICT` clause to append when they may; otherwise empty.
     pub(crate) replace: &'static str,
     /// Columns of the rows.
     pub(crate) columns: &'static [(&'static str, Kind)],
 }
 
-/// Whether rows that are hardly ever there already may be. To insert a row that may be there costs two records of the
-/// log.
+/// Whether to handle conflicts for rows that rarely exist already. An insert that handles conflicts costs two WAL
+/// records.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Rows {
-    /// They are new; if one is not, the statement fails.
+    /// The rows are new; the statement fails if one exists.
     New,
-    /// Those that are there are replaced.
+    /// Existing rows are replaced.
     Any,
 }
 
@@ -45,7 +46,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Do something for these rows.
+    /// Add a part with these rows.
     pub(crate) fn add<R>(
         &mut self,
         part: &'static Part,
@@ -62,7 +63,7 @@ impl Batch {
         }
     }
 
-    /// The statement. It answers how many of the shards are owned; if that is not all of them, it has written nothing.
+    /// Build the statement. It returns the number of shards still owned, and writes nothing unless that is all of them.
     pub(crate) fn statement(&self, owned: &BTreeMap<ShardId, RangeId>, rows: Rows) -> (String, PgArguments) {
         let may_replace = rows == Rows::Any;
         let mut arguments = PgArguments::default();
@@ -93,6 +94,6 @@ impl Batch {
     }
 }
 
-/// A row is locked before it is counted, and one that changed meanwhile is looked at again.
+/// A row is locked before it is counted, and is re-evaluated if it changed in the meantime.
 const OWNED: &str = "WITH owned AS MATERIALIZED (SELECT count(*) AS count FROM (SELECT 1 FROM shard AS s \
     JOIN unnest($1, $2) AS w (id, range) ON s.id = w.id AND s.range = w.range ORDER BY s.id FOR UPDATE OF s) AS locked)";

@@ -1,4 +1,4 @@
-//! Errors of PostgreSQL, and what they mean for a write.
+//! Classifies PostgreSQL errors by what they mean for a write.
 
 use std::{future::Future, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{
     server::CONNECT_TIMEOUT,
 };
 
-/// Connect, or return the reason why not.
+/// Connect, or return the reason for the failure.
 pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, String> {
     match timeout(CONNECT_TIMEOUT, options.connect()).await {
         Ok(connected) => connected.map_err(|error| text(&error)),
@@ -27,44 +27,44 @@ pub(crate) fn unwritten(error: &sqlx::Error) -> Trouble {
     Trouble { text: unavailable(error).0, kind: TroubleKind::World, reconnect: is_lost(error) }
 }
 
-/// A statement that writes and commits by itself failed.
+/// Classify the error of an autocommitted write.
 pub(crate) fn written(error: &sqlx::Error) -> Trouble {
     let kind = match class(error).as_deref() {
-        // The commit may have been under way, or over.
+        // The commit may have been in progress, or complete.
         _ if !is_rolled_back(error) => TroubleKind::Unknown,
-        // Bad values, broken rules of a table, limits.
+        // Invalid data, constraint violations, exceeded limits.
         Some("22" | "23" | "54") => TroubleKind::Rows,
         _ => TroubleKind::World,
     };
     Trouble { text: unavailable(error).0, kind, reconnect: is_lost(error) }
 }
 
-/// Whether the server says that it rolled a statement back and goes on. If it says that the session is over (`PANIC`,
-/// `FATAL`), it may have committed before. The same goes for errors of a pooler or the system about a broken
-/// connection.
+/// Whether the server reports that it rolled the statement back and the session continues. If the session has ended
+/// (`PANIC`, `FATAL`), the statement may have committed first. The same holds for pooler or system errors about a
+/// broken connection.
 fn is_rolled_back(error: &sqlx::Error) -> bool {
     let Some(cause) = said(error) else { return false };
     let is_doubt = ["08", "40003", "57P", "58", "XX"].iter().any(|code| cause.code().starts_with(code));
     matches!(cause.severity(), PgSeverity::Error) && !is_doubt
 }
 
-/// Whether the server gave a statement up because it took too long, or waited for a lock for too long.
+/// Whether the server cancelled a statement because of a statement or lock timeout.
 pub(crate) fn is_given_up(error: &sqlx::Error) -> bool {
     said(error).is_some_and(|cause| matches!(cause.code(), "57014" | "55P03"))
 }
 
-/// Whether the server will never carry a statement out: it lacks a function, a right or a setting for it.
+/// Whether the server can never execute a statement, because a function, privilege or setting is missing.
 pub(crate) fn is_refusal(error: &sqlx::Error) -> bool {
     let is_lasting = matches!(class(error).as_deref(), Some("0A" | "42" | "55" | "XX"));
     is_lasting && !is_given_up(error) && said(error).is_some_and(|cause| matches!(cause.severity(), PgSeverity::Error))
 }
 
-/// The server did not answer a statement in time.
+/// The error for a server that did not respond in time.
 pub(crate) fn silent(kind: TroubleKind) -> Trouble {
     Trouble { text: "the database does not answer in time".into(), kind, reconnect: true }
 }
 
-/// Wait for an answer for so long and no longer. A connection on which an answer is still to come is of no use.
+/// Await a response, with a timeout. A connection with an outstanding response cannot be reused.
 pub(crate) async fn patiently<T>(
     patience: Duration,
     work: impl Future<Output = Result<T, sqlx::Error>>,
@@ -86,7 +86,7 @@ pub(crate) fn unavailable(error: &sqlx::Error) -> Unavailable {
     Unavailable(text)
 }
 
-/// The error of the server or of the connection in one line, without our own part.
+/// The server's or the connection's error message on one line, without our prefix.
 pub(crate) fn text(error: &sqlx::Error) -> String {
     match error {
         sqlx::Error::Database(cause) => cause.message().to_owned(),
@@ -103,12 +103,12 @@ fn said(error: &sqlx::Error) -> Option<&PgDatabaseError> {
     }
 }
 
-/// The first two signs of the code, which are the kind of the error.
+/// The SQLSTATE class: the first two characters of the code.
 fn class(error: &sqlx::Error) -> Option<String> {
     said(error).map(|cause| cause.code().chars().take(2).collect())
 }
 
-/// Whether the connection cannot be used any more: it is broken, or the server is ending or read-only.
+/// Whether the connection is unusable: it is broken, or the server is shutting down or read-only.
 fn is_lost(error: &sqlx::Error) -> bool {
     !matches!(error, sqlx::Error::RowNotFound | sqlx::Error::ColumnDecode { .. })
         && (!is_rolled_back(error) || matches!(class(error).as_deref(), Some("25" | "57")))

@@ -1,6 +1,7 @@
-//! Values and rows in the forms of the PostgreSQL driver.
+//! Conversion of values and rows for the PostgreSQL driver.
 //!
-//! Text rests as bytes: PostgreSQL's own text refuses what a workflow id may hold, and sorts by the rules of a language.
+//! Text is stored as bytes: PostgreSQL's text type rejects characters that a workflow id may contain, and sorts by
+//! language-specific collations.
 
 use sqlx::{
     Arguments as _, Row as _,
@@ -9,7 +10,7 @@ use sqlx::{
 
 use crate::table::{Columns, Malformed, Value, malformed};
 
-/// What a column holds.
+/// The type of a column.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Kind {
     Integer,

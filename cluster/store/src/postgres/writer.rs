@@ -31,21 +31,21 @@ use crate::{
     table::{Columns as _, Value, bytes, column},
 };
 
-/// The hand of the writer.
+/// The PostgreSQL backend of the writer.
 pub(crate) struct Writer {
     options: Options,
     primary: Primary,
     connection: Option<Session<PgConnection>>,
     numbers: Numbers,
-    /// Row numbers that are left of those that were drawn.
+    /// The number of allocated row numbers that are still unused.
     left: i64,
     view: View,
 }
 
-/// Row numbers that are drawn at a time; the step of the sequence.
+/// The number of row numbers allocated at a time; the increment of the sequence.
 const DRAWN: i64 = 65_536;
 
-/// How often a group is decided anew because a shard of it changed hands meanwhile.
+/// Maximum attempts for a group whose shards change owner concurrently.
 const TRIES: usize = 4;
 
 impl Writer {
@@ -54,7 +54,7 @@ impl Writer {
         Self { options, primary, connection: None, numbers, left: 0, view: View::default() }
     }
 
-    /// Connect, so that opening the store fails if that is impossible.
+    /// Connect eagerly, so that opening the store fails if that is impossible.
     pub(crate) async fn open(&mut self) -> Result<(), Failed> {
         let options = self.options.clone();
         let opened = writer::connect(self, &options).await;
@@ -129,7 +129,7 @@ impl Writer {
         self.draw(needed).await
     }
 
-    /// See that there are numbers for so many rows.
+    /// Make sure that at least `needed` row numbers are allocated.
     async fn draw(&mut self, needed: i64) -> Result<(), Trouble> {
         if needed <= self.left {
             return Ok(());
@@ -146,10 +146,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Carry out one statement that writes and commits by itself.
+    /// Execute one autocommitted write.
     async fn execute(&mut self, text: String, arguments: PgArguments) -> Result<Vec<sqlx::postgres::PgRow>, Trouble> {
         let (patience, connection) = self.connection().await?;
-        // All rows are taken: the commit comes behind the last of them.
+        // Fetch all rows: the commit follows the last one.
         let done = sqlx::query_with(AssertSqlSafe(text), arguments).fetch_all(connection);
         match timeout(patience, done).await {
             Ok(done) => done.map_err(|error| written(&error)),
@@ -187,7 +187,7 @@ impl Hand for Writer {
             if let Some(outcomes) = self.attempt(group).await? {
                 return Ok(outcomes);
             }
-            // Another host took a shard: read the ranges again.
+            // Another host acquired a shard: read the range ids again.
             self.view = View::default();
         }
         let text = "shards of the group change hands again and again".into();
@@ -218,7 +218,7 @@ impl Hand for Writer {
     }
 }
 
-/// The connection, a new one if there is none or it is too old.
+/// Returns the connection, reconnecting if there is none or it is too old.
 async fn connect<'c>(
     slot: &'c mut Option<Session<PgConnection>>,
     options: &Options,
@@ -241,7 +241,7 @@ async fn connect<'c>(
     Ok((options.patience(), &mut slot.insert(session).connection))
 }
 
-/// Wait for a read.
+/// Await a read, with a timeout.
 async fn reading<T>(patience: Duration, read: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, Trouble> {
     match timeout(patience, read).await {
         Ok(read) => read.map_err(|error| unwritten(&error)),
@@ -249,6 +249,6 @@ async fn reading<T>(patience: Duration, read: impl Future<Output = Result<T, sql
     }
 }
 
-/// Rows are locked in the order of the shards, so that two hosts that take many do not wait for each other.
+/// Rows are locked in shard order, so that two hosts that acquire many shards cannot deadlock.
 const ACQUIRE: &str = "INSERT INTO shard AS s SELECT w.id, w.times, '' FROM unnest($1, $2) AS w (id, times) ORDER BY w.id \
     ON CONFLICT (id) DO UPDATE SET range = s.range + excluded.range RETURNING s.id, s.range, s.state";

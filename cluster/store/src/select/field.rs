@@ -11,17 +11,17 @@ use crate::{
     },
 };
 
-/// Keys of an attribute. A run matches if it has one of them.
+/// Index keys of an attribute. A run matches if it has any of them.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum Keys {
-    /// These.
+    /// An explicit list of keys.
     Each(Vec<Bytes>),
-    /// From the first one to before the second one.
+    /// A half-open range of keys.
     Range(Bytes, Bytes),
 }
 
 impl Keys {
-    /// Whether runs with the attributes [`PLAIN`] have one of them. The index does not know these runs.
+    /// Whether runs with the attributes [`PLAIN`] have one of these keys. Such runs are not in the index.
     fn are_of_plain(&self, field: &Field) -> bool {
         let has = |key: &Bytes| match self {
             Self::Each(keys) => keys.contains(key),
@@ -31,7 +31,7 @@ impl Keys {
     }
 }
 
-/// The keys that a condition asks for. `None`: it is not about such an attribute, or is true for runs without the keys.
+/// The keys that a condition matches. `None`: it is not on such an attribute, or is true for runs without the keys.
 pub(super) fn keys(condition: &Condition) -> Option<(&Field, Keys)> {
     let field = |attribute| match attribute {
         &Attribute::Column(_) => None,
@@ -77,7 +77,7 @@ fn next(key: &[u8]) -> Bytes {
     next.freeze()
 }
 
-/// Of several conditions that all must hold, those by which the index finds runs: first those with the fewest keys.
+/// The indexes of the conjuncts that can use the attribute index, those with the fewest keys first.
 pub(super) fn candidates(conditions: &[&Condition]) -> Vec<usize> {
     let width = |at: usize| match keys(conditions[at]) {
         Some((field, keys)) if keys.are_of_plain(field) => None,
@@ -90,14 +90,14 @@ pub(super) fn candidates(conditions: &[&Condition]) -> Vec<usize> {
     found.into_iter().map(|(_, at)| at).collect()
 }
 
-/// How many keys are counted to compare conditions. A page has as many runs at most.
+/// Maximum number of keys counted to compare selectivity. Equal to the maximum page size.
 const COUNTED: usize = 1000;
 
 impl Select {
-    /// Where runs with these keys stand, as `i`: from the index, and so without reading the others.
+    /// Select the visibility keys of the runs with these keys, as `i`. Uses the index, so other runs are not read.
     pub(super) fn indexed(&mut self, namespace: &[u8; 16], field: &Field, keys: &Keys) {
         match keys {
-            // A run has a key once, so the stretch of the index is the list.
+            // A run has each key at most once, so the index range is the result.
             Keys::Each(one) if one.len() == 1 => {
                 self.text.push_str("FROM attribute AS i ");
                 self.visible();
@@ -119,7 +119,7 @@ impl Select {
         }
     }
 
-    /// `at`, and how many runs have these keys, unless they are very many.
+    /// Select `at` and the number of runs with these keys, capped at [`COUNTED`].
     pub(super) fn width(&mut self, namespace: &[u8; 16], at: usize, field: &Field, keys: &Keys) {
         self.text
             .push_str(&format!("SELECT CAST({at} AS BIGINT), count(*) FROM (SELECT 1 AS one FROM attribute AS a "));
@@ -144,8 +144,8 @@ impl Select {
         self.among(keys, table);
     }
 
-    /// Whether a run has one of these keys. If it does not have the attribute that is null, but no for one that may have
-    /// several keys.
+    /// Whether a run has one of these keys. If it lacks the attribute, the result is null, or false for a multi-valued
+    /// attribute.
     pub(super) fn has(&mut self, field: &Field, keys: &Keys) {
         self.text.push('(');
         self.is_plain_or(field, keys);
@@ -175,7 +175,7 @@ impl Select {
         self.text.push_str("))");
     }
 
-    /// The only key of an attribute, or the lowest one if a run does not have it.
+    /// The single key of an attribute, or the lowest key if the run lacks the attribute.
     pub(super) fn sorted_by(&mut self, field: &Field, lowest: &Value) {
         self.text.push_str("coalesce((SELECT a.value ");
         self.of_run(field);
@@ -184,8 +184,8 @@ impl Select {
         self.text.push(')');
     }
 
-    /// Keys of one attribute of the run of this row. The name is in a `CASE` so that no database looks for it first and then
-    /// for the run: one that has no statistics yet would.
+    /// Select the keys of one attribute of the current row's run. The name is inside a `CASE` so that the database
+    /// looks up the run first: without statistics, it would start with the name.
     fn of_run(&mut self, field: &Field) {
         let run = self.place;
         self.text.push_str(&format!(

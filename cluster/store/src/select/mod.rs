@@ -1,4 +1,4 @@
-//! Filters as SQL. Everything that came from a caller is bound, never written into the text.
+//! Translates filters to SQL. All caller input is bound as parameters, never interpolated.
 
 mod field;
 
@@ -13,28 +13,28 @@ use crate::{
     },
 };
 
-/// Where the databases' languages differ.
+/// The differences between SQL dialects.
 #[derive(Debug)]
 pub(crate) struct Dialect {
-    /// Whether the marks of values are numbered: `$1`, else `?`.
+    /// Whether placeholders are numbered (`$1`) or not (`?`).
     pub(crate) numbered: bool,
     /// A join that keeps the order of its tables.
     pub(crate) join: &'static str,
-    /// The text of a run's id, which rests as bytes.
+    /// The expression that formats a run id, which is stored as bytes, as text.
     pub(crate) run_id: &'static str,
 }
 
-/// A question to a database.
+/// A SQL query.
 #[derive(Debug)]
 pub(crate) struct Statement {
-    /// Its text.
+    /// The SQL text.
     pub(crate) text: String,
-    /// What is bound.
+    /// The bound values.
     pub(crate) values: Values,
 }
 
-/// A statement that tells which of several conditions on search attributes is the narrowest, if that is not plain: rows of
-/// a condition's place and how many runs match it, for [`narrowest`].
+/// A statement that measures the selectivity of the conditions on search attributes, if there is a choice between
+/// several. Each row is a condition's index and its number of matching runs, for [`narrowest`].
 pub(crate) fn widths(dialect: &'static Dialect, namespace: NamespaceId, query: &Query) -> Option<Statement> {
     let conditions = conditions(query);
     let candidates = field::candidates(&conditions);
@@ -50,12 +50,13 @@ pub(crate) fn widths(dialect: &'static Dialect, namespace: NamespaceId, query: &
     Some(Statement { text: select.text, values: select.values })
 }
 
-/// The place of the condition that fewest runs match.
+/// The index of the condition that the fewest runs match.
 pub(crate) fn narrowest(widths: &[(i32, i64)]) -> Option<usize> {
     widths.iter().min_by_key(|(_, runs)| *runs).and_then(|(at, _)| usize::try_from(*at).ok())
 }
 
-/// What must hold, each by itself. Parentheses hide nothing from the index, and neither do conditions that the server adds.
+/// The query's conjuncts, flattened, so that neither parentheses nor conditions added by the server prevent use of the
+/// index.
 fn conditions(query: &Query) -> Vec<&Condition> {
     fn parts(condition: &Condition) -> Vec<&Condition> {
         match condition {
@@ -66,7 +67,8 @@ fn conditions(query: &Query) -> Vec<&Condition> {
     query.condition.iter().flat_map(parts).collect()
 }
 
-/// The statement of a list, for one run more than a page has. It begins with the condition at `first`, if there is a choice.
+/// The statement of a list, which fetches one run more than a page. The condition at `first` drives it, if there is a
+/// choice.
 pub(crate) fn list(
     dialect: &'static Dialect,
     namespace: NamespaceId,
@@ -94,7 +96,7 @@ pub(crate) fn list(
     Ok(Statement { text: select.text, values: select.values })
 }
 
-/// The statement of a count: `status, count`, a row a status; without groups one row, of status 0.
+/// The statement of a count: `status, count`, one row per status. Without grouping there is one row, with status 0.
 pub(crate) fn count(
     dialect: &'static Dialect,
     namespace: NamespaceId,
@@ -115,8 +117,8 @@ struct Select {
     dialect: &'static Dialect,
     text: String,
     values: Values,
-    /// The table that says where a run stands in the list: `v`, or `i` if the runs come from the index of attributes. The
-    /// other table is read only for runs that match.
+    /// The table that supplies a run's visibility key: `v`, or `i` if the runs come from the attribute index. The other
+    /// table is read only for matching runs.
     place: &'static str,
 }
 
@@ -138,12 +140,12 @@ impl Select {
         self.bind(bytes::Bytes::copy_from_slice(id));
     }
 
-    /// From where, and which.
+    /// Append the `FROM` and `WHERE` clauses.
     fn source(&mut self, namespace: NamespaceId, query: &Query, first: Option<usize>) {
         let mut conditions = conditions(query);
         let workflow = query.condition.as_ref().and_then(Condition::workflow_id);
         match (workflow, first.or_else(|| field::candidates(&conditions).first().copied())) {
-            // A workflow has few runs, and its name leads to them.
+            // A workflow has few runs, and the table `name` leads to them.
             (Some(workflow), _) => {
                 let join = self.dialect.join;
                 self.text.push_str(&format!(
@@ -255,7 +257,7 @@ impl Select {
         }
     }
 
-    /// What comes after a run in the order of the query.
+    /// Append the condition that selects the runs after `after` in the query's order.
     fn after(&mut self, query: &Query, after: &After, at: usize) {
         let (Some(order), Some(key)) = (query.order_by.get(at), after.keys.get(at)) else {
             let run = self.place;
@@ -281,7 +283,7 @@ impl Select {
         self.text.push_str("))");
     }
 
-    /// The value of an attribute.
+    /// The SQL expression of an attribute.
     fn column(&self, column: Column) -> &'static str {
         match column {
             Column::WorkflowId => "v.workflow",
@@ -303,7 +305,7 @@ impl Select {
         }
     }
 
-    /// What a run is sorted by: as [`crate::visibility::filter::Order::key`].
+    /// Append a run's sort key, equivalent to [`crate::visibility::filter::Order::key`].
     fn sort_key(&mut self, order: &Order) {
         let attribute = &order.attribute;
         match attribute {
@@ -317,7 +319,7 @@ impl Select {
         }
     }
 
-    /// A value that is compared with a sort key.
+    /// Bind a value that is compared with a sort key.
     fn sorted(&mut self, order: &Order, value: &Value) {
         match &order.attribute {
             Attribute::Column(_) => self.value(value),
@@ -326,7 +328,7 @@ impl Select {
     }
 }
 
-/// Open runs rest at the end of time.
+/// Open runs are stored with the maximum close time.
 const CLOSE_TIME: &str = "nullif(v.closed, 9223372036854775807)";
 const DURATION: &str = "(nullif(v.closed, 9223372036854775807) - v.execution)";
 const _: () = assert!(Timestamp::MAX.0 == 9_223_372_036_854_775_807);
@@ -344,7 +346,7 @@ mod tests {
         visibility::filter::{only_workflows, parse},
     };
 
-    /// A page of runs with a value is one stretch of the index, already in order.
+    /// A page of runs with a given value is one index range, already sorted.
     #[tokio::test]
     async fn lists_by_an_attribute_read_the_runs_that_have_it() {
         let mut connection = SqliteConnectOptions::new().in_memory(true).connect().await.expect("opens");

@@ -1,11 +1,11 @@
-//! Where a database is, in parts.
+//! The address of a database.
 
 use std::{fmt, path::PathBuf, time::Duration};
 
 /// The parts of an address.
 #[derive(Clone, Default, Eq, PartialEq)]
 pub struct Address {
-    /// A host name or address, or the folder of a socket, which begins with `/`.
+    /// A host name or address, or a socket directory, which begins with `/`.
     pub host: String,
     /// The server's port.
     pub port: u16,
@@ -13,20 +13,20 @@ pub struct Address {
     pub database: String,
     /// The user.
     pub user: String,
-    /// Their password; empty: none.
+    /// The user's password; empty: none.
     pub password: String,
-    /// TLS to the server; `None`: there is none.
+    /// TLS to the server; `None`: no TLS.
     pub tls: Option<Tls>,
 }
 
 /// TLS to a database.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Tls {
-    /// Whether the server's certificate must be from a trusted authority. Otherwise it is not checked.
+    /// Whether the server's certificate must be signed by a trusted CA. Otherwise it is not checked.
     pub is_verified: bool,
     /// Whether the certificate must also carry the server's name.
     pub verify_host: bool,
-    /// Authorities that are trusted, in PEM; `None`: those of the system.
+    /// A PEM file of trusted CAs; `None`: the system's.
     pub authorities: Option<PathBuf>,
     /// Our certificate and its key, in PEM.
     pub client: Option<(PathBuf, PathBuf)>,
@@ -44,5 +44,5 @@ impl fmt::Debug for Address {
     }
 }
 
-/// How long it may take until a connection stands.
+/// Timeout for establishing a connection.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,9 +1,9 @@
-//! What stores over a database server have in common, whichever server it is.
+//! Code common to the stores that use a SQL database server.
 //!
-//! Several hosts may use one database. Each has one writer, and everything that waits for it shares its next write
-//! (`writer`). How that is written differs between the databases. Reads have connections of their own (`read`), and so
-//! do changes of what shards share (`shared`). Their statements are the same for every database, except for what
-//! [`Database`] translates: placeholders are `$1`, types are `BIGINT` and `BYTEA`, and rows are compared as rows.
+//! Several hosts may use one database. Each has one writer, and all queued jobs share its next write (`writer`). How
+//! that is written differs between the databases. Reads use separate connections (`read`), as do changes to data shared
+//! by all shards (`shared`). Their statements are the same for every database, except for what [`Database`] translates:
+//! `$1` placeholders, the types `BIGINT` and `BYTEA`, and row-value comparisons.
 
 use std::{collections::BTreeMap, fmt, future::Future};
 
@@ -43,18 +43,18 @@ use crate::{
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
-/// The connections beside the writer.
+/// The connection pool, separate from the writer's connection.
 pub(crate) trait Database: Clone + Send + Sync + 'static {
     /// A row that was read.
     type Row: Columns;
 
-    /// A connection that changes something.
+    /// A connection with an open transaction.
     type Connection: Connection;
 
-    /// How filters are written.
+    /// The SQL dialect for filters.
     const DIALECT: &'static Dialect;
 
-    /// Read rows with one statement, which sees a single moment.
+    /// Read rows with one statement, which sees a consistent snapshot.
     fn ask<T: Send>(
         &self,
         text: &'static str,
@@ -62,8 +62,7 @@ pub(crate) trait Database: Clone + Send + Sync + 'static {
         read: impl Fn(&Self::Row) -> Result<T, Malformed> + Send,
     ) -> impl Future<Output = Result<Vec<T>, Unavailable>> + Send;
 
-    /// The same for a statement from a filter. Callers decide how filters look, so these statements are not kept
-    /// prepared.
+    /// The same for a statement built from a filter. Filters come from callers, so these statements are not cached.
     fn filtered<T: Send>(
         &self,
         statement: Statement,
@@ -90,20 +89,20 @@ pub(crate) trait Connection: Send {
         read: impl Fn(&Self::Row) -> Result<T, Malformed> + Send,
     ) -> impl Future<Output = Result<Vec<T>, Trouble>> + Send;
 
-    /// Change something; answers how many rows.
+    /// Execute a statement. Returns the number of affected rows.
     fn execute(&mut self, text: &'static str, values: Values) -> impl Future<Output = Result<u64, Trouble>> + Send;
 
     /// Send a statement as text, because it cannot be prepared.
     fn command(&mut self, text: &'static str) -> impl Future<Output = Result<(), Trouble>> + Send;
 
-    /// Make it durable.
+    /// Commit the transaction.
     fn commit(self) -> impl Future<Output = Result<(), Trouble>> + Send;
 
-    /// Leave everything as it was.
+    /// Roll the transaction back.
     fn roll_back(self) -> impl Future<Output = ()> + Send;
 }
 
-/// A store over a database server.
+/// A store backed by a database server.
 #[derive(Clone)]
 pub struct ServerStore<D> {
     jobs: mpsc::Sender<Job<Never>>,

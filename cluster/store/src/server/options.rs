@@ -4,29 +4,29 @@ use std::{fmt, time::Duration};
 
 use super::Fence;
 
-/// A database of a server, and how it is used. `C`: how its driver connects.
+/// Options for a database on a server. `C` is the driver's connection options.
 #[derive(Clone)]
 pub struct Options<C> {
     pub(crate) connect: C,
-    /// Its address for messages, without the password.
+    /// The address for messages, without the password.
     shown: String,
-    /// Connections of this process at most; one of them writes. At least 2.
+    /// Maximum number of connections of this process, including the writer's. At least 2.
     pub max_connections: u32,
-    /// How old a connection becomes; `None`: as old as it can.
+    /// Maximum age of a connection; `None`: unlimited.
     pub max_lifetime: Option<Duration>,
     /// The time limit of a statement.
     pub statement_timeout: Duration,
-    /// How long a writer may be silent before the server ends its session and releases its locks. A living writer sends
-    /// something well before that.
+    /// How long a writer may be idle before the server ends its session and releases its locks. A live writer sends a
+    /// heartbeat well before that.
     pub silence: Duration,
-    /// Whether no other process may have the database open. Hosts that share shards do not ask for this.
+    /// Whether no other process may have the database open. Hosts that share shards do not set this.
     pub exclusive: bool,
-    /// What happens when another server becomes the primary; `None`: the store goes on there.
+    /// What to do when another server becomes the primary; `None`: the store continues on it.
     pub fence: Option<Fence>,
 }
 
 impl<C> Options<C> {
-    /// A database of this name at a place, with default options.
+    /// Default options for the database with this name and address.
     pub(crate) fn at(connect: C, database: &str, place: &str) -> Self {
         Self {
             connect,
@@ -40,14 +40,14 @@ impl<C> Options<C> {
         }
     }
 
-    /// How long to wait for an answer. This is somewhat longer than the time limit of a statement, so that a working
-    /// server reports itself that the time was up.
+    /// How long to wait for a response. Somewhat longer than the statement timeout, so that a healthy server reports
+    /// the timeout itself.
     pub(crate) fn patience(&self) -> Duration {
         self.statement_timeout + GRACE
     }
 
-    /// How long a session may be silent within a transaction. This is somewhat shorter than others may wait for its
-    /// locks. So if a machine disappears, those who wait for its locks get them.
+    /// How long a session may be idle within a transaction. Somewhat shorter than other sessions wait for its locks, so
+    /// that they get the locks if its machine disappears.
     pub(crate) fn pause(&self) -> Duration {
         self.statement_timeout * 4 / 5
     }
@@ -65,15 +65,14 @@ impl<C> fmt::Debug for Options<C> {
     }
 }
 
-/// As Temporal's samples have it.
+/// The value in Temporal's sample configurations.
 const MAX_CONNECTIONS: u32 = 20;
 
 /// Longer than any of our statements takes on a healthy database.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A machine that disappears holds its locks no longer than this. One that was only paused for a shorter time loses
-/// nothing.
+/// A machine that disappears holds its locks for at most this long. A shorter pause has no effect.
 const SILENCE: Duration = Duration::from_secs(15);
 
-/// What an answer may take on its way, see [`Options::patience`].
+/// Allowance for the transit time of a response; see [`Options::patience`].
 const GRACE: Duration = Duration::from_secs(5);

@@ -1,8 +1,8 @@
-//! Whether a connection leads to the primary on which the store was opened.
+//! Checks that a connection leads to the primary on which the store was opened.
 //!
-//! A standby has old data, so its connections are refused. A replica that was promoted may lack the last commits, which
-//! peers already have. It counts as a restored backup. So a store that meets another primary refuses everything from then on,
-//! and its process has to start anew.
+//! A standby has stale data, so connections to it are rejected. A promoted replica may lack the latest commits, which
+//! peers already have, so it is treated as a restored backup. A store that encounters another primary therefore rejects
+//! all further calls, and its process has to restart.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -13,34 +13,35 @@ use tokio::time::Instant;
 
 use crate::table::counter::Counter;
 
-/// What a cluster's own store does about another primary. A store without it, as one of lists, just goes on there.
+/// How a cluster's main store reacts to a change of primary. A store without a fence, such as a visibility store,
+/// continues on the new primary.
 #[derive(Clone)]
 pub struct Fence {
-    /// The life of the store is at least this one, even if the database does not know that it was replaced.
+    /// The minimum store incarnation, which applies even if the database does not know that it was replaced.
     pub first_life: i64,
     /// Called once, when a connection leads to another primary.
     pub replaced: Arc<dyn Fn() + Send + Sync>,
 }
 
-/// What a connection finds at its other end.
+/// The role and fingerprints of the server behind a connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
     pub(crate) is_standby: bool,
     pub(crate) marks: Vec<Mark>,
 }
 
-/// A number that is different for a copy of the database.
+/// A number that differs in a copy of the database.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
-    /// Stores it.
+    /// The counter that stores the fingerprint.
     pub(crate) counter: Counter,
-    /// `None`: the server does not tell. 0: what it is made of is missing.
+    /// `None`: the server does not provide it. 0: the object that it derives from is missing.
     pub(crate) value: Option<i64>,
-    /// It counts only if the mark before it cannot be compared.
+    /// Used only if the preceding fingerprint cannot be compared.
     pub(crate) is_fallback: bool,
 }
 
-/// Whether `marks` are those of another database than the one whose marks `before` gives.
+/// Whether `marks` identify a different database than the earlier fingerprints that `before` returns.
 pub(crate) fn is_copy(marks: &[Mark], before: impl Fn(Counter) -> Option<i64>) -> bool {
     let mut was_compared = false;
     marks.iter().any(|mark| {
@@ -60,7 +61,7 @@ pub(crate) struct Primary {
 
 #[derive(Default)]
 struct State {
-    /// Those that the first connection found.
+    /// The fingerprints that the first connection found.
     marks: Option<Vec<Mark>>,
     is_replaced: bool,
     /// When the writer last lost its connection.
@@ -87,7 +88,8 @@ impl Primary {
         if state.is_replaced { Err(REPLACED) } else { Ok(()) }
     }
 
-    /// The writer has lost its connection. Those that were made before may lead to a server that is no primary any more.
+    /// Record that the writer lost its connection. Older connections may lead to a server that has stopped being the
+    /// primary.
     pub(crate) fn doubt(&self) {
         self.lock().doubted = Some(Instant::now());
     }
@@ -98,12 +100,12 @@ impl Primary {
         !state.is_replaced && state.doubted.is_none_or(|doubted| age < doubted.elapsed())
     }
 
-    /// The marks of the database, once a connection was admitted.
+    /// The fingerprints of the database, once a connection has been admitted.
     pub(crate) fn marks(&self) -> Vec<Mark> {
         self.lock().marks.clone().unwrap_or_default()
     }
 
-    /// The lowest life that the store may have.
+    /// The minimum store incarnation.
     pub(crate) fn first_life(&self) -> i64 {
         self.fence.as_ref().map_or(1, |fence| fence.first_life)
     }

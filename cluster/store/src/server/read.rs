@@ -1,4 +1,4 @@
-//! Reads of what runs leave, on connections of their own beside the writer.
+//! Reads of run data, on pooled connections separate from the writer's.
 
 use bytes::Bytes;
 use replicator_types::{
@@ -19,8 +19,8 @@ use crate::{
     table::{self, Key as _, Malformed, Values, bytes, column, item, name, node::Found, sixteen},
 };
 
-/// The record of a run, how it was started, its items, and, where the current one is asked for, whether the workflow has
-/// any run: rows of `part, run, record, kind, key, value`.
+/// Selects a run's record, start item and other items, and, when the current run is requested, whether the workflow has
+/// any run. Rows are `part, run, record, kind, key, value`.
 const RUN: &str = "WITH n AS (SELECT m.row FROM name AS m WHERE m.namespace = $1 AND m.workflow = $2 AND m.run = $3) \
     SELECT CAST(0 AS BIGINT) AS part, r.id, r.record, CAST(NULL AS BIGINT), CAST(NULL AS BYTEA), r.state \
     FROM n JOIN run AS r ON r.row = n.row \
@@ -88,7 +88,7 @@ impl<D: Database> Reads for D {
     }
 }
 
-/// Read the current run of a workflow, or learn that it has none at all.
+/// Read the current run of a workflow, or report that it has no runs at all.
 pub(crate) async fn current<D: Database>(database: &D, workflow: &WorkflowKey) -> Result<Loaded, Unavailable> {
     let (found, has_runs) = find(database, workflow, None).await?;
     Ok(if found.is_some() || has_runs { Loaded::Current(found) } else { Loaded::NoRuns })
@@ -99,7 +99,7 @@ pub(crate) async fn run<D: Database>(database: &D, run: &RunKey) -> Result<Optio
     find(database, &run.workflow, Some(run.run)).await.map(|(found, _)| found)
 }
 
-/// A run, or the current one; of that also whether the workflow has any.
+/// Read a run, or the current run. For the current run, also returns whether the workflow has any run.
 async fn find<D: Database>(
     database: &D,
     workflow: &WorkflowKey,
@@ -136,11 +136,11 @@ enum Piece {
     Another,
 }
 
-/// Entries that name a run: neither the pointer nor a tree that outlived its run.
+/// Selects entries that refer to a run: not the current-run pointer, and not a tree that outlived its run.
 const RUNS: &str = "SELECT n.workflow, n.run FROM name AS n JOIN run AS r ON r.row = n.row AND r.id = n.run \
     WHERE n.namespace = $1 AND (n.workflow, n.run) > ($2, $3) ORDER BY n.workflow, n.run LIMIT $4";
 
-/// Read which runs a namespace has.
+/// Read the keys of a namespace's runs.
 pub(crate) async fn runs<D: Database>(
     database: &D,
     namespace: NamespaceId,
@@ -155,14 +155,14 @@ pub(crate) async fn runs<D: Database>(
     runs.await
 }
 
-/// A name may belong to a tree whose run is gone. The pointer of a workflow is the name with an empty run.
+/// An entry may belong to a tree whose run is gone. A workflow's current-run pointer is the entry with an empty run id.
 const SCAN: &str = "SELECT n.workflow, n.run, r.record, r.state, \
     CASE WHEN c.row = n.row THEN CAST(1 AS BIGINT) ELSE CAST(0 AS BIGINT) END \
     FROM name AS n JOIN run AS r ON r.row = n.row \
     LEFT JOIN name AS c ON c.namespace = n.namespace AND c.workflow = n.workflow AND c.run = '' \
     WHERE n.namespace = $1 AND (n.workflow, n.run) > ($2, $3) AND n.run <> '' ORDER BY n.workflow, n.run LIMIT $4";
 
-/// Read the runs of a namespace as they rest, in the order of their names.
+/// Read the stored runs of a namespace, ordered by workflow id and run id.
 pub(crate) async fn scan<D: Database>(
     database: &D,
     namespace: NamespaceId,
@@ -181,7 +181,7 @@ pub(crate) async fn scan<D: Database>(
     runs.await
 }
 
-/// A place in the order of names.
+/// The bound values for a page of runs after `after`.
 fn place(namespace: NamespaceId, after: Option<(&WorkflowId, RunId)>, limit: usize) -> Values {
     let (workflow, run) =
         after.map_or(("", Bytes::new()), |(workflow, run)| (workflow.as_str(), Bytes::copy_from_slice(run.as_bytes())));
@@ -242,7 +242,7 @@ const NODES_REVERSE: &str = "SELECT n.node, n.txn, n.next, n.previous, n.events 
     WHERE t.namespace = $1 AND t.workflow = $2 AND t.run = $3 AND n.branch = $4 AND n.node >= $5 \
     AND (n.node, n.txn) < ($6, $7) ORDER BY n.node DESC, n.txn DESC LIMIT $8";
 
-/// A tree by its name.
+/// A tree, identified by its key in `name`.
 struct Read<'r, D> {
     database: &'r D,
     tree: name::Key,
@@ -294,7 +294,7 @@ pub(crate) async fn history<D: Database>(
     page::forward(&mut Read { database, tree }, branch, wanted).await
 }
 
-/// Batches of a branch, youngest first.
+/// Batches of a branch, newest first.
 pub(crate) async fn history_reverse<D: Database>(
     database: &D,
     workflow: &WorkflowKey,

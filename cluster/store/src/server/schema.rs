@@ -1,21 +1,21 @@
-//! To which program the tables of a database belong, and which version they have.
+//! The owner and version of a database's schema.
 
 use std::fmt;
 
 use crate::Failed;
 
-/// What stands in a database that was opened.
+/// The state of a database's schema.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Found {
-    /// No tables: it can be prepared.
+    /// No tables: the schema can be set up.
     Empty,
-    /// Our tables, of this version, which this program may be too old for.
+    /// Our schema, at this version, which may be too new for this binary.
     Ours(i64),
-    /// Tables of another program.
+    /// Tables of another application.
     Foreign,
 }
 
-/// The version of tables that this program can work with, which is `version`, or why it cannot.
+/// Returns `version` if the schema has that version, and otherwise the reason why this binary cannot use it.
 pub(crate) fn known(options: &impl fmt::Display, found: Found, version: i64) -> Result<i64, Failed> {
     match found {
         Found::Ours(found) if found > version => Err(Failed(format!(

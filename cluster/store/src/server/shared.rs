@@ -1,5 +1,5 @@
-//! What all shards share: namespaces, their queue for peers, clusters, and the identity. It is rarely written, by any
-//! host. Each write is a transaction that locks the counter which orders it.
+//! Data shared by all shards: namespaces, their replication queue, clusters, and the identity. Any host may write it,
+//! but writes are rare. Each write is a transaction that locks the counter which orders it.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::{
     table::{self, Columns as _, Record as _, Values, column, counter::Counter, message, sixteen},
 };
 
-/// A counter, which is ours until the end of the transaction.
+/// Read a counter and lock it until the end of the transaction.
 async fn counter<C: Connection>(connection: &mut C, counter: Counter) -> Result<i64, Trouble> {
     let mut values = Values::default();
     values.add(counter.number());
@@ -38,7 +38,7 @@ pub(super) async fn set_counter<C: Connection>(
     connection.execute("UPDATE counter SET value = $1 WHERE counter = $2", values).await.map(drop)
 }
 
-/// Append messages; answers the id of the last there is.
+/// Append messages. Returns the id of the last message in the queue.
 async fn append<C: Connection>(connection: &mut C, messages: Vec<Bytes>) -> Result<i64, Trouble> {
     let before = counter(connection, Counter::LastMessage).await?;
     let mut last = before;
@@ -54,8 +54,7 @@ async fn append<C: Connection>(connection: &mut C, messages: Vec<Bytes>) -> Resu
     Ok(last)
 }
 
-/// Carry out one statement that changes something and may safely be repeated. So if the outcome is unknown, it is
-/// repeated.
+/// Execute one idempotent write. An unknown outcome is reported as unavailable, so that the caller retries.
 async fn once<D: Database>(database: &D, text: &'static str, values: Values) -> Result<u64, Unavailable> {
     let mut connection = database.begin().await?;
     let changed = connection.execute(text, values).await?;
@@ -63,7 +62,7 @@ async fn once<D: Database>(database: &D, text: &'static str, values: Values) -> 
     Ok(changed)
 }
 
-/// All namespaces, and the number of the last write, which comes with every row, and alone when there is none.
+/// All namespaces and the notification version. The version is selected with every row, or alone if there is none.
 pub(crate) async fn namespaces<D: Database>(database: &D) -> Result<NamespaceTable, Unavailable> {
     let text = "SELECT c.value, n.id, n.notification, n.record FROM counter AS c LEFT JOIN namespace AS n ON true \
                 WHERE c.counter = 1 ORDER BY n.id";
@@ -87,7 +86,7 @@ pub(crate) async fn namespace<D: Database>(
     Ok(database.ask(text, values, |row| table::namespace::read(row, 0)).await?.into_iter().next())
 }
 
-/// Change namespaces if no other change came since `expected`, and append to the queue for peers.
+/// Change namespaces if the notification version is still `expected`, and append to the replication queue.
 pub(crate) async fn write_namespaces<D: Database>(
     database: &D,
     expected: i64,
@@ -149,20 +148,20 @@ pub(crate) async fn last_published<D: Database>(database: &D) -> Result<i64, Una
     Ok(database.ask(text, Values::default(), |row| column(row, 0)).await?.first().copied().unwrap_or(-1))
 }
 
-/// How far each cluster has taken the queue.
+/// Each cluster's acknowledged position in the queue.
 pub(crate) async fn published_acks<D: Database>(database: &D) -> Result<BTreeMap<String, i64>, Unavailable> {
     let acks = database.ask("SELECT cluster, id FROM message_ack", Values::default(), message::Ack::read).await?;
     Ok(acks.into_iter().map(|ack| (ack.cluster, ack.id)).collect())
 }
 
-/// Note how far a cluster has received the queue; `None`: it was removed.
+/// Record a cluster's acknowledged position in the queue; `None`: the cluster was removed.
 pub(crate) async fn ack_published<D: Database>(
     database: &D,
     cluster: &str,
     id: Option<i64>,
 ) -> Result<(), Unavailable> {
     let mut connection = database.begin().await?;
-    // This lock keeps others from changing it meanwhile.
+    // This lock prevents concurrent changes.
     counter(&mut connection, Counter::LastMessage).await?;
     let mut values = Values::default();
     values.add(cluster);
@@ -179,7 +178,7 @@ pub(crate) async fn ack_published<D: Database>(
 
 const ACK: &str = "SELECT cluster, id FROM message_ack WHERE cluster = $1";
 
-/// Forget messages up to and including one.
+/// Delete messages up to and including `id`.
 pub(crate) async fn forget_published<D: Database>(database: &D, id: i64) -> Result<(), Unavailable> {
     let mut values = Values::default();
     values.add(id);
@@ -192,7 +191,7 @@ pub(crate) async fn clusters<D: Database>(database: &D) -> Result<Vec<ClusterRec
     database.ask(text, Values::default(), table::cluster::read).await
 }
 
-/// Statements on a table whose rows have versions, by name.
+/// Statements on a table of versioned rows that are keyed by name.
 struct Versioned {
     version: &'static str,
     delete: &'static str,
@@ -220,7 +219,7 @@ async fn compare_and_put<D: Database>(
     record: Bytes,
 ) -> Result<Option<i64>, Unavailable> {
     let mut connection = database.begin().await?;
-    // This lock keeps others from writing one meanwhile.
+    // This lock prevents concurrent writes.
     counter(&mut connection, Counter::Notification).await?;
     let mut values = Values::default();
     values.add(name);
@@ -280,7 +279,7 @@ pub(crate) async fn members<D: Database>(database: &D) -> Result<Vec<MemberRecor
     database.ask(text, Values::default(), table::member::read).await
 }
 
-/// Write a process down.
+/// Insert or replace the record of a process.
 pub(crate) async fn put_member<D: Database>(database: &D, member: MemberRecord) -> Result<(), Unavailable> {
     let mut connection = database.begin().await?;
     let mut values = Values::default();
@@ -292,7 +291,7 @@ pub(crate) async fn put_member<D: Database>(database: &D, member: MemberRecord) 
     Ok(connection.commit().await?)
 }
 
-/// Forget processes.
+/// Remove the records of these processes.
 pub(crate) async fn remove_members<D: Database>(database: &D, ids: Vec<Uuid>) -> Result<(), Unavailable> {
     let mut connection = database.begin().await?;
     for id in ids {
@@ -305,7 +304,7 @@ pub(crate) async fn remove_members<D: Database>(database: &D, ids: Vec<Uuid>) ->
 
 const FORGET_MEMBER: &str = "DELETE FROM member WHERE id = $1";
 
-/// The identity of this cluster. Counts a start.
+/// Count a process start and return the identity of this cluster.
 pub(crate) async fn begin_incarnation<D: Database>(database: &D, fresh: Uuid) -> Result<Identity, Unavailable> {
     let mut connection = database.begin().await?;
     let incarnation = counter(&mut connection, Counter::Incarnation).await? + 1;
@@ -321,11 +320,12 @@ pub(crate) async fn begin_incarnation<D: Database>(database: &D, fresh: Uuid) ->
     Ok(Identity { id, incarnation })
 }
 
-/// The life of a database. It is another one if the database lies elsewhere than it was last seen: then it is a copy.
+/// Determine the store incarnation. It is incremented if the database's fingerprints have changed, which means that it
+/// is a copy.
 pub(crate) async fn life<D: Database>(database: &D, primary: &Primary) -> Result<Life, Unavailable> {
     let mut connection = database.begin().await?;
     let marks = primary.marks();
-    // This lock keeps others from doing the same meanwhile.
+    // This lock serializes processes that start concurrently.
     counter(&mut connection, Counter::Place).await?;
     let before = counter(&mut connection, Counter::Life).await?;
     let text = "SELECT value FROM counter WHERE counter = $1";
@@ -343,7 +343,7 @@ pub(crate) async fn life<D: Database>(database: &D, primary: &Primary) -> Result
         tracing::warn!(life, "the database is another one than before, with the same tables: it is taken for a backup");
     }
     for (counter, value) in marks.iter().filter_map(|mark| Some((mark.counter, mark.value?))) {
-        // Another process that starts may wait for this row, and must find it afterwards. So it is never deleted.
+        // Another starting process may be waiting for this row and must find it afterwards, so it is never deleted.
         match noted(counter) {
             before if before.unwrap_or(0) == value => {}
             Some(_) => set_counter(&mut connection, counter, value).await?,

@@ -1,4 +1,4 @@
-//! A database as a whole: what copies need of it, and a view of one moment while servers use it.
+//! Whole-database operations: support for copies, and a consistent snapshot of a database that is in use.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl<D: Database> Whole for ServerStore<D> {
     }
 }
 
-/// A store that reads a database as it is now, and writes nothing. `begin` turns a transaction into such a view.
+/// A read-only store over a snapshot of the database. The statements in `begin` turn a transaction into that snapshot.
 pub(crate) async fn snapshot<D: Database>(
     database: D,
     primary: &Primary,

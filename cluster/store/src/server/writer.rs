@@ -1,4 +1,4 @@
-//! The one writer of this process. It takes the transactions that wait, writes them together, and answers.
+//! The single writer of this process. It writes queued transactions in groups and replies to their callers.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -15,26 +15,26 @@ use crate::group::{Member, Outcome, Queue, Trouble, TroubleKind, Turn};
 
 /// How groups are written to one database.
 pub(crate) trait Hand: Send {
-    /// Take shards, and drop what is known of their workflows.
+    /// Acquire shards, and drop their cached workflows.
     fn acquire(&mut self, group: &[Member]) -> impl Future<Output = Result<Vec<Outcome>, Trouble>> + Send;
 
-    /// Decide commits and write those that hold.
+    /// Check the conditions of commits and write those that pass.
     fn commit(&mut self, group: &[Member]) -> impl Future<Output = Result<Vec<Outcome>, Trouble>> + Send;
 
-    /// Send something, so that the server does not end the session. Connects first if there is no connection.
+    /// Send a heartbeat, so that the server does not end the session. Connects first if there is no connection.
     fn beat(&mut self) -> impl Future<Output = Result<(), Trouble>> + Send;
 
-    /// A write failed: drop what is known, and also the connection if it cannot be used any more.
+    /// After a failed write, drop the cache, and also the connection if it is unusable.
     fn forget(&mut self, reconnect: bool);
 
-    /// A group is done: forget what is too much to keep.
+    /// After a group, shrink the cache if it is too large.
     fn trim(&mut self);
 
     /// Close the connection.
     fn close(self) -> impl Future<Output = ()> + Send;
 }
 
-/// A connection that writes.
+/// The writer's connection.
 pub(crate) struct Session<C> {
     pub(crate) connection: C,
     since: Instant,
@@ -42,14 +42,14 @@ pub(crate) struct Session<C> {
 }
 
 impl<C> Session<C> {
-    /// One that was made just now.
+    /// Wrap a new connection.
     pub(crate) fn new(connection: C) -> Self {
         let now = Instant::now();
         Self { connection, since: now, used: now }
     }
 
-    /// The same for another statement, if the session is still usable: it is not too old, and the server has not ended
-    /// it. Otherwise a process that was paused would write into an ended session, and the outcome would be unknown.
+    /// Returns the session for another statement if it is still usable: not too old, and not ended by the server.
+    /// Without this check, a process that was paused would write to an ended session, and the outcome would be unknown.
     pub(crate) fn again<O>(mut self, options: &Options<O>) -> Option<Self> {
         let is_old = options.max_lifetime.is_some_and(|lifetime| self.since.elapsed() > lifetime);
         let is_gone = self.used.elapsed() >= options.silence;
@@ -58,16 +58,16 @@ impl<C> Session<C> {
     }
 }
 
-/// The writer has no jobs that are written on their own. What shards share is written on other connections.
+/// This writer has no standalone jobs. Data shared by all shards is written on other connections.
 pub(crate) enum Never {}
 
 /// The error when another process has exclusive use of the database.
 pub(crate) const IN_USE: &str = "it is in use by another process";
 
-/// Connect when a store is opened. A process that has exclusive use may be on a machine that disappeared. So wait until
-/// the server would have noticed that.
+/// Connect when a store is opened. A process with exclusive use may be on a machine that has disappeared, so retry
+/// until the server would have noticed that.
 pub(crate) async fn connect<C>(hand: &mut impl Hand, options: &Options<C>) -> Result<(), Trouble> {
-    // He may have vanished with a statement under way.
+    // That process may have disappeared with a statement in flight.
     let until = Instant::now() + options.statement_timeout + options.silence;
     loop {
         match hand.beat().await {
@@ -79,7 +79,7 @@ pub(crate) async fn connect<C>(hand: &mut impl Hand, options: &Options<C>) -> Re
     }
 }
 
-/// Write until the store is closed, or no caller is left. At least every `silence`, something is sent.
+/// Write until the store is closed, or no caller is left. The session is never idle for as long as `silence`.
 pub(crate) async fn run(mut hand: impl Hand, mut queue: Queue<Never>, silence: Duration) {
     while let Some(turn) = next(&mut hand, &mut queue, silence / BEATS).await {
         match turn {
@@ -98,7 +98,7 @@ async fn next(hand: &mut impl Hand, queue: &mut Queue<Never>, pause: Duration) -
         match timeout(pause, turn.as_mut()).await {
             Ok(turn) => return turn,
             Err(_) => {
-                // The next caller learns what is wrong.
+                // The next caller will get the error.
                 if let Err(trouble) = hand.beat().await {
                     hand.forget(trouble.reconnect);
                 }
@@ -107,11 +107,11 @@ async fn next(hand: &mut impl Hand, queue: &mut Queue<Never>, pause: Duration) -
     }
 }
 
-/// How often an idle writer sends something, within the time after which its session would be ended.
+/// The number of heartbeats that an idle writer sends per session timeout.
 const BEATS: u32 = 5;
 
-/// Write a group and answer. Shards are taken apart from commits. When a row is at fault, the members are written one by
-/// one, so that only the one with that row fails.
+/// Write a group and reply. Shard acquisitions are written separately from commits. If a row is invalid, the members
+/// are retried one by one, so that only the one with that row fails.
 async fn write(hand: &mut impl Hand, group: Vec<Member>) {
     let mut parts = apart(group);
     while let Some(group) = parts.pop_front() {
@@ -139,7 +139,7 @@ async fn write(hand: &mut impl Hand, group: Vec<Member>) {
     hand.trim();
 }
 
-/// Members in their order, shards that are taken apart from commits.
+/// Split members, in order, into runs of shard acquisitions and runs of commits.
 fn apart(group: Vec<Member>) -> VecDeque<Vec<Member>> {
     let mut parts: VecDeque<Vec<Member>> = VecDeque::new();
     for member in group {
@@ -151,7 +151,7 @@ fn apart(group: Vec<Member>) -> VecDeque<Vec<Member>> {
     parts
 }
 
-/// How far the range of each shard of a group rises: one that two members ask for is taken once for each.
+/// The total range id increment for each shard of a group. A shard that two members request is acquired once for each.
 pub(crate) fn wanted(group: &[Member]) -> BTreeMap<ShardId, i64> {
     let mut times: BTreeMap<ShardId, i64> = BTreeMap::new();
     for member in group {
@@ -160,7 +160,7 @@ pub(crate) fn wanted(group: &[Member]) -> BTreeMap<ShardId, i64> {
     times
 }
 
-/// What the members of a group got: `taken` are the last range of each shard and its record.
+/// The outcome of each member of a group. `taken` has the final range id and the record of each shard.
 pub(crate) fn acquired(group: &[Member], taken: &BTreeMap<ShardId, (RangeId, bytes::Bytes)>) -> Vec<Outcome> {
     let mut left = wanted(group);
     let outcomes = group.iter().map(|member| {
@@ -173,7 +173,7 @@ pub(crate) fn acquired(group: &[Member], taken: &BTreeMap<ShardId, (RangeId, byt
     outcomes.collect()
 }
 
-/// How far a member raises the range of its shard.
+/// The amount by which a member raises its shard's range id.
 fn rise(member: &Member) -> i64 {
     match member {
         Member::Acquire(_, leaps, _) => RangeId(0).next(*leaps).0,

@@ -1,8 +1,7 @@
-//! The store over SQLite: one file, or memory.
+//! The SQLite store: one file, or in memory.
 //!
-//! One connection writes, on a task of its own, and everything that waits for it at one moment shares its next write and
-//! fsync (`writer`, `script`, `statement`); reads have connections of their own (`read`). The tables are laid out for few
-//! pages a write.
+//! One connection writes, on a dedicated task, and all queued jobs share its next write and fsync (`writer`, `script`,
+//! `statement`). Reads use separate connections (`read`). The tables are laid out so that a write touches few pages.
 
 use std::{
     collections::BTreeMap,
@@ -61,22 +60,22 @@ use crate::{
 /// Where a database is.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Location {
-    /// In a file, which is made if there is none. Beside it lie SQLite's log and a lock file.
+    /// In a file, which is created if missing. SQLite's WAL and a lock file are stored next to it.
     File(PathBuf),
     /// In memory, until the store is dropped.
     Memory,
 }
 
-/// What may be chosen of a database. The default is what `examples/commits.rs` measured as best.
+/// Tuning parameters of a database. The defaults performed best in `examples/commits.rs`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Tuning {
-    /// Bytes of a page; only counts when the file is made. A commit writes whole pages, so small ones make small writes,
-    /// and large ones hold more rows that are written together.
+    /// Page size in bytes; applies only when the file is created. A commit writes whole pages, so small pages make
+    /// small writes, while large pages hold more rows that are written together.
     pub page_bytes: u32,
-    /// Pages after which the log is brought into the tables. Between two of these, a page that many transactions write is
-    /// written to the tables once, so a long log saves most of that; and it is read again after a crash.
+    /// WAL size, in pages, that triggers a checkpoint. A page that many transactions write is written to the database
+    /// file once per checkpoint, so a long WAL saves most of those writes, but has to be reread after a crash.
     pub checkpoint_pages: u32,
-    /// Pages that the tables may have; a write that would need more is unavailable.
+    /// Maximum number of pages in the database. A write that would need more fails as unavailable.
     pub max_pages: Option<u32>,
 }
 
@@ -86,16 +85,16 @@ impl Default for Tuning {
     }
 }
 
-/// Open a database, prepare its tables, and start its writer on `spawner`.
+/// Open a database, set up or upgrade its schema, and start its writer on `spawner`.
 ///
 /// # Errors
 ///
-/// The file is not ours, is newer than this program, is in use by another process, or cannot be read or written.
+/// The file is not ours, is newer than this binary, is in use by another process, or cannot be read or written.
 pub async fn open(location: &Location, spawner: &Spawner) -> Result<SqliteStore, Failed> {
     open_tuned(location, &Tuning::default(), spawner).await
 }
 
-/// The same, with a tuning of one's own.
+/// Like [`open`], with custom tuning.
 ///
 /// # Errors
 ///
@@ -161,22 +160,23 @@ pub(crate) const DIALECT: Dialect = Dialect {
              || '-' || substr(hex(v.run), 17, 4) || '-' || substr(hex(v.run), 21))",
 };
 
-/// How long a lock of another program is waited for; what waits is then unavailable, and the next write tries again.
+/// How long to wait for another application's lock. The waiting calls then fail as unavailable, and the next write
+/// tries again.
 const BUSY: Duration = Duration::from_secs(1);
 
-/// See [`Tuning::checkpoint_pages`]: 16 MiB, which are read again in a tenth of a second after a crash. Measured: 4 MiB write
-/// a tenth more, 64 MiB nothing less.
+/// See [`Tuning::checkpoint_pages`]: 16 MiB, which take a tenth of a second to reread after a crash. Measured: 4 MiB
+/// writes a tenth more, and 64 MiB no less.
 const CHECKPOINT_PAGES: u32 = 8192;
 
-/// A log that grew beyond this, because a reader held it open, is cut back when it is begun anew.
+/// A WAL that grew beyond this size, because a reader held it open, is truncated when it is reset.
 const LOG_BYTES: u32 = 64 << 20;
 
-/// See [`Tuning::page_bytes`]. Measured, KB written for a workflow of seven transactions, at 1, 10 and 50 workflows at a time:
-/// pages of 1024 bytes 89, 38, 24; of 2048 121, 50, 27; of 4096 195, 73, 34; of 8192 345, 119, 48. The work is much the same
-/// from 2048 on; below, ordinary rows no longer fit into a page.
+/// See [`Tuning::page_bytes`]. Measured KB written per workflow of seven transactions, at 1, 10 and 50 concurrent
+/// workflows: 89, 38, 24 with pages of 1024 bytes; 121, 50, 27 with 2048; 195, 73, 34 with 4096; 345, 119, 48 with
+/// 8192. The work is about the same from 2048 up; below that, ordinary rows do not fit into a page.
 const PAGE_BYTES: u32 = 2048;
 
-/// Texts that a connection keeps prepared: those of the tables with every number of rows.
+/// Size of a connection's statement cache: enough for every table with every row count.
 const PREPARED: usize = 768;
 
 fn quiet(options: SqliteConnectOptions) -> SqliteConnectOptions {
@@ -185,7 +185,7 @@ fn quiet(options: SqliteConnectOptions) -> SqliteConnectOptions {
         .foreign_keys(false)
         .busy_timeout(BUSY)
         .statement_cache_capacity(PREPARED)
-        // Results of a text are waited for together.
+        // Buffer the results of one SQL text, so that they are awaited together.
         .row_buffer_size(128)
         .pragma("temp_store", "memory")
 }
@@ -229,11 +229,11 @@ async fn connect(path: &Path, tuning: &Tuning) -> Result<(SqliteConnection, Sqli
     Ok((connection, options.create_if_missing(false)))
 }
 
-/// A file was restored from a backup: begin another life. Returns its number.
+/// Start a new store incarnation after the file was restored from a backup. Returns its number.
 ///
 /// # Errors
 ///
-/// It is not there, is not ours, is in use, or cannot be written.
+/// The file is missing, is not ours, is in use, or cannot be written.
 pub async fn restored(path: &Path) -> Result<i64, Failed> {
     if !path.exists() {
         return Err(Failed(format!("{} is not there", path.display())));
@@ -258,11 +258,11 @@ async fn numbers(connection: &mut SqliteConnection) -> Result<Numbers, sqlx::Err
     Ok(Numbers { row: column(&row, 0)?, seq: column(&row, 1)? })
 }
 
-/// What a chore comes to: an answer, or why there is none.
+/// The future of a standalone job.
 type Done<'c, T> = Pin<Box<dyn Future<Output = Result<T, Trouble>> + Send + 'c>>;
 
 impl SqliteStore {
-    /// Let the writer do something alone.
+    /// Run a standalone job on the writer.
     async fn chore<T: Send + 'static>(
         &self,
         work: impl for<'c> FnOnce(&'c mut SqliteConnection, &'c mut Runner) -> Done<'c, T> + Send + 'static,
@@ -280,7 +280,7 @@ impl SqliteStore {
         answer.await.map_err(|_| closed())
     }
 
-    /// The same for what may safely be repeated: if the outcome is unknown, it is repeated.
+    /// The same for an idempotent job. An unknown outcome is reported as unavailable, so that the caller retries.
     async fn repeatable<T: Send + 'static>(
         &self,
         work: impl for<'c> FnOnce(&'c mut SqliteConnection, &'c mut Runner) -> Done<'c, T> + Send + 'static,
@@ -288,7 +288,7 @@ impl SqliteStore {
         self.chore(work).await?.map_err(|trouble| Unavailable(trouble.text))
     }
 
-    /// Write a row if the version that `text` selects by `name` is `expected`. Answers its version from now on.
+    /// Write a row if the version that `text` selects by `name` is `expected`. Returns the new version.
     async fn compare_and_put<R: table::Record + Send + 'static>(
         &self,
         text: &'static str,
@@ -376,7 +376,7 @@ impl Store for SqliteStore {
 
     fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>> {
         Box::pin(async move {
-            // The number comes with every row, and alone when there is none, so that both are of one moment.
+            // The version is selected with every row, or alone if there is none, so that both come from one snapshot.
             let text = "SELECT counted.value, namespace.id, namespace.notification, namespace.record \
                         FROM (SELECT ifnull((SELECT value FROM counter WHERE counter = 1), 0) AS value) AS counted \
                         LEFT JOIN namespace ON true ORDER BY namespace.id";
@@ -611,7 +611,7 @@ impl Store for SqliteStore {
 
     fn close(&self) -> Answer<'_, ()> {
         Box::pin(async move {
-            // The writer last: it leaves a file that is whole.
+            // Close the writer last, so that it leaves a self-contained file.
             self.readers.close().await;
             let (done, closed) = oneshot::channel();
             if self.jobs.send(Job::Close(done)).await.is_ok() {
@@ -631,7 +631,7 @@ fn put_counter(script: &mut Script, counter: Counter, value: i64) {
     script.put([table::counter::Row { counter: counter.number(), value }].into_iter());
 }
 
-/// Append messages after `last`; answers the new last.
+/// Append messages after `last`. Returns the new last id.
 fn append(script: &mut Script, last: i64, messages: Vec<Bytes>) -> i64 {
     if messages.is_empty() {
         return last;

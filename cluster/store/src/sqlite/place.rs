@@ -1,8 +1,8 @@
-//! Whether a file is the one that it was when it was last opened. If not it is a copy, and lives another life.
+//! Detects whether the database file is the same one as when it was last opened. If not, it is a copy, and a new store
+//! incarnation starts.
 //!
-//! A file is recognised by its number in its file system and by the time at which it was created. For a copy both are
-//! different, wherever it is. The number of the device does not help, because a machine may number its devices
-//! differently after a restart.
+//! A file is identified by its inode number and creation time, both of which differ in a copy, wherever it is. The
+//! device number does not help, because a machine may renumber its devices after a reboot.
 
 use std::{os::unix::fs::MetadataExt as _, path::Path};
 
@@ -20,12 +20,12 @@ use crate::{Failed, group::Trouble, table::counter::Counter};
 pub(crate) struct Place {
     device: u64,
     file: u64,
-    /// When it was created, in nanoseconds since 1970; 0 if the file system does not say.
+    /// The creation time in nanoseconds since 1970; 0 if the file system does not provide it.
     made: u128,
 }
 
 impl Place {
-    /// Look at a file.
+    /// Read the identity of a file.
     pub(crate) fn of(path: &Path) -> Result<Self, Failed> {
         let failed = |error: std::io::Error| Failed(format!("{} cannot be looked at: {error}", path.display()));
         let file = std::fs::metadata(path).map_err(failed)?;
@@ -33,7 +33,7 @@ impl Place {
         Ok(Self { device: file.dev(), file: file.ino(), made: made.unwrap_or_default().as_nanos() })
     }
 
-    /// A number that is different for a copy. If the time of creation is not known, the device's number is part of it.
+    /// A fingerprint that differs in a copy. Includes the device number if the creation time is unknown.
     fn number(&self) -> i64 {
         match self.made {
             0 => self.on(self.device),
@@ -41,31 +41,31 @@ impl Place {
         }
     }
 
-    /// The same as older releases note it, which go by the device as well.
+    /// The fingerprint that older releases store, which always includes the device number.
     fn on(&self, device: u64) -> i64 {
         hash(&format!("{device}/{}/{}", self.file, self.made))
     }
 
-    /// Whether an older release stored this number for the same file, on whatever device.
+    /// Whether an older release stored this fingerprint for the same file, on any device.
     fn was_noted_as(&self, before: i64) -> bool {
         self.on(self.device) == before || self.made != 0 && (0..DEVICES).any(|device| self.on(device) == before)
     }
 
-    /// Note it in a script.
+    /// Add statements that store the fingerprints to a script.
     pub(crate) fn note(&self, script: &mut Script) {
         put_counter(script, Counter::Sign, self.number());
         put_counter(script, Counter::Place, self.on(self.device));
     }
 }
 
-/// Devices have numbers below this: there are 4096 kinds, and hardly ever more than 256 of one.
+/// Upper bound of device numbers: there are 4096 major numbers, and hardly ever more than 256 minor numbers for one.
 const DEVICES: u64 = 1 << 20;
 
 fn hash(name: &str) -> i64 {
     farmhash::hash64(name.as_bytes()).cast_signed() | 1
 }
 
-/// The life of a database; another one if it is another file than it was.
+/// Determine the store incarnation, which is incremented if the file is a different one than before.
 pub(crate) async fn life(connection: &mut SqliteConnection, place: &Place) -> Result<Life, Trouble> {
     let noted = (counter(connection, Counter::Sign, 0).await?, counter(connection, Counter::Place, 0).await?);
     let mut life = counter(connection, Counter::Life, 1).await?;

@@ -1,4 +1,4 @@
-//! Reads: on connections of their own, beside the writer.
+//! Reads, on connections separate from the writer's.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,17 +30,17 @@ use crate::{
     table::{self, Malformed, Values, bytes, column, item, node::Found},
 };
 
-/// Connections for reads. One that was dropped in the middle of a read is closed, so that none keeps an old picture of
-/// the database open.
+/// Connections for reads. A connection that is dropped in the middle of a read is closed, so that it does not keep an
+/// old snapshot of the database open.
 #[derive(Clone)]
 pub(crate) enum Readers {
-    /// As many as are at work at a time, opened when first needed.
+    /// One connection per concurrent read, opened on demand.
     File {
         options: Box<SqliteConnectOptions>,
         idle: Arc<std::sync::Mutex<Vec<SqliteConnection>>>,
         permits: Arc<Semaphore>,
     },
-    /// A memory database is one connection, which the writer uses too.
+    /// An in-memory database has a single connection, shared with the writer.
     Memory(Arc<Mutex<SqliteConnection>>),
 }
 
@@ -49,14 +49,14 @@ pub(crate) enum Reader {
     File {
         connection: Option<SqliteConnection>,
         idle: Arc<std::sync::Mutex<Vec<SqliteConnection>>>,
-        /// Given back after the connection.
+        /// Released after the connection.
         _permit: OwnedSemaphorePermit,
     },
     Memory(OwnedMutexGuard<SqliteConnection>),
 }
 
 impl Readers {
-    /// A connection, when one is free.
+    /// Wait for a free connection.
     pub(crate) async fn get(&self) -> Result<Reader, Unavailable> {
         match self {
             Self::Memory(connection) => Ok(Reader::Memory(connection.clone().lock_owned().await)),
@@ -73,7 +73,7 @@ impl Readers {
         }
     }
 
-    /// Wait for reads that are under way, start no more, and close idle connections.
+    /// Wait for reads in progress, reject new ones, and close idle connections.
     pub(crate) async fn close(&self) {
         if let Self::File { idle, permits, .. } = self {
             let back = timeout(LAST_READS, permits.acquire_many(READERS)).await;
@@ -95,14 +95,15 @@ impl Reader {
         }
     }
 
-    /// The read came to its end.
+    /// Return the connection to the pool after a completed read.
     pub(crate) fn done(mut self) {
         if let Self::File { connection, idle, .. } = &mut self {
             idle.lock().expect("never poisoned").extend(connection.take());
         }
     }
 
-    /// Rows of several statements, of one moment. The last number of each row is that of its statement.
+    /// Read the rows of several statements from one snapshot. `each` receives every row with the index of its
+    /// statement.
     async fn all(
         &mut self,
         text: &'static str,
@@ -121,10 +122,10 @@ impl Reader {
     }
 }
 
-/// Connections that read beside the writer; each is a thread with a page cache.
+/// The number of read connections; each is a thread with a page cache.
 pub(crate) const READERS: u32 = 3;
 
-/// How long reads are waited for when a store is closed: one that its caller forgot never comes to its end.
+/// How long closing a store waits for reads. A read that its caller abandoned never finishes.
 const LAST_READS: Duration = Duration::from_secs(5);
 
 /// The error for a failed read.
@@ -142,8 +143,8 @@ macro_rules! run {
     };
 }
 
-/// Whether there is any run. This is read together with the current one, because most workflows that are looked up are
-/// new.
+/// Selects whether the workflow has any run. This is read together with the current run, because most workflows that
+/// are looked up are new.
 macro_rules! any {
     () => {
         "; SELECT 1 FROM name JOIN run ON run.row = name.row AND run.id = name.run \
@@ -151,8 +152,8 @@ macro_rules! any {
     };
 }
 
-/// The statements see a single moment. In a file, a transaction does that. A memory database has one reader at a time,
-/// and a transaction that stopped in the middle would stay open for all of them.
+/// The statements must see one snapshot. For a file, a transaction ensures that. An in-memory database has one reader
+/// at a time, and an interrupted transaction would stay open for all later ones.
 const RUN_IN_FILE: &str = concat!("BEGIN;", run!(), ";COMMIT");
 const RUN_IN_MEMORY: &str = run!();
 const CURRENT_IN_FILE: &str = concat!("BEGIN;", run!(), any!(), ";COMMIT");
@@ -217,7 +218,7 @@ impl Reads for Readers {
     }
 }
 
-/// Read the current run of a workflow, or learn that it has none at all.
+/// Read the current run of a workflow, or report that it has no runs at all.
 pub(crate) async fn current(readers: &Readers, workflow: &WorkflowKey) -> Result<Loaded, Unavailable> {
     let (found, has_runs) = find(readers, workflow, None).await?;
     Ok(if found.is_some() || has_runs { Loaded::Current(found) } else { Loaded::NoRuns })
@@ -228,7 +229,7 @@ pub(crate) async fn run(readers: &Readers, run: &RunKey) -> Result<Option<Stored
     find(readers, &run.workflow, Some(run.run)).await.map(|(found, _)| found)
 }
 
-/// A run, or the current one; of that also whether the workflow has any.
+/// Read a run, or the current run. For the current run, also returns whether the workflow has any run.
 async fn find(
     readers: &Readers,
     workflow: &WorkflowKey,
@@ -276,11 +277,11 @@ async fn find(
     Ok((found.map(|found| StoredRun { items, ..found }), has_runs))
 }
 
-/// Entries that name a run: neither the pointer nor a tree that outlived its run.
+/// Selects entries that refer to a run: not the current-run pointer, and not a tree that outlived its run.
 const RUNS: &str = "SELECT name.workflow, name.run FROM name JOIN run ON run.row = name.row AND run.id = name.run \
     WHERE name.namespace = ? AND (name.workflow, name.run) > (?, ?) ORDER BY name.workflow, name.run LIMIT ?";
 
-/// Read which runs a namespace has.
+/// Read the keys of a namespace's runs.
 pub(crate) async fn runs(
     readers: &Readers,
     namespace: NamespaceId,
@@ -359,7 +360,7 @@ pub(crate) async fn backlog(
     Ok(backlog)
 }
 
-/// Read all batches of a stretch; none when the run is gone.
+/// Read all batches of an event range; none if the run is gone.
 async fn batches(
     readers: &Readers,
     workflow: &WorkflowKey,
@@ -452,7 +453,7 @@ pub(crate) async fn history(
     finish(reader, page)
 }
 
-/// Batches of a branch, youngest first.
+/// Batches of a branch, newest first.
 pub(crate) async fn history_reverse(
     readers: &Readers,
     workflow: &WorkflowKey,
@@ -467,7 +468,7 @@ pub(crate) async fn history_reverse(
     finish(reader, page)
 }
 
-/// Return a connection, unless its state is unknown.
+/// Return a connection to the pool, unless its state is unknown.
 fn finish(reader: Reader, page: Result<HistoryPage, HistoryError>) -> Result<HistoryPage, HistoryError> {
     if !matches!(page, Err(HistoryError::Unavailable(_))) {
         reader.done();
@@ -493,14 +494,14 @@ pub(crate) async fn table<T>(
     Ok(rows)
 }
 
-/// Runs that match, or how many they are: a statement that a filter was translated to.
+/// Run a list or count statement built from a filter.
 pub(crate) async fn filtered<T>(
     readers: &Readers,
     statement: Statement,
     read: impl Fn(&SqliteRow) -> Result<T, Malformed>,
 ) -> Result<Vec<T>, Unavailable> {
     let mut reader = readers.get().await?;
-    // Callers decide how filters look, so these statements are not kept prepared.
+    // Filters come from callers, so these statements are not cached.
     let values = arguments(statement.values.into_iter());
     let query = sqlx::query_with(AssertSqlSafe(statement.text), values).persistent(false);
     let rows = query.fetch_all(reader.connection()).await.map_err(unavailable)?;

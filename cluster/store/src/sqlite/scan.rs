@@ -1,4 +1,4 @@
-//! All runs of a namespace, in the order of their names.
+//! Scans all runs of a namespace, ordered by workflow id and run id.
 
 use bytes::Bytes;
 use replicator_types::ids::{NamespaceId, RecordVersion, RunId, WorkflowId};
@@ -9,7 +9,7 @@ use crate::{
     table::{self, bytes, column, sixteen},
 };
 
-/// A name may belong to a tree whose run is gone. The pointer of a workflow is the name with an empty run.
+/// An entry may belong to a tree whose run is gone. A workflow's current-run pointer is the entry with an empty run id.
 const RUNS: &str = "SELECT n.workflow, n.run, r.record, r.state, ifnull(c.row = n.row, 0) \
     FROM name AS n CROSS JOIN run AS r ON r.row = n.row \
     LEFT JOIN name AS c ON c.namespace = n.namespace AND c.workflow = n.workflow AND c.run = x'' \

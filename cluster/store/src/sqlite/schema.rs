@@ -1,7 +1,8 @@
-//! Whether a file is ours, and of which age.
+//! Schema inspection and migration.
 //!
-//! SQLite has two numbers for programs in the header of every file: `application_id` says which program the file
-//! belongs to, and `user_version` is the version of its tables. A file is only written after both were read.
+//! SQLite reserves two numbers for applications in the header of every file: `application_id` identifies the
+//! application that owns the file, and `user_version` is its schema version. A file is written only after both have
+//! been checked.
 
 use std::path::Path;
 
@@ -21,10 +22,10 @@ pub(crate) const APPLICATION: i32 = 0x4d72_646e;
 /// From this version on, search attributes have a table of their own.
 const INDEXED: i32 = 3;
 
-/// Version of the tables of this program.
+/// The schema version of this binary.
 pub(crate) const VERSION: i32 = STEPS.len() as i32;
 
-/// The step from each version to the next. What is in a column: the module of its table.
+/// The migration from each version to the next. Columns are documented in the module of their table.
 pub(crate) const STEPS: [&str; 4] = [TABLES, MEMBERS, ATTRIBUTES, DOCUMENTS];
 
 const TABLES: &str = "
@@ -78,16 +79,16 @@ const DOCUMENTS: &str = "
 CREATE TABLE document (name TEXT PRIMARY KEY, version INTEGER NOT NULL, record BLOB NOT NULL) WITHOUT ROWID;
 ";
 
-/// What stands in a file that was opened.
+/// The state of a file's schema.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Found {
-    /// No tables: it can be prepared.
+    /// No tables: the schema can be set up.
     Empty,
-    /// Our tables, of this version, which we know.
+    /// Our schema, at this supported version.
     Ours(i32),
 }
 
-/// Look at a file without changing it.
+/// Inspect a file without changing it.
 pub(crate) async fn inspect(connection: &mut SqliteConnection, path: &Path) -> Result<Found, Failed> {
     let path = path.display();
     let look = "SELECT (SELECT application_id FROM pragma_application_id()), \
@@ -113,10 +114,10 @@ pub(crate) async fn inspect(connection: &mut SqliteConnection, path: &Path) -> R
     }
 }
 
-/// Bring the tables to [`VERSION`], all steps in one transaction.
+/// Upgrade the schema to [`VERSION`], with all migrations in one transaction.
 pub(crate) async fn migrate(connection: &mut SqliteConnection, found: Found, path: &Path) -> Result<(), Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{} cannot be prepared: {error}", path.display()));
-    // What was inspected is not newer.
+    // Inspection has already rejected newer versions.
     let from = match found {
         Found::Ours(VERSION) => return Ok(()),
         Found::Ours(older) => older,

@@ -1,4 +1,4 @@
-//! The statements that write what a group comes to.
+//! The statements that write a group's plan.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Statements over many rows, prepared once.
+//! Multi-row statements, prepared once.
 //!
-//! Sending a text to the connection's thread costs more than most statements do. So up to [`ROWS`] rows of one table
-//! share a statement. The transaction begins with the first text and is committed with the last. If a group is small,
-//! its combination of statements occurs often, as with a cluster at low load. Then all of it is one text.
+//! Sending SQL to the connection's thread costs more than most statements do, so up to [`ROWS`] rows of one table share
+//! a statement. The transaction begins with the first SQL text and commits with the last. A small group is sent as a
+//! single text, because its combination of statements recurs often, as in a cluster under low load.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -15,7 +15,7 @@ use sqlx::{AssertSqlSafe, Either, Executor as _, SqliteConnection, sqlite::Sqlit
 use super::value;
 use crate::table::{Key, Record, Values};
 
-/// Statements to be carried out in order.
+/// Statements to execute in order.
 #[derive(Default)]
 pub(crate) struct Script {
     /// Statements, each with the number of its values.
@@ -24,7 +24,7 @@ pub(crate) struct Script {
     rows: usize,
 }
 
-/// What a statement does; with the number of its rows this is its text.
+/// The shape of a statement, which determines its SQL.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 enum Text {
     Put { table: &'static str, columns: usize, rows: usize },
@@ -49,7 +49,7 @@ impl Script {
         self.chunks(keys, text, |key, into| key.bind(into));
     }
 
-    /// Write the changes in a map: a value is put, `None` is deleted.
+    /// Write the changes in a map: `Some` is upserted, `None` is deleted.
     pub(crate) fn apply<K: Key + Clone, V, R: Record>(
         &mut self,
         rows: BTreeMap<K, Option<V>>,
@@ -66,7 +66,7 @@ impl Script {
         self.put(puts.into_iter());
     }
 
-    /// Do something else.
+    /// Add an arbitrary statement.
     pub(crate) fn add(&mut self, text: &'static str, bind: impl FnOnce(&mut Values)) {
         let before = self.values.len();
         bind(&mut self.values);
@@ -93,16 +93,17 @@ impl Script {
     }
 }
 
-/// Rows of a statement at most. Each number is a text of its own, so there are not many more texts than tables times this.
+/// Maximum number of rows in a statement. Each row count has its own SQL text, so there are about this many texts per
+/// table.
 pub(crate) const ROWS: usize = 32;
 
-/// The most rows of a script that is sent as one text. No transaction of an ordinary workflow has more.
+/// Maximum number of rows in a script that is sent as one text. No transaction of an ordinary workflow has more.
 const SMALL: usize = 20;
 
-/// Scripts that go in one text, at most so many; a prepared text of ten statements takes some 40 KB of memory.
+/// Maximum number of distinct scripts that are sent as one text. A prepared text of ten statements takes about 40 KB.
 const MAX_SHAPES: usize = 64;
 
-/// Carries out scripts on one connection.
+/// Executes scripts on one connection.
 #[derive(Default)]
 pub(crate) struct Runner {
     texts: HashMap<Piece, Arc<str>>,
@@ -110,7 +111,7 @@ pub(crate) struct Runner {
     shapes: usize,
 }
 
-/// Statements that are handed over together.
+/// Statements that are sent together.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct Piece {
     begins: bool,
@@ -118,7 +119,7 @@ struct Piece {
     commits: bool,
 }
 
-/// A script that was not carried out.
+/// The failure of a script.
 #[derive(Debug)]
 pub(crate) struct Stopped {
     /// The database's error.
@@ -128,11 +129,11 @@ pub(crate) struct Stopped {
 }
 
 impl Runner {
-    /// Carry out a script in one transaction. When it stops, the transaction is rolled back.
+    /// Execute a script in one transaction, which is rolled back on failure.
     pub(crate) async fn run(&mut self, connection: &mut SqliteConnection, script: Script) -> Result<(), Stopped> {
         let done = self.run_pieces(connection, script).await;
         if done.is_err() {
-            // Most errors have rolled back already. Then this fails, which does no harm.
+            // Most errors have already rolled the transaction back. This then fails, which is harmless.
             let _ = sqlx::query("ROLLBACK").execute(&mut *connection).await;
         }
         done

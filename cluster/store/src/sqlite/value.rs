@@ -1,4 +1,4 @@
-//! Values and rows in the forms of the SQLite driver.
+//! Conversion of values and rows for the SQLite driver.
 
 use sqlx::{
     Arguments as _, Row as _,

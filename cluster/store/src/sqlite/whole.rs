@@ -1,4 +1,4 @@
-//! A file as a whole: what copies need of it, and a backup while a server uses it.
+//! Whole-file operations: support for copies, and online backup.
 
 use std::path::Path;
 
@@ -42,7 +42,7 @@ impl Whole for SqliteStore {
     }
 }
 
-/// Write what a file holds at this moment to a new one. A server may be using it.
+/// Write a snapshot of a file to a new one. A server may be using the source.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! The one writer of a database. It takes the transactions that wait, writes them together, and answers.
+//! The single writer of a database. It writes queued transactions in groups and replies to their callers.
 
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
@@ -26,25 +26,25 @@ use crate::{
     table::{self, Values, column, run::listed, sixteen},
 };
 
-/// Reads, decides and writes on the connection, and answers through what it captured.
+/// A standalone job: reads and writes on the connection, and replies through a channel that it has captured.
 pub(crate) type Chore = Box<
     dyn for<'c> FnOnce(&'c mut SqliteConnection, &'c mut Runner) -> Pin<Box<dyn Future<Output = Doubt> + Send + 'c>>
         + Send,
 >;
 
-/// Whether the connection can be trusted after a chore.
+/// The error of a standalone job, if any, which says whether the connection is still usable.
 pub(crate) type Doubt = Option<Trouble>;
 
 /// The writer.
 pub(crate) struct Writer {
     pub(crate) connection: Arc<Mutex<SqliteConnection>>,
-    /// How to connect again; a memory database cannot be connected to twice.
+    /// Options for reconnecting; `None` for an in-memory database, which cannot be reconnected to.
     pub(crate) options: Option<SqliteConnectOptions>,
     pub(crate) queue: Queue<Chore>,
     pub(crate) numbers: Numbers,
     pub(crate) view: View,
     pub(crate) runner: Runner,
-    /// Held as long as the database may be written to, so that no other process of ours does.
+    /// Held for as long as the database may be written, to lock out other Meridian processes.
     pub(crate) lock: Option<File>,
 }
 
@@ -72,8 +72,8 @@ impl Writer {
         self.queue.closed();
     }
 
-    /// Write a group and answer. When a row of it is at fault, its members are written one by one, so that only the one with
-    /// that row fails.
+    /// Write a group and reply. If a row is invalid, the members are retried one by one, so that only the one with that
+    /// row fails.
     async fn write(&mut self, group: Vec<Member>) {
         let connection = self.connection.clone();
         let mut connection = connection.lock().await;
@@ -238,7 +238,7 @@ impl Writer {
         Ok(trees)
     }
 
-    /// Drop what was known, and connect again if necessary.
+    /// Drop the cache, and reconnect if necessary.
     async fn recover(&mut self, connection: &mut SqliteConnection, trouble: &Trouble) {
         self.view = View::default();
         if trouble.reconnect
@@ -252,8 +252,8 @@ impl Writer {
     }
 }
 
-/// Write the log into the tables, so that the file is complete without it and the next start is faster. SQLite does
-/// that when the last connection closes, but another process may have the file open.
+/// Checkpoint the WAL, so that the file is complete without it and the next start is faster. SQLite does so when the
+/// last connection closes, but another process may have the file open.
 async fn complete(connection: &mut SqliteConnection) {
     let emptied = connection.fetch_one("PRAGMA wal_checkpoint(TRUNCATE)").await;
     match emptied.and_then(|row| column::<i64>(&row, 0)) {
@@ -263,7 +263,7 @@ async fn complete(connection: &mut SqliteConnection) {
     }
 }
 
-/// Carry out a script, if there is anything to do.
+/// Execute a script, unless it is empty.
 pub(crate) async fn write(
     connection: &mut SqliteConnection,
     runner: &mut Runner,
@@ -285,12 +285,12 @@ fn trouble(error: &sqlx::Error, committing: bool) -> Trouble {
         sqlx::Error::Database(cause) => cause.code().and_then(|code| code.parse::<i32>().ok()),
         _ => None,
     };
-    // The low byte is the kind of the error, the rest says where.
+    // The low byte is the primary result code; the rest is the extended code.
     let kind = match code.map(|code| code & 0xff) {
-        // Busy, locked, full: SQLite reports these before the commit is in the log.
+        // Busy, locked, full: SQLite reports these before the commit reaches the WAL.
         Some(5 | 6 | 13) => TroubleKind::World,
         _ if committing => TroubleKind::Unknown,
-        // Out of memory, read-only, interrupted, input or output, cannot open, corrupt, not a database.
+        // Out of memory, read-only, interrupted, I/O error, cannot open, corrupt, not a database.
         Some(7..=11 | 14 | 26) => TroubleKind::World,
         Some(_) => TroubleKind::Rows,
         // The connection is gone, and the transaction with it.

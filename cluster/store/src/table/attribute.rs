@@ -1,10 +1,10 @@
-//! `attribute`: search attributes of runs, by which lists find them.
+//! `attribute`: the search attributes of runs, for visibility queries.
 //!
-//! Key: where the run stands in the list of its namespace, as in `visibility`; then the name of the attribute and one of its
-//! values, as [`crate::visibility::index`] makes it. An index has the same columns with name and value first. So a page of
-//! the runs with a value is one stretch of it, in the order of lists.
+//! Key: the run's key in `visibility`, then the attribute name and one of its values, as encoded by
+//! [`crate::visibility::index`]. An index has the same columns with name and value first, so a page of the runs with a
+//! given value is one index range, in list order.
 //!
-//! A run whose only attribute says that its workers name no build has no row: see [`PLAIN`].
+//! A run whose only attribute says that its workers are unversioned has no rows: see [`PLAIN`].
 
 use bytes::Bytes;
 use replicator_types::ids::{NamespaceId, RunId};
@@ -12,7 +12,7 @@ use replicator_types::ids::{NamespaceId, RunId};
 use super::{Columns, Malformed, Record, Values, column, run::Listed, sixteen, visibility};
 use crate::visibility::index;
 
-/// All attributes of one run.
+/// The key prefix of all attributes of one run.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Place(pub(crate) visibility::Key);
 
@@ -61,8 +61,8 @@ pub(crate) fn rows(at: visibility::Key, search_attributes: &Bytes) -> Vec<Row> {
     index::entries(search_attributes).into_iter().map(|(name, value)| Row { at, name, value }).collect()
 }
 
-/// Search attributes that are only `BuildIds: ["unversioned"]`. Where one run has them, nearly all have. An index would narrow
-/// nothing down, so filters compare the record with these bytes. They are on disk.
+/// Search attributes that consist only of `BuildIds: ["unversioned"]`. Where one run has them, nearly all do. An index
+/// would not be selective, so filters compare the record with these bytes instead. They are on-disk format.
 pub(crate) const PLAIN: &[u8] = b"\x0a\x4a\x0a\x08BuildIds\x12\x3e\x0a\x16\x0a\x08encoding\x12\x0ajson/plain\
       \x0a\x13\x0a\x04type\x12\x0bKeywordList\x12\x0f[\"unversioned\"]";
 

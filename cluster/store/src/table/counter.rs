@@ -1,27 +1,27 @@
-//! `counter`: the few numbers and names of which there is one.
+//! `counter`: the store's few singleton values.
 //!
 //! Key: the number of the counter.
 
 use super::{Record, Values};
 
-/// Which counter. The numbers are on disk.
+/// Identifies a counter. The numbers are on-disk format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Counter {
-    /// Writes of namespaces.
+    /// The notification version, which counts namespace writes.
     Notification = 1,
     /// Id of the last message of the namespace replication queue.
     LastMessage = 2,
-    /// Starts of this cluster.
+    /// The number of starts of this cluster.
     Incarnation = 3,
     /// Id of this cluster: sixteen bytes.
     Cluster = 4,
-    /// The life of the store, counted from 1.
+    /// The store incarnation, counted from 1.
     Life = 5,
-    /// Where the store was when this was written, as a number that is different elsewhere; 0: not known.
+    /// A fingerprint of the database, which differs in a copy; 0: unknown.
     Place = 6,
-    /// The same by another mark; missing: not known. Each store says which of the two counts first.
+    /// A second such fingerprint; missing: unknown. Each store defines which of the two takes precedence.
     Sign = 7,
-    /// The same for the server that is the primary of MariaDB or MySQL.
+    /// The fingerprint of the MariaDB or MySQL primary server.
     Server = 8,
 }
 

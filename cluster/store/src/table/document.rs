@@ -1,4 +1,4 @@
-//! `document`: what a cluster keeps of itself beside its runs, each in one piece as its owner encoded it.
+//! `document`: cluster-level state other than runs, each one blob as its owner encoded it.
 //!
 //! Key: the document's name.
 
@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::{Columns, Malformed, Record, Values, bytes, column};
 
-/// A document as it rests.
+/// A stored document.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Document {
     pub(crate) name: String,
-    /// How often it was written.
+    /// Counts the document's writes.
     pub(crate) version: i64,
     pub(crate) record: Bytes,
 }

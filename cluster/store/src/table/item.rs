@@ -1,6 +1,6 @@
-//! `item`: pending things of a run, but for its start.
+//! `item`: the items of a run (pending activities, timers and so on), except its start item.
 //!
-//! Key: the run's row number, the kind, the item's own key. All items of a run are one stretch.
+//! Key: the run's row number, the kind, the item's own key. All items of a run are contiguous.
 
 use bytes::Bytes;
 use replicator_types::io::{ItemKey, ItemKind};
@@ -21,7 +21,7 @@ pub(crate) struct Row {
     pub(crate) value: Bytes,
 }
 
-/// The stored number of a kind. They are on disk.
+/// The stored number of a kind. The numbers are on-disk format.
 pub(crate) fn number(kind: ItemKind) -> i64 {
     match kind {
         ItemKind::Start => 1,
@@ -37,7 +37,7 @@ pub(crate) fn number(kind: ItemKind) -> i64 {
     }
 }
 
-/// All of them.
+/// All item kinds.
 const KINDS: [ItemKind; 10] = [
     ItemKind::Start,
     ItemKind::Activity,

@@ -1,4 +1,4 @@
-//! `member`: the processes of this cluster as they wrote themselves down.
+//! `member`: the registered processes of this cluster.
 //!
 //! Key: the id of the process.
 

@@ -1,4 +1,4 @@
-//! `message` and `message_ack`: the namespace replication queue, and how far each cluster has taken it.
+//! `message` and `message_ack`: the namespace replication queue, and each cluster's acknowledged position in it.
 //!
 //! Keys: the message's id; the cluster's name.
 

@@ -1,7 +1,7 @@
-//! The tables, a file each: what a row holds, how it is bound and how it is read, in every database.
+//! The tables, one per file: what a row holds, and how it is bound and read, for every database.
 //!
-//! A run gets a row number when it is first written, and the numbers grow, so that rows of runs that live at the same time
-//! lie side by side and are written with the same pages. Only `name` is ordered by something that callers choose.
+//! A run gets an increasing row number when it is first written, so that the rows of concurrent runs are adjacent and
+//! share pages. Only `name` is ordered by a key that callers choose.
 
 use std::sync::Arc;
 
@@ -27,9 +27,9 @@ pub(crate) mod namespace;
 
 /// A row that is written whole.
 pub(crate) trait Record {
-    /// Name of the table, and so of its statements.
+    /// The name of the table.
     const TABLE: &'static str;
-    /// Columns of the table, in the order of the schema.
+    /// The number of columns in the table.
     const COLUMNS: usize;
 
     /// Bind all columns, in the order of the schema.
@@ -38,11 +38,11 @@ pub(crate) trait Record {
 
 /// The primary key of a row.
 pub(crate) trait Key {
-    /// Name of the table, and so of its statements.
+    /// The name of the table.
     const TABLE: &'static str;
     /// The columns of the key, as a row value.
     const KEY: &'static str;
-    /// How many they are.
+    /// The number of columns in the key.
     const COLUMNS: usize;
 
     /// Bind the columns of the key.
@@ -69,12 +69,12 @@ impl Values {
         self
     }
 
-    /// Add sixteen bytes.
+    /// Add a 16-byte id.
     pub(crate) fn id(&mut self, id: &[u8; 16]) -> &mut Self {
         self.add(Bytes::copy_from_slice(id))
     }
 
-    /// How many they are.
+    /// The number of values.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
@@ -133,7 +133,7 @@ impl<T: Into<Self>> From<Option<T>> for Value {
 
 /// A row that was read, whichever database it comes from.
 pub(crate) trait Columns {
-    /// The number in a column; `None`: there is none.
+    /// The integer in a column; `None`: null.
     fn integer(&self, at: usize) -> Result<Option<i64>, Malformed>;
 
     /// The text in a column.
@@ -143,12 +143,12 @@ pub(crate) trait Columns {
     fn blob(&self, at: usize) -> Result<Option<&[u8]>, Malformed>;
 }
 
-/// What a column may hold.
+/// A type that can be read from a column.
 pub(crate) trait Column: Sized {
-    /// Take it out of a row; `None`: the column is empty.
+    /// Read the value from a row; `None`: the column is null.
     fn take(row: &impl Columns, at: usize) -> Result<Option<Self>, Malformed>;
 
-    /// Take it out of a row where the column may be empty only if this can say so.
+    /// Read the value from a row. Null is an error unless this type can represent it.
     fn required(row: &impl Columns, at: usize) -> Result<Self, Malformed> {
         Self::take(row, at)?.ok_or_else(|| malformed(at, "is empty"))
     }
@@ -196,26 +196,26 @@ impl<T: Column> Column for Option<T> {
     }
 }
 
-/// A column that does not hold what the schema says: the database was changed by another program.
+/// A column that does not match the schema: the database was changed by another application.
 pub(crate) type Malformed = sqlx::Error;
 
-/// Take a column out of a row.
+/// Read a column of a row.
 pub(crate) fn column<T: Column>(row: &impl Columns, at: usize) -> Result<T, Malformed> {
     T::required(row, at)
 }
 
-/// Take bytes out of a row.
+/// Read a column as bytes.
 pub(crate) fn bytes(row: &impl Columns, at: usize) -> Result<Bytes, Malformed> {
     column(row, at)
 }
 
-/// Take sixteen bytes out of a row.
+/// Read a column as a 16-byte id.
 pub(crate) fn sixteen(row: &impl Columns, at: usize) -> Result<[u8; 16], Malformed> {
     let bytes = row.blob(at)?.ok_or_else(|| malformed(at, "is empty"))?;
     bytes.try_into().map_err(|_| malformed(at, "an id has sixteen bytes"))
 }
 
-/// Say that a column does not hold what it should.
+/// The error for a column with an invalid value.
 pub(crate) fn malformed(at: usize, why: &'static str) -> Malformed {
     sqlx::Error::ColumnDecode { index: at.to_string(), source: why.into() }
 }

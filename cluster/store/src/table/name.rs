@@ -1,14 +1,15 @@
-//! `name`: which row a run has, and which run of a workflow is current.
+//! `name`: maps a run to its row number, and a workflow to its current run.
 //!
-//! Key: namespace, workflow id, run id. The current-run pointer is the entry with an empty run id. So a start, which
-//! writes both, writes one page. An entry may belong to a tree whose run is gone, because another run reads its events.
+//! Key: namespace, workflow id, run id. The current-run pointer is the entry with an empty run id, so a start, which
+//! writes both, touches one page. An entry may belong to a tree whose run is gone, because another run reads its
+//! events.
 
 use bytes::Bytes;
 use replicator_types::ids::{RunId, WorkflowKey};
 
 use super::{Record, Values};
 
-/// The key of an entry; `None` is the pointer.
+/// The key of an entry; a `run` of `None` is the current-run pointer.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Key {
     pub(crate) workflow: WorkflowKey,

@@ -1,8 +1,8 @@
-//! `node` and `node_at`: batches of history, and where they lie in their tree.
+//! `node` and `node_at`: history batches, and their positions in their tree.
 //!
-//! `node`, key: order of writing. Batches of all runs are appended to one end of the table, so that a group of
-//! transactions fills pages instead of touching one page a run. `node_at`, key: row number of the tree, branch, first event,
-//! transaction; entries of a tree are one stretch.
+//! Key of `node`: write order. Batches of all runs are appended to the end of the table, so that a group of
+//! transactions fills pages instead of touching one page per run. Key of `node_at`: row number of the tree, branch,
+//! first event, transaction. The entries of a tree are contiguous.
 
 use bytes::Bytes;
 use replicator_types::ids::BranchId;

@@ -7,10 +7,10 @@ use replicator_types::ids::{RecordVersion, RunId};
 
 use super::{Columns, Malformed, Record, Values, bytes, column, sixteen};
 
-/// Where a run stands in the list of its namespace.
+/// A run's position in the visibility order of its namespace.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Listed {
-    /// Close time; open runs are at the end of time.
+    /// Close time; the maximum timestamp for open runs.
     pub(crate) closed: i64,
     /// Start time.
     pub(crate) started: i64,

@@ -1,7 +1,7 @@
 //! `start`: how a run was started ([`replicator_types::io::ItemKind::Start`]).
 //!
-//! Key: the run's row number. Apart from the other items, because it is written once, is the largest, and stays: beside
-//! them it would keep the few items that change often far apart.
+//! Key: the run's row number. This item is stored separately because it is written once, is the largest, and is never
+//! removed: in the same table it would spread out the few items that change often.
 
 use bytes::Bytes;
 

@@ -1,6 +1,6 @@
-//! `task`: what is to be done.
+//! `task`: the task queues of shards.
 //!
-//! Key: shard, category, fire time, task id: a queue is a stretch, in its order, and grows at its end.
+//! Key: shard, category, fire time, task id. Each queue is a contiguous, ordered key range that grows at its end.
 
 use bytes::Bytes;
 use replicator_types::{
@@ -26,7 +26,7 @@ pub(crate) struct Row {
     pub(crate) body: Bytes,
 }
 
-/// The stored number of a category. They are on disk.
+/// The stored number of a category. The numbers are on-disk format.
 pub(crate) fn number(category: Category) -> i64 {
     match category {
         Category::Transfer => 1,
@@ -39,7 +39,7 @@ pub(crate) fn number(category: Category) -> i64 {
     }
 }
 
-/// All of them.
+/// All task categories.
 pub(crate) const CATEGORIES: [Category; 7] = [
     Category::Transfer,
     Category::Timer,

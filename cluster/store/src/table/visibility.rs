@@ -1,7 +1,7 @@
-//! `visibility`: what lists and counts see.
+//! `visibility`: the visibility records that lists and counts query.
 //!
-//! Key: namespace, close time (open runs: the end of time), start time, run id: the order of lists, read backwards. So the
-//! table needs no index, and a run that closes moves.
+//! Key: namespace, close time (the maximum timestamp for open runs), start time, run id. Read backwards, this is the
+//! list order. So the table needs no index, and a run's row moves when the run closes.
 
 use proto::temporal::api::common::v1::WorkflowExecution;
 use replicator_types::{
@@ -28,7 +28,7 @@ pub(crate) struct Row(pub(crate) Box<VisibilityRecord>);
 pub(crate) const COLUMNS: &str = "namespace, closed, started, run, workflow, type, queue, status, execution, length, \
                                   size, transitions, parent_workflow, parent_run, root_workflow, root_run, memo, search";
 
-/// Where a record stands.
+/// The position of a record in the visibility order.
 pub(crate) fn listed(record: &VisibilityRecord) -> Listed {
     Listed { closed: record.close_time.unwrap_or(Timestamp::MAX).0, started: record.start_time.0 }
 }
@@ -52,7 +52,7 @@ impl Record for Row {
         let record = *self.0;
         let namespace = record.run.workflow.namespace;
         super::Key::bind(&Key { namespace, listed: listed(&record), run: record.run.run }, into);
-        // What is known only of closed runs is empty before, so that filters do not find it.
+        // Fields that are known only for closed runs are null until then, so that filters do not match them.
         let closed = record.close_time.is_some();
         into.add(record.run.workflow.workflow.0).add(record.workflow_type).add(record.task_queue).add(record.status);
         into.add(record.execution_time.0);

@@ -1,8 +1,8 @@
-//! Search attributes of runs as keys that databases compare byte by byte.
+//! Encodes search attributes as index keys that databases compare bytewise.
 //!
-//! A key is the number of the type, and then the value: text as it is, a number as eight bytes that are ordered as the
-//! numbers are. So all types share one index, and a name that was registered with another type before is not mistaken. Of a
-//! `Text` there is a key for each word, and one without a word, which shows that there is a text.
+//! A key is a type tag followed by the value: text as is, a number as eight order-preserving bytes. So all types share
+//! one index, and values of a name that was previously registered with another type do not match. A `Text` has one key
+//! per word, plus a key without a word that shows that the attribute is set.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ pub(crate) fn entries(search_attributes: &Bytes) -> Vec<(String, Bytes)> {
     keys.collect()
 }
 
-/// The search attributes of a record, each with the values by which it is found.
+/// The search attributes of a record, each with its indexed values.
 #[must_use]
 pub fn fields(record: &VisibilityRecord) -> Vec<(Field, Vec<Value>)> {
     let attributes = decode(&record.search_attributes);
@@ -43,14 +43,14 @@ pub fn fields(record: &VisibilityRecord) -> Vec<(Field, Vec<Value>)> {
     known.map(|(name, kind, values)| (Field { name: name.into(), kind }, found_by(kind, values))).collect()
 }
 
-/// By which values a record is found that has this attribute.
+/// The indexed values of one attribute of a record.
 pub(super) fn values(record: &VisibilityRecord, field: &Field) -> Vec<Value> {
     let attributes = decode(&record.search_attributes);
     let same = value::each(&attributes).find(|(name, kind, _)| *name == &*field.name && *kind == field.kind);
     same.map_or_else(Vec::new, |(_, kind, values)| found_by(kind, values))
 }
 
-/// This cluster encoded them. If they cannot be read, the run is found by none.
+/// This cluster encoded the attributes. If they cannot be decoded, the run is treated as having none.
 fn decode(search_attributes: &Bytes) -> SearchAttributes {
     SearchAttributes::decode(search_attributes.clone()).unwrap_or_default()
 }
@@ -62,7 +62,7 @@ fn found_by(kind: Type, values: Vec<Value>) -> Vec<Value> {
     }
 }
 
-/// The words of a text, without accents and in small letters.
+/// The words of a text, lowercased and without accents.
 pub(super) fn words(text: &str) -> BTreeSet<String> {
     let plain: String = text.nfd().filter(|c| !is_combining_mark(*c)).flat_map(char::to_lowercase).collect();
     plain.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).map(str::to_owned).collect()
@@ -73,31 +73,31 @@ pub(crate) fn key(kind: Type, value: &Value) -> Bytes {
     let mut key = BytesMut::new();
     key.put_u8(mark(kind));
     match value {
-        // Negative numbers come first.
+        // Negative numbers sort first.
         Value::Number(number) => key.put_i64(number ^ i64::MIN),
-        // Nobody can set a longer one.
+        // Longer values cannot be set.
         Value::Text(text) => key.put_slice(&text.as_bytes()[..text.len().min(LARGEST_VALUE)]),
     }
     key.freeze()
 }
 
-/// The first key after all that begin like this one.
+/// The first key after all keys with this prefix.
 pub(crate) fn after(key: &[u8]) -> Bytes {
-    // No text in UTF-8 and no type has this byte.
+    // Neither UTF-8 nor a type tag contains 0xff.
     let kept = key.iter().rposition(|byte| *byte < u8::MAX).expect("a key begins with a type");
     let mut after = BytesMut::from(&key[..=kept]);
     after[kept] += 1;
     after.freeze()
 }
 
-/// The keys of a type: from the first one to before the second one.
+/// The half-open range of the keys of a type.
 pub(crate) fn bounds(kind: Type) -> (Bytes, Bytes) {
     let first = Bytes::copy_from_slice(&[mark(kind)]);
     let end = after(&first);
     (first, end)
 }
 
-/// These are on disk.
+/// The tag of a type. The numbers are on-disk format.
 fn mark(kind: Type) -> u8 {
     match kind {
         Type::Text => 1,

@@ -1,4 +1,4 @@
-//! A list or count in a database: the statement, and the page from its rows.
+//! A list or count in a SQL database: builds the statement, and the result from its rows.
 
 use replicator_types::ids::NamespaceId;
 
@@ -16,7 +16,7 @@ pub(crate) struct Listing<'q> {
 }
 
 impl<'q> Listing<'q> {
-    /// The page that a token leads to. `first`: see [`select::narrowest`].
+    /// Build the statement for the page that a token refers to. `first`: see [`select::narrowest`].
     pub(crate) fn new(
         dialect: &'static Dialect,
         namespace: NamespaceId,
@@ -31,7 +31,7 @@ impl<'q> Listing<'q> {
         Ok((Self { query, size }, statement.map_err(VisibilityError::InvalidArgument)?))
     }
 
-    /// The page from these rows. There may be one more row, which shows that there is another page.
+    /// Build the page from these rows. An extra row shows that there is another page.
     pub(crate) fn page(&self, rows: Vec<Row>) -> Page {
         Page::of(rows.into_iter().map(|row| *row.0).collect(), self.size, self.query)
     }
@@ -44,7 +44,7 @@ pub(crate) struct Counting {
 }
 
 impl Counting {
-    /// A count, in groups if the query says so.
+    /// Build the statement for a count, grouped if the query has `GROUP BY`.
     pub(crate) fn new(
         dialect: &'static Dialect,
         namespace: NamespaceId,
@@ -55,12 +55,12 @@ impl Counting {
         Ok((Self { in_groups: query.group_by.is_some() }, statement))
     }
 
-    /// Read a row: `status, count`, or the place of a condition and a count.
+    /// Read a row: `status, count`, or the index of a condition and a count.
     pub(crate) fn read(row: &impl Columns) -> Result<(i32, i64), Malformed> {
         Ok((i32::required(row, 0)?, i64::required(row, 1)?))
     }
 
-    /// The count that these rows make.
+    /// Build the count from these rows.
     pub(crate) fn count(&self, rows: Vec<(i32, i64)>) -> Count {
         let total = rows.iter().map(|(_, count)| count).sum();
         Count { total, groups: self.in_groups.then_some(rows) }

@@ -15,7 +15,7 @@ pub mod token;
 
 pub use self::{index::fields, public::info};
 
-/// The most runs on a page, and also the default.
+/// The maximum and default page size.
 pub const MAX_PAGE_SIZE: usize = 1000;
 
 /// A page of a list.
@@ -23,12 +23,12 @@ pub const MAX_PAGE_SIZE: usize = 1000;
 pub struct Page {
     /// The runs.
     pub records: Vec<VisibilityRecord>,
-    /// Where to go on; empty: this was all.
+    /// The next page token; empty on the last page.
     pub next: Bytes,
 }
 
 impl Page {
-    /// The page from the first records of a list. One more than `size` shows that there is another page.
+    /// Build a page from the first records of a list. More than `size` records show that there is another page.
     #[must_use]
     pub fn of(mut records: Vec<VisibilityRecord>, size: usize, query: &filter::Query) -> Self {
         let more = records.len() > size;
@@ -38,7 +38,7 @@ impl Page {
     }
 }
 
-/// An answer to a count.
+/// The result of a count.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Count {
     /// Runs that match.
@@ -47,12 +47,12 @@ pub struct Count {
     pub groups: Option<Vec<(i32, i64)>>,
 }
 
-/// Why a list or count was not answered.
+/// Why a list or count failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum VisibilityError {
-    /// The query or token is wrong and stays wrong. The text names what is wrong in it.
+    /// The query or token is invalid; retrying does not help. The text names the problem.
     InvalidArgument(String),
-    /// Try again.
+    /// A transient failure; retry.
     Unavailable(Unavailable),
 }
 
@@ -67,7 +67,7 @@ impl fmt::Display for VisibilityError {
 
 impl std::error::Error for VisibilityError {}
 
-/// The size of a page when so many runs were asked for.
+/// The effective page size for a requested size.
 #[must_use]
 pub fn page_size(asked: usize) -> usize {
     if (1..=MAX_PAGE_SIZE).contains(&asked) { asked } else { MAX_PAGE_SIZE }

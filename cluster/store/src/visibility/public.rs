@@ -1,4 +1,4 @@
-//! A record as the public API has it.
+//! Converts visibility records to the public API's messages.
 
 use prost::Message as _;
 use proto::temporal::api::{
@@ -7,7 +7,7 @@ use proto::temporal::api::{
 };
 use replicator_types::{io::VisibilityRecord, time::proto_duration};
 
-/// A run in a list.
+/// The list entry of a run.
 #[must_use]
 pub fn info(record: VisibilityRecord) -> WorkflowExecutionInfo {
     let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! Where a page of a list ends.
+//! Page tokens of lists.
 //!
-//! A token has the last run's values in the order of the list. So the next page begins after that run, whatever was
-//! added or removed meanwhile. It is only valid for the same order.
+//! A token holds the sort keys of the last run of a page, so the next page begins after that run, whatever was added or
+//! removed in the meantime. It is valid only for the same sort order.
 //!
 //! ```text
 //!   1 · close time (8) · start time (8) · run id (16) · for each ORDER BY: attribute and direction (1) · value
@@ -18,18 +18,18 @@ const FORMAT: u8 = 1;
 /// The run after which a page begins.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct After {
-    /// Its close time; open runs are at the end of time.
+    /// Its close time; the maximum timestamp for open runs.
     pub closed: i64,
     /// Its start time.
     pub started: i64,
     /// Its id.
     pub run: RunId,
-    /// What it is sorted by before that, in the order of the query.
+    /// Its `ORDER BY` keys, which take precedence over the fields above.
     pub keys: Vec<Value>,
 }
 
 impl After {
-    /// The place of a record in the order of a query.
+    /// The position of a record in the order of a query.
     #[must_use]
     pub fn new(record: &VisibilityRecord, query: &Query) -> Self {
         Self {
@@ -64,11 +64,11 @@ pub fn encode(last: &VisibilityRecord, query: &Query) -> Bytes {
     token.freeze()
 }
 
-/// Where to go on; `None`: an empty token is the beginning.
+/// Decode a token; `None` for an empty token, which means the first page.
 ///
 /// # Errors
 ///
-/// A sentence when the bytes are no token of a query with this order.
+/// A message if the bytes are not a token of a query with this sort order.
 pub fn decode(token: &[u8], query: &Query) -> Result<Option<After>, String> {
     if token.is_empty() {
         return Ok(None);
@@ -106,7 +106,8 @@ fn read(token: &[u8], query: &Query) -> Option<After> {
     })
 }
 
-/// Attribute and direction in one byte. Of attributes that only some runs have it is the type, so that the values fit.
+/// Attribute and direction in one byte. An attribute that only some runs have is encoded as its type, so that the
+/// values match it.
 fn mark(order: &Order) -> u8 {
     let attribute = match &order.attribute {
         Attribute::Column(column) => *column as u8,

@@ -1,4 +1,4 @@
-//! A process that writes until it is killed, and what must be there afterwards.
+//! A child process that writes until it is killed, and the check that its acknowledged writes survive.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -12,10 +12,10 @@ use store::{
     conformance::model::{Owner, SHARD, batch, namespace, root, run, start},
 };
 
-/// Names the store to the child.
+/// The environment variable that passes the store's location to the child.
 pub(crate) const PLACE: &str = "STORE_CHILD";
 
-/// Write and say what was acknowledged, until somebody kills this process.
+/// Write, and print each acknowledged write, until this process is killed.
 pub(crate) async fn write_for_ever(owner: Owner) {
     let owner = Arc::new(owner);
     let first = u128::from(std::process::id()) << 32;
@@ -43,7 +43,7 @@ pub(crate) async fn write_for_ever(owner: Owner) {
     futures_util::future::join_all(workers).await;
 }
 
-/// What was acknowledged by those that were killed.
+/// The writes that were acknowledged in the killed processes.
 #[derive(Default)]
 pub(crate) struct Acknowledged {
     workflows: Vec<u128>,
@@ -51,8 +51,8 @@ pub(crate) struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// Start this program again as the test `child`, with `place` in its environment, and kill it after some hundred
-    /// acknowledgements, four times.
+    /// Run this binary as the test `child`, with `place` in its environment, and kill it after a few hundred
+    /// acknowledgements. Repeats four times.
     pub(crate) fn by_children(place: &str) -> Self {
         let mut all = Self::default();
         for round in 1..=4 {
@@ -62,7 +62,7 @@ impl Acknowledged {
         all
     }
 
-    /// Start this program by a command as the test `child`, and after so many acknowledgements do something and kill it.
+    /// Run this binary through `command` as the test `child`. After `count` lines of output, call `before` and kill it.
     pub(crate) fn by_child(&mut self, mut command: Command, place: &str, count: usize, before: impl FnOnce()) {
         command.args(["child", "--exact", "--nocapture"]).env(PLACE, place).stdout(Stdio::piped());
         let mut child = command.spawn().expect("starts");
@@ -71,7 +71,7 @@ impl Acknowledged {
         before();
         child.kill().expect("killed");
         child.wait().expect("gone");
-        // What it had said before it died counts too.
+        // Output that the child printed before it died counts too.
         lines.for_each(|line| self.take(&line));
     }
 
@@ -84,7 +84,7 @@ impl Acknowledged {
         }
     }
 
-    /// See that all of it is there.
+    /// Check that all acknowledged writes are in the store.
     pub(crate) async fn check(self, owner: &Owner) {
         for number in self.workflows {
             let run = run(&format!("w{number}"), number);

@@ -1,10 +1,10 @@
-//! A machine of its own, as far as the network goes, on which a process writes until the machine vanishes.
+//! A network namespace that simulates a separate machine, on which a process writes until the machine vanishes.
 
 use std::{fs::File, process::Command};
 
 use crate::kill::Acknowledged;
 
-/// Its network, which ends when this is dropped.
+/// The machine's network namespace, which is deleted on drop.
 pub(crate) struct Machine {
     name: String,
     network: String,
@@ -12,10 +12,10 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// A machine that reaches this one.
+    /// Create a machine that can reach this one.
     pub(crate) fn new() -> Self {
         let number = std::process::id();
-        // A network for measurements, which nobody else has.
+        // The address range reserved for benchmarking, which is otherwise unused.
         let machine = Self {
             name: format!("gone{number}"),
             network: format!("198.18.{}", number % 256),
@@ -34,13 +34,13 @@ impl Machine {
         machine
     }
 
-    /// The address at which this machine is reached from there.
+    /// The address of this host as seen from the machine.
     pub(crate) fn server(&self) -> String {
         format!("{}.1", self.network)
     }
 
-    /// Let the test `child` write from there to `place`, and cut it off in the middle of that. Nothing that it or its end sends
-    /// arrives.
+    /// Run the test `child` on the machine, writing to `place`, and cut its network in the middle of that. Nothing that
+    /// it sends afterwards arrives, not even the closing of its connections.
     pub(crate) fn write_and_vanish(&self, place: &str) -> Acknowledged {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.name]).arg(std::env::current_exe().expect("this test"));

@@ -1,4 +1,4 @@
-//! What a condition is about.
+//! The search attributes that conditions refer to.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use crate::visibility::index;
 /// A search attribute, as a query names it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Attribute {
-    /// One that the server knows of every run.
+    /// A system attribute, which every run has.
     Column(Column),
-    /// One that is set on some runs.
+    /// An attribute that is set on some runs.
     Field(Field),
 }
 
@@ -28,7 +28,7 @@ pub struct Field {
     pub kind: Type,
 }
 
-/// What the server knows of every run. The numbers are in page tokens.
+/// The system attributes, which every run has. The numbers appear in page tokens.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[allow(missing_docs, reason = "the names are the public ones")]
 pub enum Column {
@@ -50,7 +50,7 @@ pub enum Column {
     RootRunId = 16,
 }
 
-/// What the values of an attribute are. It decides which literals are allowed.
+/// The kind of an attribute's values, which determines the allowed literals.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
     /// A value of a search attribute of this type.
@@ -62,7 +62,7 @@ pub enum Kind {
 }
 
 impl Attribute {
-    /// The attribute of that name, if the namespace has it. `Temporal` may be left out.
+    /// The attribute with this name, if the namespace has it. The prefix `Temporal` may be omitted.
     #[must_use]
     pub fn named(name: &str, names: Names<'_>) -> Option<Self> {
         if let Some(column) = Column::ALL.into_iter().find(|column| column.name() == name) {
@@ -72,7 +72,7 @@ impl Attribute {
         field(name).or_else(|| field(&format!("Temporal{name}")))
     }
 
-    /// What callers write.
+    /// The name used in queries.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {
@@ -81,7 +81,7 @@ impl Attribute {
         }
     }
 
-    /// What its values are.
+    /// The kind of its values.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -92,7 +92,7 @@ impl Attribute {
         }
     }
 
-    /// The type that callers know it by.
+    /// The type that the public API reports.
     #[must_use]
     pub fn public_type(&self) -> Type {
         match self {
@@ -101,7 +101,7 @@ impl Attribute {
         }
     }
 
-    /// Whether a run may have several values, or words. A run without any then has none that is equal, and is not null.
+    /// Whether a run may have several values or words. For a run with none, equality is false rather than null.
     #[must_use]
     pub fn is_plural(&self) -> bool {
         matches!(self.public_type(), Type::Text | Type::KeywordList)
@@ -113,7 +113,7 @@ impl Attribute {
         matches!(self.kind(), Kind::Plain(Type::Text | Type::Keyword | Type::KeywordList))
     }
 
-    /// What runs without it are sorted by.
+    /// The sort key of runs that lack the attribute.
     #[must_use]
     pub fn lowest(&self) -> Value {
         if self.is_text() { Value::Text(String::new()) } else { Value::Number(i64::MIN) }
@@ -130,7 +130,7 @@ impl Attribute {
 }
 
 impl Column {
-    /// All of them.
+    /// All system attributes.
     pub const ALL: [Self; 16] = [
         Self::WorkflowId,
         Self::RunId,
@@ -150,7 +150,7 @@ impl Column {
         Self::RootRunId,
     ];
 
-    /// What callers write.
+    /// The name used in queries.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

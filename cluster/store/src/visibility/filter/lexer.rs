@@ -1,26 +1,26 @@
-//! Words of a query.
+//! Splits a query into tokens.
 
 use std::fmt;
 
-/// A word, and where it stands.
+/// A token and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Token {
     pub(super) kind: TokenKind,
-    /// Bytes before it.
+    /// The byte offset in the query.
     pub(super) at: usize,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum TokenKind {
-    /// A name, or a word of the language.
+    /// An identifier or a keyword.
     Word(String),
-    /// A name between backquotes, never a word of the language.
+    /// An identifier in backquotes, which is never a keyword.
     Quoted(String),
-    /// A literal between quotes.
+    /// A quoted string literal.
     Text(String),
-    /// A literal number, as written.
+    /// A number literal, as written.
     Number(String),
-    /// `=`, `!=`, `<`, `<=`, `>`, `>=`, or another sign that stands where one of these would.
+    /// `=`, `!=`, `<`, `<=`, `>`, `>=`, or another operator that may appear in their place.
     Sign(&'static str),
     Open,
     Close,
@@ -42,7 +42,7 @@ impl fmt::Display for TokenKind {
     }
 }
 
-/// Text from a caller, in a message.
+/// Caller input, truncated and escaped for an error message.
 pub(super) struct Shortened<'a>(pub(super) &'a str);
 
 impl fmt::Display for Shortened<'_> {
@@ -54,10 +54,10 @@ impl fmt::Display for Shortened<'_> {
     }
 }
 
-/// Longer signs first.
+/// Longer operators first.
 const SIGNS: [&str; 17] = ["<=>", "!=", "<>", "<=", ">=", "->", "=", "<", ">", "+", "-", "*", "/", "%", "!", "&", "|"];
 
-/// The words of a query, an end after them.
+/// Tokenize a query. The last token is the end marker.
 pub(super) fn tokens(query: &str) -> Result<Vec<Token>, String> {
     let mut tokens = Vec::new();
     let mut rest = query;
@@ -104,7 +104,8 @@ fn number(rest: &str) -> (TokenKind, usize) {
     (TokenKind::Number(rest[..length].to_owned()), length)
 }
 
-/// The text between two quotes, and the length of all of it. A quote inside is doubled or follows a backslash.
+/// The unescaped text between two quotes, and the length of the whole literal. A quote inside is doubled or follows a
+/// backslash.
 fn quoted(rest: &str, quote: char) -> Option<(String, usize)> {
     let mut text = String::new();
     let mut inside = rest.char_indices().skip(1).peekable();

@@ -1,4 +1,4 @@
-//! Values of attributes, as callers write them.
+//! Parses the literals of a query into attribute values.
 
 use replicator_types::search::{Type, datetime, value::real};
 
@@ -31,7 +31,7 @@ pub(super) fn value(attribute: &Attribute, literal: &TokenKind) -> Result<Value,
     }
 }
 
-/// The same for an attribute whose values are written as its type says.
+/// The same for an attribute whose literals follow directly from its type.
 fn plain(name: &str, kind: Type, literal: &TokenKind) -> Result<Value, String> {
     let (value, wanted) = match (kind, literal) {
         (Type::Keyword | Type::KeywordList | Type::Text, TokenKind::Text(text)) => {
@@ -59,13 +59,13 @@ fn mismatch(name: &str, wanted: &str, literal: &TokenKind) -> String {
     format!("invalid expression: invalid value for search attribute {name}: it takes {wanted}, not {literal}")
 }
 
-/// A whole number, also one that is written as `1.0` or `1e3`, as long as a double holds it exactly.
+/// Parse an integer, also in a form such as `1.0` or `1e3`, provided that a double represents it exactly.
 fn integer(text: &str) -> Option<i64> {
     let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
     text.parse().ok().or_else(|| text.parse().ok().filter(is_whole).map(|number| number as i64))
 }
 
-/// Names of statuses, by their numbers.
+/// Status names and their numbers.
 const STATUSES: [(&str, i64); 8] = [
     ("Running", 1),
     ("Completed", 2),

@@ -1,6 +1,6 @@
-//! The language of lists and counts, the same for every store.
+//! The query language for lists and counts, the same for every store.
 //!
-//! A query is the body of a `WHERE`, then perhaps `GROUP BY` or `ORDER BY`:
+//! A query is the body of a `WHERE` clause, optionally followed by `GROUP BY` or `ORDER BY`:
 //!
 //! ```text
 //!   query     = [condition] ["GROUP" "BY" name] ["ORDER" "BY" name ["ASC"|"DESC"] {"," ...}]
@@ -12,12 +12,12 @@
 //!             | name "IS" ["NOT"] "NULL"
 //! ```
 //!
-//! What comes out is typed: a value has the type of its attribute, so that translating a query to SQL, or holding it
-//! against a record ([`Condition::matches`]), cannot fail. Words of the language are taken in any case, names are not. An
-//! attribute that a run does not have is null, and a comparison with null is neither true nor false, as in SQL.
+//! The parsed query is typed: each value has the type of its attribute, so translating a query to SQL, or evaluating it
+//! against a record ([`Condition::matches`]), cannot fail. Keywords are case-insensitive; names are not. An attribute
+//! that a run does not have is null, and a comparison with null is neither true nor false, as in SQL.
 //!
-//! A `KeywordList` equals each of its texts. A `Text` equals a text if they have a word in common, whatever its letters' case
-//! and accents. A run without any equals none, so `!=` is true.
+//! A `KeywordList` equals each of its elements. A `Text` equals a string if they have a word in common, ignoring case
+//! and accents. For a run without such a value, `=` is false and `!=` is true.
 
 use replicator_types::{io::VisibilityRecord, time::Timestamp};
 
@@ -38,20 +38,20 @@ pub use self::{
 /// A parsed list or count query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Query {
-    /// Which runs; `None` is all.
+    /// The filter; `None` matches all runs.
     pub condition: Option<Condition>,
-    /// What a count is divided by.
+    /// The attribute that a count is grouped by.
     pub group_by: Option<Attribute>,
-    /// In which order, before the order of lists.
+    /// The sort order, which takes precedence over the default list order.
     pub order_by: Vec<Order>,
 }
 
 impl Query {
-    /// Groups belong to counts.
+    /// Check that the query is valid for a list: `GROUP BY` is only for counts.
     ///
     /// # Errors
     ///
-    /// The sentence for the caller.
+    /// The error message for the caller.
     pub fn check_for_list(&self) -> Result<(), String> {
         match self.group_by {
             None => Ok(()),
@@ -59,11 +59,11 @@ impl Query {
         }
     }
 
-    /// Orders belong to lists.
+    /// Check that the query is valid for a count: `ORDER BY` is only for lists.
     ///
     /// # Errors
     ///
-    /// The sentence for the caller.
+    /// The error message for the caller.
     pub fn check_for_count(&self) -> Result<(), String> {
         match self.order_by[..] {
             [] => Ok(()),
@@ -72,33 +72,34 @@ impl Query {
     }
 }
 
-/// Part of an order.
+/// One term of an `ORDER BY`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Order {
-    /// By what. Runs without it come as if theirs was the lowest; but open runs, as if they closed at the end of time.
+    /// The attribute to sort by. Runs without it sort as the lowest value, except that open runs have the maximum close
+    /// time.
     pub attribute: Attribute,
     /// Whether the highest is first.
     pub descending: bool,
 }
 
-/// Which runs.
+/// A filter on runs.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Condition {
-    /// Those that match all of these.
+    /// All of these conditions hold.
     All(Vec<Self>),
-    /// Those that match one of these.
+    /// At least one of these conditions holds.
     Any(Vec<Self>),
-    /// Those that do not match it.
+    /// The condition does not hold.
     Not(Box<Self>),
-    /// Those whose attribute compares so.
+    /// The attribute compares with the value as given.
     Compare(Attribute, Comparison, Value),
-    /// Those whose attribute is within, both ends included.
+    /// The attribute is within the inclusive range.
     Between(Attribute, Value, Value),
-    /// Those whose attribute is one of these.
+    /// The attribute is one of these values.
     In(Attribute, Vec<Value>),
-    /// Those whose attribute begins so.
+    /// The attribute has this prefix.
     StartsWith(Attribute, String),
-    /// Those that do not have the attribute.
+    /// The run does not have the attribute.
     IsNull(Attribute),
 }
 
@@ -134,7 +135,7 @@ impl Comparison {
     }
 }
 
-/// Tells the values of an attribute.
+/// Returns the values of an attribute.
 pub type Values<'a> = dyn Fn(&Attribute) -> Vec<Value> + 'a;
 
 impl Condition {
@@ -144,13 +145,13 @@ impl Condition {
         self.holds_for(&|attribute| attribute.of(record))
     }
 
-    /// Whether something matches whose attributes have these values.
+    /// Whether the condition holds for the attribute values that `values_of` returns.
     #[must_use]
     pub fn holds_for(&self, values_of: &Values<'_>) -> bool {
         self.truth(values_of) == Some(true)
     }
 
-    /// True, false, or `None`: null decides.
+    /// Evaluate in three-valued logic; `None` is null.
     fn truth(&self, values_of: &Values<'_>) -> Option<bool> {
         match self {
             Self::All(parts) => all(parts.iter().map(|part| part.truth(values_of))),
@@ -171,8 +172,8 @@ impl Condition {
         }
     }
 
-    /// The workflow id that every match must have, if the condition makes that plain. Then a store may look there
-    /// first.
+    /// The workflow id that every match must have, if the condition evidently implies one. A store can then look that
+    /// up first.
     #[must_use]
     pub fn workflow_id(&self) -> Option<&str> {
         match self {
@@ -183,13 +184,13 @@ impl Condition {
     }
 }
 
-/// Whether one of the values is so; `None`: null.
+/// Whether any value of the attribute satisfies the predicate; `None` is null.
 fn any(attribute: &Attribute, values_of: &Values<'_>, is_so: impl Fn(&Value) -> bool) -> Option<bool> {
     let values = values_of(attribute);
     (attribute.is_plural() || !values.is_empty()).then(|| values.iter().any(is_so))
 }
 
-/// False wins, then null.
+/// Three-valued AND: false takes precedence, then null.
 fn all(mut parts: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     parts
         .try_fold(Some(true), |truth, part| match part {
@@ -201,7 +202,7 @@ fn all(mut parts: impl Iterator<Item = Option<bool>>) -> Option<bool> {
 }
 
 impl Order {
-    /// What a run is sorted by.
+    /// The sort key of a run.
     #[must_use]
     pub fn key(&self, record: &VisibilityRecord) -> Value {
         match (self.attribute.of(record).pop(), &self.attribute) {

@@ -1,7 +1,7 @@
-//! From words to a [`Query`]: a Pratt parser over conditions.
+//! Parses tokens into a [`Query`], with a Pratt parser for conditions.
 //!
-//! Depth and number of conditions are bounded, so that neither this parser nor anything that walks its result can be made
-//! to run out of stack.
+//! The depth and number of conditions are bounded, so that neither this parser nor code that walks its result can
+//! overflow the stack.
 
 use replicator_types::search::{Names, Type};
 
@@ -13,25 +13,25 @@ use super::{
 };
 use crate::visibility::index::words;
 
-/// Longest query, in bytes.
+/// Maximum length of a query, in bytes.
 const MAX_LENGTH: usize = 64 << 10;
-/// Parentheses and NOTs inside one another.
+/// Maximum nesting depth of parentheses and NOTs.
 const MAX_DEPTH: usize = 50;
-/// Comparisons in a query.
+/// Maximum number of comparisons in a query.
 const MAX_CONDITIONS: usize = 200;
-/// Attributes to order by.
+/// Maximum number of `ORDER BY` attributes.
 const MAX_ORDERS: usize = 4;
 
-/// Read a query about runs of a namespace that has these search attributes.
+/// Parse a query on the runs of a namespace that has these search attributes.
 ///
 /// # Errors
 ///
-/// A sentence that names the word or attribute that is wrong.
+/// A message that names the offending token or attribute.
 pub fn parse(query: &str, names: Names<'_>) -> Result<Query, String> {
     understand(read(query)?, names)
 }
 
-/// The words of a query.
+/// Check the length of a query and tokenize it.
 pub(super) fn read(query: &str) -> Result<Vec<Token>, String> {
     if query.len() > MAX_LENGTH {
         return Err(format!("invalid query: it has {} bytes, and {MAX_LENGTH} are allowed", query.len()));
@@ -39,7 +39,7 @@ pub(super) fn read(query: &str) -> Result<Vec<Token>, String> {
     tokens(query).map_err(|text| format!("invalid query: malformed SQL query: {text}"))
 }
 
-/// What the words mean.
+/// Parse the tokens of a query.
 pub(super) fn understand(tokens: Vec<Token>, names: Names<'_>) -> Result<Query, String> {
     let mut parser = Parser { names, tokens, next: 0, depth: 0, conditions: 0 };
     parser.query().map_err(|text| format!("invalid query: {text}"))
@@ -47,7 +47,7 @@ pub(super) fn understand(tokens: Vec<Token>, names: Names<'_>) -> Result<Query, 
 
 struct Parser<'n> {
     names: Names<'n>,
-    /// Ends with an end.
+    /// The last token is always the end marker.
     tokens: Vec<Token>,
     next: usize,
     depth: usize,
@@ -62,7 +62,7 @@ enum Power {
     Not,
 }
 
-/// Words that end or divide conditions and so are no names.
+/// Reserved keywords, which cannot be names.
 const WORDS: [&str; 11] = ["AND", "OR", "NOT", "IN", "IS", "NULL", "BETWEEN", "STARTS_WITH", "GROUP", "ORDER", "BY"];
 
 impl Parser<'_> {
@@ -133,7 +133,7 @@ impl Parser<'_> {
                 break;
             }
             self.next += 1;
-            // What binds more tightly than this operator belongs to its right side.
+            // Anything that binds more tightly than this operator belongs to its right operand.
             let right = self.condition(if is_and { Power::Not } else { Power::And })?;
             left = match (left, is_and) {
                 (Condition::All(mut parts), true) => {
@@ -239,7 +239,7 @@ impl Parser<'_> {
         match (attribute.public_type(), &value) {
             (Type::Text, Value::Text(text)) => {
                 let words: Vec<_> = words(text).into_iter().map(Value::Text).collect();
-                // Nothing has a word in common with a text without words.
+                // A string without words matches nothing.
                 let words = if words.is_empty() { vec![Value::Text(" ".into())] } else { words };
                 Ok(negate(is_negated, Condition::In(attribute, words)))
             }
@@ -304,7 +304,7 @@ impl Parser<'_> {
     }
 
     fn peek(&self) -> &TokenKind {
-        // Nothing is read beyond the end.
+        // Never read past the end marker.
         &self.tokens[self.next.min(self.tokens.len() - 1)].kind
     }
 

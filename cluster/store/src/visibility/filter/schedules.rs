@@ -1,5 +1,5 @@
-//! Schedules, batch jobs, standalone activities and standalone Nexus operations are runs. Lists of workflows leave them
-//! out, and their own lists have nothing else.
+//! Schedules, batch jobs, standalone activities and standalone Nexus operations are stored as runs. Workflow lists
+//! exclude them, and their own lists contain nothing else.
 
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
 use replicator_types::{activity, batch, nexus, schedule, search::Names};
@@ -10,12 +10,12 @@ use super::{
     parser::{read, understand},
 };
 
-/// Read a query about the schedules of a namespace that has these search attributes. It may ask for their ids and for search
-/// attributes.
+/// Parse a query on the schedules of a namespace that has these search attributes. It may filter on schedule ids and on
+/// search attributes.
 ///
 /// # Errors
 ///
-/// A sentence that names the word or attribute that is wrong.
+/// A message that names the offending token or attribute.
 pub fn parse_schedules(query: &str, names: Names<'_>) -> Result<Query, String> {
     let mut tokens = read(query)?;
     for token in &mut tokens {
@@ -36,11 +36,11 @@ pub fn parse_schedules(query: &str, names: Names<'_>) -> Result<Query, String> {
     Ok(query)
 }
 
-/// Read a query about the standalone activities of a namespace that has these search attributes.
+/// Parse a query on the standalone activities of a namespace that has these search attributes.
 ///
 /// # Errors
 ///
-/// A sentence that names the word or attribute that is wrong.
+/// A message that names the offending token or attribute.
 pub fn parse_activities(query: &str, names: Names<'_>) -> Result<Query, String> {
     let columns = [
         ("ActivityId", Column::WorkflowId),
@@ -50,11 +50,11 @@ pub fn parse_activities(query: &str, names: Names<'_>) -> Result<Query, String> 
     parse_standalone(query, names, &columns, activity::workflow_id)
 }
 
-/// The same about standalone Nexus operations.
+/// Parse a query on the standalone Nexus operations of a namespace.
 ///
 /// # Errors
 ///
-/// A sentence that names the word or attribute that is wrong.
+/// A message that names the offending token or attribute.
 pub fn parse_operations(query: &str, names: Names<'_>) -> Result<Query, String> {
     let columns = [
         ("OperationId", Column::WorkflowId),
@@ -66,7 +66,7 @@ pub fn parse_operations(query: &str, names: Names<'_>) -> Result<Query, String> 
     parse_standalone(query, names, &columns, nexus::workflow_id)
 }
 
-/// Read a query about runs whose columns have other names, and whose workflow ids `run` makes.
+/// Parse a query on runs whose columns have other names, and whose workflow ids are built by `run`.
 fn parse_standalone(
     query: &str,
     names: Names<'_>,
@@ -98,8 +98,8 @@ pub fn batches(only_open: bool) -> Query {
     }
 }
 
-/// The same query without all these runs, unless it names a workflow. One that asks for a division finds schedules and
-/// batch jobs, too.
+/// Restrict a query to ordinary workflows, unless it specifies a workflow id. A query that filters on the namespace
+/// division also finds schedules and batch jobs.
 #[must_use]
 pub fn only_workflows(mut query: Query) -> Query {
     let asks_for_division = query.condition.as_mut().is_some_and(name_divisions);
@@ -124,8 +124,8 @@ fn not_named(prefix: &str) -> Condition {
     Condition::Not(Box::new(named(prefix)))
 }
 
-/// No record has `TemporalNamespaceDivision`: it follows from the workflow id. So replace the conditions about it by
-/// conditions about that. Answers whether there were any.
+/// Rewrite conditions on `TemporalNamespaceDivision` as conditions on the workflow id, from which it is derived: no
+/// record stores it. Returns whether there were any.
 fn name_divisions(condition: &mut Condition) -> bool {
     let attribute = match condition {
         Condition::All(parts) | Condition::Any(parts) => {
@@ -143,7 +143,7 @@ fn name_divisions(condition: &mut Condition) -> bool {
     }
     let matching = DIVISIONS.iter().filter(|(_, name)| condition.holds_for(&|_| vec![Value::Text((*name).into())]));
     let mut any: Vec<_> = matching.map(|(prefix, _)| named(prefix)).collect();
-    // For all other runs it stays null.
+    // For all other runs, the attribute is null.
     any.push(Condition::All(
         DIVISIONS.iter().map(|(prefix, _)| not_named(prefix)).chain([condition.clone()]).collect(),
     ));
@@ -151,10 +151,10 @@ fn name_divisions(condition: &mut Condition) -> bool {
     true
 }
 
-/// How the workflow ids of a division begin, and its name.
+/// The workflow id prefix and the name of each division.
 const DIVISIONS: [(&str, &str); 2] = [(schedule::PREFIX, "TemporalScheduler"), (batch::PREFIX, "TemporalBatcher")];
 
-/// Make ids of schedules or activities those of their runs.
+/// Rewrite schedule or activity ids in a condition as the workflow ids of their runs.
 fn name_runs(condition: &mut Condition, run: fn(&str) -> String) {
     let is_id = |attribute: &Attribute| *attribute == Attribute::Column(Column::WorkflowId);
     let name = |value: &mut Value| {

@@ -4,7 +4,7 @@ use replicator_types::search::Names;
 
 use super::*;
 
-/// A query about a namespace with these search attributes.
+/// Parse a query for a namespace with these search attributes.
 fn parse(query: &str) -> Result<Query, String> {
     let registered = [
         ("Keyword01", "Colour"),
