@@ -17,7 +17,7 @@ use protox::{
 };
 use serde_json::Value;
 
-/// What the public API consists of; everything these files import comes along.
+/// The root files of the public API. Their imports are included transitively.
 const PUBLIC: [&str; 5] = [
     "temporal/api/workflowservice/v1/service.proto",
     "temporal/api/operatorservice/v1/service.proto",
@@ -26,7 +26,7 @@ const PUBLIC: [&str; 5] = [
     "google/rpc/status.proto",
 ];
 
-/// Packages that annotate others: descriptors refer to them, code does not.
+/// Packages that only define options: descriptors refer to them, generated code does not.
 const OPTIONS: [&str; 3] = ["google.api", "nexusannotations.v1", "temporal.api.protometa.v1"];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={}", published.display());
 
     let compiler = compile(own, &published)?;
-    // With their options: those of `google.api.http` say where HTTP has a method.
+    // Written with their options, because the `google.api.http` options define the HTTP routes of the methods.
     fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
 
     let mut files = compiler.file_descriptor_set();
@@ -61,7 +61,7 @@ impl Services {
             tonic_prost_build::configure()
                 .build_transport(false)
                 .build_server(has_server)
-                // An RPC that is not built answers UNIMPLEMENTED; the frontend adds its name.
+                // An unimplemented RPC returns UNIMPLEMENTED; the frontend adds its name.
                 .generate_default_stubs(true)
                 .client_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
                 .server_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
@@ -83,8 +83,8 @@ impl ServiceGenerator for Services {
     }
 }
 
-/// Let `HistoryEvent` decode its attributes with `src/event_attributes.rs`. prost calls functions of whatever path a `oneof`
-/// names, and has no option that changes the path.
+/// Makes `HistoryEvent` decode its attributes with `src/event_attributes.rs`. prost calls the functions at the path
+/// that a `oneof` names, and has no option to change that path.
 fn share_event_decoder(file: &Path) -> Result<(), Box<dyn Error>> {
     const GENERATED: &str = r#"oneof = "history_event::Attributes""#;
     let code = fs::read_to_string(file)?;
@@ -110,7 +110,7 @@ fn definitions() -> Result<PathBuf, Box<dyn Error>> {
     Ok(manifest.with_file_name("protos"))
 }
 
-/// All files of ours and of the public API with everything they import, without comments and positions.
+/// Compiles our own files and the public API with all their imports, without comments and source positions.
 fn compile(own: &Path, published: &Path) -> Result<Compiler, Box<dyn Error>> {
     let mut resolver = ChainFileResolver::new();
     resolver.add(IncludeFileResolver::new(own.to_path_buf()));

@@ -1,7 +1,8 @@
 //! Decodes the attributes of a history event, with one copy of the machine code.
 //!
-//! prost's decoders are generic over the buffer, so every crate compiles them again for every kind of buffer. That of the
-//! attributes is by far the largest, and is part of every message that holds events. `build.rs` routes it through here.
+//! prost's decoders are generic over the buffer, so every crate compiles them again for every kind of buffer. The
+//! decoder of the attributes is by far the largest, and is part of every message that contains events. `build.rs`
+//! routes it through this module.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{
@@ -11,7 +12,7 @@ use prost::{
 
 use crate::temporal::api::history::v1::history_event::Attributes;
 
-/// Does what the generated `Attributes::merge` does.
+/// Equivalent to the generated `Attributes::merge`.
 pub(crate) fn merge(
     attributes: &mut Option<Attributes>,
     tag: u32,
@@ -23,7 +24,7 @@ pub(crate) fn merge(
     merge_field(attributes, tag, take_field(buffer)?, context)
 }
 
-/// prost looks for this beside [`merge`].
+/// prost expects this function next to [`merge`].
 pub(crate) fn encoded_len(attributes: &Attributes) -> usize {
     attributes.encoded_len()
 }
@@ -38,7 +39,8 @@ fn merge_field(
     Attributes::merge(attributes, tag, WireType::LengthDelimited, &mut field, context)
 }
 
-/// The next field with its length prefix. From [`Bytes`] nothing is copied. If the field is truncated, the decoder reports it.
+/// Takes the next field with its length prefix. Does not copy from [`Bytes`]. If the field is truncated, the decoder
+/// reports it.
 fn take_field(buffer: &mut impl Buf) -> Result<Bytes, DecodeError> {
     let size = |length| usize::try_from(length).unwrap_or(usize::MAX);
     let mut after_prefix = buffer.chunk();

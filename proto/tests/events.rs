@@ -1,4 +1,4 @@
-//! The shared decoder of event attributes reads every kind of buffer, and refuses what is malformed.
+//! The shared decoder of event attributes reads every kind of buffer, and rejects malformed input.
 
 use bytes::{Buf, Bytes};
 use prost::Message;
@@ -6,7 +6,7 @@ use proto::temporal::api::history::v1::{
     HistoryEvent, WorkflowExecutionSignaledEventAttributes, history_event::Attributes,
 };
 
-/// Its attributes have a length prefix of two bytes, and a field follows them.
+/// An event whose attributes have a two-byte length prefix and are followed by another field.
 fn event() -> HistoryEvent {
     let signaled = WorkflowExecutionSignaledEventAttributes { signal_name: "x".repeat(200), ..Default::default() };
     let attributes = Some(Attributes::WorkflowExecutionSignaledEventAttributes(signaled));

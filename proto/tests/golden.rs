@@ -1,8 +1,8 @@
-//! Messages captured between running Temporal clusters pass through ours without loss.
+//! Messages captured between running Temporal clusters round-trip through our types without loss.
 //!
-//! `tests/golden` at the root of the repository holds them, one in each `.bin`; the `.json` beside it names the message
-//! and what its bytes fields embed. Decoding drops in silence what it does not know, so a message is compared with its
-//! re-encoding, both in the canonical form of [`wire`].
+//! They are in `tests/golden` at the root of the repository, one per `.bin` file. The `.json` file next to it names the
+//! message type and the messages embedded in its bytes fields. Decoding silently drops unknown fields, so each message
+//! is compared with its re-encoding, both in the canonical form of [`wire`].
 
 mod wire;
 
@@ -120,7 +120,7 @@ fn check(name: &str, message: &str, bytes: &[u8]) {
     assert!(survives(message, bytes), "{name}: decoding and encoding {message} changes it");
 }
 
-/// Whether decoding and encoding keeps everything.
+/// Whether the message round-trips without loss.
 fn survives(message: &str, bytes: &[u8]) -> bool {
     canonical(message, bytes) == canonical(message, &reencode(message, bytes))
 }
@@ -131,7 +131,7 @@ fn canonical(message: &str, bytes: &[u8]) -> Vec<u8> {
     SCHEMA.canonical(message, bytes)
 }
 
-/// Through the generated type of that name.
+/// Decodes and re-encodes the bytes with the generated type of that name.
 fn reencode(message: &str, bytes: &[u8]) -> Vec<u8> {
     fn through<M: Message + Default>(bytes: &[u8]) -> Vec<u8> {
         M::decode(bytes).expect("a well-formed message").encode_to_vec()
@@ -155,7 +155,7 @@ fn reencode(message: &str, bytes: &[u8]) -> Vec<u8> {
     through(bytes)
 }
 
-/// One message with the name of its file, or of its place in the message that embeds it.
+/// One message, with the name of its file or its path in the message that embeds it.
 struct Capture {
     name: String,
     message: String,
@@ -164,7 +164,8 @@ struct Capture {
 }
 
 impl Capture {
-    /// The messages in bytes fields of this one. Their values stand in the `.json`, their origin is the `.bin`.
+    /// The messages embedded in bytes fields of this one. Their values are read from the `.json`, and must occur in the
+    /// `.bin`.
     fn embedded(&self) -> Vec<Capture> {
         let blobs = self.document["blobs"].as_object().expect("blobs by path");
         let embed = |(path, blob): (&String, &Value)| {
@@ -200,14 +201,14 @@ fn string(value: &Value) -> String {
     value.as_str().expect("a string").to_owned()
 }
 
-/// A number field, by hand.
+/// Encodes a varint field by hand.
 fn varint(number: u32, value: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     prost::encoding::uint64::encode(number, &value, &mut bytes);
     bytes
 }
 
-/// A message, bytes or string field, by hand.
+/// Encodes a message, bytes or string field by hand.
 fn nested(number: u32, value: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     prost::encoding::bytes::encode(number, &value.to_vec(), &mut bytes);

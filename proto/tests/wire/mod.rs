@@ -1,10 +1,10 @@
-//! One spelling for every way of writing the same message.
+//! A canonical form for all encodings of the same message.
 //!
-//! The wire leaves an encoder three freedoms: fields of different numbers may come in any order (Temporal writes the
-//! members of a oneof last, prost writes them where the lowest of them belongs), map entries may come in any order, and
-//! an entry may omit a key or a value that is zero or empty. [`Schema::canonical`] takes these away and nothing else:
-//! two encodings of a message have one canonical form only if no field was lost, added or changed, be it in the schema
-//! or not.
+//! The wire format leaves an encoder three choices: fields of different numbers may come in any order (Temporal writes
+//! the members of a oneof last, prost writes them at the position of the lowest-numbered member), map entries may come
+//! in any order, and an entry may omit a key or a value that is zero or empty. [`Schema::canonical`] normalizes these
+//! and nothing else: two encodings have the same canonical form only if no field was lost, added or changed, whether or
+//! not the field is in the schema.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,7 +14,7 @@ use prost_types::{DescriptorProto, FileDescriptorSet, field_descriptor_proto::Ty
 /// The fields of every message, by full name.
 pub(crate) struct Schema(HashMap<String, BTreeMap<u64, Kind>>);
 
-/// As much of a field's type as its bytes do not tell.
+/// The part of a field's type that its encoding does not reveal.
 enum Kind {
     Plain,
     Message(String),
@@ -31,7 +31,7 @@ impl Schema {
         schema
     }
 
-    /// The one spelling of `bytes`, which hold a `message`.
+    /// The canonical encoding of `bytes`, which hold a `message`.
     pub(crate) fn canonical(&self, message: &str, bytes: &[u8]) -> Vec<u8> {
         let kinds = self.0.get(message).unwrap_or_else(|| panic!("{message} is not in the schema"));
         let mut fields: BTreeMap<u64, Vec<Field>> = BTreeMap::new();
@@ -77,7 +77,7 @@ impl Schema {
     }
 }
 
-/// A field as the wire has it: number and wire type in the key, no length in the value.
+/// An encoded field. The key has the number and the wire type; the value has no length prefix.
 struct Field {
     key: u64,
     value: Vec<u8>,

@@ -3,7 +3,7 @@
 
 use alloc::{format, string::String};
 
-/// Workflow ids that begin so are those of standalone activities. The rest is the activity's id.
+/// The workflow id prefix of standalone activities. The activity id follows it.
 pub const PREFIX: &str = "temporal-sys-activity:";
 
 /// The workflow id of an activity.

@@ -1,9 +1,9 @@
-//! Batch jobs: runs whose only workflow task is never taken. A shard offers it as long as the job is open, wherever the
-//! namespace is active, and the host that gets the offer carries the job out.
+//! Batch jobs: runs whose only workflow task is never started. A shard offers that task as long as the job is open, in
+//! the namespace's active cluster, and the host that receives the offer executes the job.
 
 use alloc::{format, string::String};
 
-/// Workflow ids that begin so are those of batch jobs. The rest is the job's id.
+/// The workflow id prefix of batch jobs. The job id follows it.
 pub const PREFIX: &str = "temporal-sys-batcher:";
 
 /// The workflow type of batch jobs.

@@ -1,8 +1,8 @@
-//! Known defects, planted one at a time, to see whether the simulator finds them.
+//! Known defects, planted one at a time to check that the simulator finds them.
 //!
-//! [`planted`] is a constant `false` in every ordinary build, and what stands behind it compiles to nothing. Only a build
-//! with the feature `defects`, which the simulator makes for itself alone, has a switch. A test of the house rules holds
-//! that nothing else turns it on.
+//! [`planted`] is a constant `false` in every ordinary build, so the code that it guards is compiled out. Only a build
+//! with the feature `defects`, which the simulator makes for its own use, can plant one. A house test checks that
+//! nothing else enables the feature.
 
 macro_rules! defects {
     ($($(#[doc = $sentence:literal])+ $name:ident,)+) => {
@@ -13,10 +13,10 @@ macro_rules! defects {
         }
 
         impl Defect {
-            /// All of them.
+            /// All defects.
             pub const ALL: &[Self] = &[$(Self::$name),+];
 
-            /// What goes wrong.
+            /// A one-sentence description of the defect.
             #[must_use]
             pub fn sentence(self) -> &'static str {
                 match self {
@@ -28,31 +28,31 @@ macro_rules! defects {
 }
 
 defects! {
-    /// A standby decides requests as if it were active.
+    /// A standby handles requests as if it were active.
     StandbyDecides,
     /// A run that has events of a newer version is written to under an older one.
     NewerRunIsWrittenTo,
-    /// A store takes writes of a shard's former owner.
+    /// A store accepts writes from a shard's former owner.
     StaleRangeIsAccepted,
     /// Outputs leave a shard before the write that they depend on is durable.
     AckBeforeDurable,
-    /// Callers get a success for a write that failed.
+    /// Callers get a success response for a write that failed.
     FailedWriteIsAcknowledged,
-    /// A write with an unknown outcome is taken for one that succeeded.
+    /// A write with an unknown outcome is treated as successful.
     DoubtIsSuccess,
-    /// After a write with an unknown outcome, the shard goes on in the same range.
+    /// After a write with an unknown outcome, the shard continues under the same range id.
     DoubtIsNotFenced,
-    /// What could not be written is not tried again.
+    /// A failed write is not retried.
     RetriesAreForgotten,
-    /// The pointer to a workflow's current run stays where it is.
+    /// A workflow's current-run pointer is not updated.
     PointerStays,
-    /// Tasks that nobody needs any more stay in their queues.
+    /// Obsolete tasks stay in their queues.
     TasksOutliveTheirReason,
-    /// Timers are not read back when a shard starts.
+    /// Timers are not loaded when a shard starts.
     TimersAreNotReadBack,
-    /// A timer is due after half its time.
+    /// A timer fires after half its duration.
     TimerIsEarly,
-    /// A signal that is sent again counts twice.
+    /// A retried signal is applied twice.
     SignalCountsTwice,
     /// Tasks are acknowledged to a peer before they are durable.
     HeardIsAcknowledged,
@@ -60,142 +60,141 @@ defects! {
     NothingIsAcknowledged,
     /// Tasks are sent while one with a lower id is still being written.
     InFlightIsPassedOver,
-    /// A replication task is deleted when one peer has it, and not when all have it.
+    /// A replication task is deleted when one peer has it, rather than when all peers have it.
     LetGoTooEarly,
-    /// Tasks that are only in the store are not sent to a peer that is behind.
+    /// Tasks that are only in the store are not sent to a lagging peer.
     StoreIsNotAsked,
-    /// A read of old tasks counts as complete for what was written while it was under way.
+    /// A backlog read is assumed to include tasks that were written while it was in flight.
     BacklogIsTrustedTooFar,
-    /// A stream that opens again goes on after the last task that was sent, not after the last one that was
-    /// acknowledged.
+    /// A reopened stream resumes after the last sent task, rather than after the last acknowledged one.
     ReconnectGoesOn,
-    /// Two branches are taken to share all that the longer one has.
+    /// The common ancestor of two branches is taken from the longer branch.
     AncestorIsTooHigh,
-    /// Of all branches that share something with a peer's, the first one counts, not the one that shares most.
+    /// The first branch that shares events with a peer's is chosen, rather than the one that shares most.
     AncestorIsTheFirst,
     /// Missing events are not fetched.
     GapIsPassedOver,
-    /// A peer's task that cannot be applied is dropped, and acknowledged.
+    /// A peer's task that cannot be applied is dropped and acknowledged.
     RefusedIsDropped,
-    /// Of two branches the one of the lower version becomes current.
+    /// Of two branches, the one with the lower version becomes current.
     LowerBranchWins,
-    /// A zombie has tasks as if it ran.
+    /// A zombie has tasks as if it were running.
     ZombieHasTasks,
-    /// An input of a losing branch is applied again even if the winner has it.
+    /// An input of a losing branch is reapplied even if the winner already has it.
     InputIsGivenTwice,
-    /// Inputs of losing branches are never applied.
+    /// Inputs of losing branches are never reapplied.
     DebtIsForgotten,
-    /// A standby has no tasks, and a promoted cluster makes none.
+    /// A standby keeps no tasks, and a promoted cluster generates none.
     StandbyKeepsNoTasks,
-    /// A promoted cluster does not look at the tasks that were waiting.
+    /// A promoted cluster does not process the tasks that were waiting.
     PromotionOffersNothing,
-    /// Timers that came due while the namespace was active elsewhere do not fire when it is back.
+    /// Timers that came due while the namespace was active elsewhere do not fire after it fails back.
     MissedTimersAreForgotten,
     /// A promoted cluster does not wait for the old active cluster.
     NobodyIsWaitedFor,
-    /// A cluster says that it writes no more for a namespace while a write is under way.
+    /// A cluster announces that a namespace is quiesced while a write is in flight.
     SettledTooEarly,
-    /// Events that are buffered behind a started workflow task are not written when the namespace moves.
+    /// Events that are buffered behind a started workflow task are not flushed when the namespace fails over.
     KeptBackIsForgotten,
-    /// A failover takes a version that is lower than the last one.
+    /// A failover picks a version below the previous one.
     VersionGoesBack,
-    /// The record of a failover that a peer sends is ignored.
+    /// A failover in a peer's namespace record is ignored.
     FailoverIsNotBelieved,
-    /// A store that was restored from a backup is taken for the old one.
+    /// The restore of a store from a backup goes unnoticed.
     RestoredIsTrusted,
-    /// Runs are forgotten when their retention is over, though a disconnected cluster has them open.
+    /// Runs are forgotten when their retention expires, although a disconnected cluster still has them open.
     EndIsForgotten,
-    /// A cluster that left a namespace counts as one that never had it.
+    /// A cluster that left a namespace is treated as if it had never been a member.
     LeaverIsForgotten,
-    /// A task whose events are gone is dropped, and with it the run that follows.
+    /// A task whose events are gone is dropped, together with the successor run.
     GoneIsPassedOver,
-    /// A cluster that left a namespace and is back is not told that it had left.
+    /// A cluster that rejoins a namespace is not notified that it had left.
     ReturnIsNotTold,
-    /// A cluster that joins a namespace is not told which runs were removed.
+    /// A cluster that joins a namespace is not notified of removed runs.
     RemovedIsNotTold,
-    /// A workflow with a schedule is not repeated after it has succeeded.
+    /// A workflow with a cron schedule is not repeated after it succeeds.
     ScheduleEnds,
-    /// A schedule acts again at a time that it has acted at.
+    /// A schedule acts twice for the same time.
     ScheduleActsTwice,
-    /// How an activity without a workflow ended is forgotten if that took it more than one attempt.
+    /// The outcome of a standalone activity is lost if it took more than one attempt.
     OutcomeIsForgotten,
     /// Retention removes a run that is not archived yet.
     RetentionOvertakesArchival,
     /// A promoted cluster does not send the Nexus requests and callbacks that are due.
     OutboundIsForgotten,
-    /// The end of a Nexus operation that only a losing branch has is not given to the winner.
+    /// A Nexus operation's completion that only a losing branch has is not reapplied to the winner.
     CompletionIsLeftBehind,
     /// A workflow that continues as new loses its callbacks.
     CallbacksAreNotCarried,
-    /// A callback that comes before the events of its caller is refused for good.
+    /// A callback that arrives before the events of its caller is rejected permanently.
     EarlyCompletionIsRefused,
-    /// A run that is read from the store is not pinned any more.
+    /// A run that is loaded from the store loses its pinned version.
     PinIsForgotten,
-    /// Children and next runs of a pinned run begin on the current version of workers.
+    /// Children and successor runs of a pinned run start on the current worker version.
     PinIsNotInherited,
-    /// Tasks do not go to the version of workers that an operator chose for their run.
+    /// Tasks do not go to the worker version that an operator chose for their run.
     OverrideIsIgnored,
-    /// A run that has a build by build-id rules goes where new runs go.
+    /// A run with a build assigned by build-id rules is routed like a new run.
     BuildIsForgotten,
-    /// An activity that a worker took with its completion is offered to others, too.
+    /// An activity that a worker started eagerly is also offered to other workers.
     EagerIsOffered,
-    /// Workflow rules do not hold for retries.
+    /// Workflow rules are not applied to retries.
     RuleIsIgnored,
-    /// The caller of an update is answered before the write is durable.
+    /// The caller of an update gets its reply before the write is durable.
     UpdateIsAnsweredEarly,
-    /// A batch job that another cluster goes on with begins anew.
+    /// A batch job restarts from the beginning when another cluster continues it.
     BatchBeginsAnew,
-    /// Peers' tasks bring runs of a removed namespace back.
+    /// Peers' tasks resurrect runs of a removed namespace.
     RemovedNamespaceTakesTasks,
-    /// A cluster that is told of the removal of a namespace takes it for an ordinary change.
+    /// A cluster treats a replicated namespace removal as an ordinary change.
     RemovalIsForgotten,
-    /// A schedule leaves out some of its times.
+    /// A schedule skips some of its times.
     ScheduleMissesTime,
-    /// An update that a losing branch had accepted is not given to the winner.
+    /// An update that a losing branch had accepted is not reapplied to the winner.
     AcceptedIsLeftBehind,
-    /// A child that closes does not tell its parent.
+    /// A child that closes does not notify its parent.
     ParentIsNotTold,
-    /// The reset of a run does not ask whether its children are over.
+    /// The reset of a run does not check whether its children have closed.
     ResetForgetsChildren,
-    /// A promoted cluster does not go on with what workflows want of each other.
+    /// A promoted cluster does not resume external requests between workflows.
     CallsAreForgotten,
-    /// A child is started again when the answer to its start was lost.
+    /// A child is started again when the response to its start was lost.
     ChildIsStartedAgain,
     /// Workers are offered paused activities.
     PausedIsOffered,
     /// Workers are offered tasks of paused workflows.
     PausedRunIsOffered,
-    /// Other clusters are not told that an activity was paused.
+    /// The pause of an activity is not replicated.
     PauseIsNotTold,
-    /// A request that joined a run joins it again when it is repeated.
+    /// A request that was attached to a run is attached again when it is retried.
     JoinIsForgotten,
-    /// A shard that has lost its range says that it has counted all that a peer lacks.
+    /// A shard that has lost its range reports its count of unreplicated data as complete.
     LostShardKnowsAll,
     /// A closed run stays current although a newer one was deleted.
     OlderRunStaysCurrent,
-    /// A run that survives a deletion is not sent back, so the cluster that deleted it lacks its losing branches.
+    /// A run that survives a deletion is not sent back, so the cluster that deleted it is missing its losing branches.
     SurvivorIsNotSentBack,
-    /// A cluster that joins a namespace takes a closed run for the current one, although a newer one was deleted before.
+    /// A cluster that joins a namespace treats a closed run as current, although a newer one was deleted earlier.
     PastRunIsCurrent,
-    /// A reset that loses gives the winner inputs which the winner's own reset had left out.
+    /// A losing reset reapplies inputs to the winner that the winner's own reset had excluded.
     LosingResetOwesItsBase,
-    /// Callers are told of writes that the cluster which has to confirm them does not have.
+    /// Writes are acknowledged to callers before the synchronous replica has them.
     PartnerIsNotWaitedFor,
-    /// The quorum names a partner that lacks what was acknowledged before it was one.
+    /// The quorum appoints a synchronous replica that is missing writes acknowledged before its appointment.
     PartnerIsNamedTooEarly,
-    /// A cluster counts its lease from the answer, not from the question.
+    /// A cluster measures its lease from the response, rather than from the request.
     LeaseCountsFromTheAnswer,
-    /// A cluster whose store has died goes on asking for its lease.
+    /// A cluster whose store has failed keeps renewing its lease.
     LeaseOutlivesTheStore,
-    /// A lease leaves no margin for clocks that drift.
+    /// A lease leaves no margin for clock drift.
     LeaseIgnoresDrift,
     /// A cluster accepts a lease before it has stored that it needs one.
     LeaseIsAcceptedEarly,
-    /// A member of the quorum that was restarted does not know that it has promised something.
+    /// A quorum member forgets its lease grants when it restarts.
     PromiseIsForgotten,
-    /// A member of the quorum forgets its vote when it is restarted.
+    /// A quorum member forgets its vote when it restarts.
     VoteIsForgotten,
-    /// A cluster gets a lease though it has not heard that a namespace was taken from it.
+    /// A cluster gets a lease although it has not learned that a namespace was taken over from it.
     StaleMemberIsBelieved,
 }
 
@@ -215,7 +214,7 @@ mod switch {
 
     use super::Defect;
 
-    /// The planted defect, counted from 1.
+    /// The one-based number of the planted defect.
     static PLANTED: AtomicU8 = AtomicU8::new(0);
 
     /// Whether a defect is planted.
@@ -224,7 +223,8 @@ mod switch {
         PLANTED.load(Ordering::Relaxed) == number(defect)
     }
 
-    /// Plant a defect, or none. Only while nothing runs: a run has one defect from its beginning to its end.
+    /// Plants a defect, or none. Call only while nothing is running: a simulation has the same defect from start to
+    /// end.
     pub fn plant(defect: Option<Defect>) {
         PLANTED.store(defect.map_or(0, number), Ordering::Relaxed);
     }

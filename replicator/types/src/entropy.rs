@@ -1,4 +1,4 @@
-//! Chance, drawn from a seed that the caller brings.
+//! Deterministic randomness from a seed that the caller provides.
 
 use crate::{
     ids::{BranchId, RunId},
@@ -6,7 +6,7 @@ use crate::{
 };
 use uuid::Uuid;
 
-/// A generator of ids and jitter (splitmix64). The same seed draws the same values.
+/// A generator of ids and jitter (splitmix64). The same seed generates the same values.
 #[derive(Clone, Debug)]
 pub struct Entropy {
     state: u64,
@@ -34,7 +34,7 @@ impl Entropy {
         uuid::Builder::from_random_bytes((u128::from(high) << 64 | u128::from(low)).to_be_bytes()).into_uuid()
     }
 
-    /// The id of a run that begins now: a UUID of version 7.
+    /// The id of a run that starts at `now`: a version 7 UUID.
     pub fn run_id_at(&mut self, now: Timestamp) -> RunId {
         let mut random = [0; 10];
         random[..8].copy_from_slice(&self.next_u64().to_be_bytes());
@@ -43,7 +43,7 @@ impl Entropy {
         RunId(uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid())
     }
 
-    /// A run id without a time, as earlier releases drew them.
+    /// A run id without a timestamp, as earlier releases generated them.
     pub fn run_id(&mut self) -> RunId {
         RunId(self.uuid())
     }

@@ -3,8 +3,8 @@
 //! Peers route by this number, so it is part of the protocol. The published `farmhash` crate has had no release in ten
 //! years; it stays as the oracle of the test below.
 
-/// The fingerprint of `bytes`, which must be more than 24: shorter inputs have rules of their own, and a key that begins
-/// with a namespace id is never that short.
+/// The fingerprint of `bytes`, which must be longer than 24 bytes. Shorter inputs need a different algorithm, and a key
+/// that starts with a namespace id is never that short.
 #[must_use]
 pub(crate) fn fingerprint32(bytes: &[u8]) -> u32 {
     let n = bytes.len();

@@ -1,11 +1,11 @@
-//! Ids. Each kind has a type of its own, so that none can be taken for another.
+//! Ids. Each kind has its own type, so that they cannot be mixed up.
 
 use alloc::{string::String, sync::Arc};
 use core::fmt;
 
 use uuid::Uuid;
 
-/// Declares a UUID id: sixteen bytes inside, lower-case hyphenated text outside.
+/// Declares a UUID id: sixteen bytes internally, displayed as lower-case hyphenated text.
 macro_rules! uuid_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -22,7 +22,7 @@ macro_rules! uuid_id {
                 Uuid::try_parse(text).map(Self).map_err(|_| MalformedId)
             }
 
-            /// The bytes as stores keep them; they order as the ids do.
+            /// The stored form. The bytes sort in the same order as the ids.
             #[must_use]
             pub fn as_bytes(&self) -> &[u8; 16] {
                 self.0.as_bytes()
@@ -60,12 +60,12 @@ uuid_id! {
 }
 
 uuid_id! {
-    /// One line of events in the tree of a run.
+    /// One branch in the history tree of a run.
     BranchId
 }
 
 uuid_id! {
-    /// One life of a store. When the store is restored from a backup, another one begins.
+    /// One incarnation of a store. Each restore from a backup starts a new one.
     Life
 }
 
@@ -112,7 +112,7 @@ pub struct WorkflowKey {
     pub workflow: WorkflowId,
 }
 
-/// One run, named in full.
+/// The fully qualified id of a run.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RunKey {
     /// The workflow.
@@ -152,12 +152,12 @@ number_id! {
 }
 
 number_id! {
-    /// Number from a shard's own sequence; orders the tasks that the shard writes.
+    /// A number from a shard's own sequence; orders the tasks that the shard writes.
     TaskId(i64)
 }
 
 number_id! {
-    /// How often a stored run was written; the next write names the one it builds on.
+    /// Counts the writes of a stored run. Each write is conditional on the previous version.
     RecordVersion(i64)
 }
 
@@ -167,7 +167,7 @@ number_id! {
 }
 
 impl RangeId {
-    /// The range after this one. If it `leaps`, it is above any that was ever given, even if the store has lost some.
+    /// The next range id. With `leaps`, it is above any range id ever issued, even if the store has lost some.
     #[must_use]
     pub fn next(self, leaps: bool) -> Self {
         Self(self.0 + if leaps { LEAP } else { 1 })
@@ -175,27 +175,27 @@ impl RangeId {
 }
 
 impl Life {
-    /// The first life: the store was never restored.
+    /// The first incarnation: the store was never restored.
     pub const FIRST: Self = Self(Uuid::from_u128(1));
 
-    /// The life of that number, of one store.
+    /// The incarnation with this sequence number within one store.
     #[must_use]
     pub fn counted(number: i64) -> Self {
         Self(Uuid::from_u128(u128::from(number.unsigned_abs())))
     }
 
-    /// Its number, in one store.
+    /// The sequence number of the incarnation within its store.
     #[must_use]
     pub fn number(self) -> u64 {
         self.0.as_u64_pair().1
     }
 }
 
-/// More ranges than a shard can have taken since the backup: one a second for twelve days.
+/// More ranges than a shard can have acquired since the backup: one per second for twelve days.
 const LEAP: i64 = 1 << 20;
 
 impl TaskId {
-    /// The id that follows. Ids may come from peers, so the highest possible one is followed by itself.
+    /// The next id. Saturates, because ids may come from peers.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -208,20 +208,20 @@ impl EventId {
     /// The first event of every run.
     pub const FIRST: Self = Self(1);
 
-    /// The id that follows.
+    /// The next id.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// The id before.
+    /// The previous id.
     #[must_use]
     pub fn previous(self) -> Self {
         Self(self.0 - 1)
     }
 }
 
-/// Version under which an event was written; it names the cluster that was active at that time.
+/// The version under which an event was written. Identifies the cluster that was active at that time.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct FailoverVersion(pub i64);
 

@@ -1,8 +1,9 @@
-//! The part of the core that stores, matching and the other packages of the server need: ids, times, versions, tasks, what
-//! enters and leaves a shard, and the rules of namespaces, routing and schedules.
+//! The part of the core that stores, matching and the other packages of the server need: ids, times, versions, tasks, a
+//! shard's inputs and outputs, and the rules for namespaces, routing and schedules.
 //!
-//! It knows nothing of a run's state or of a shard, so an edit of those rebuilds none of these packages. Like the rest of the
-//! core, it reads no clock, draws no random numbers, never waits, and touches neither disk nor network.
+//! This crate does not depend on a run's state or on the shard, so editing those rebuilds none of these packages. Like
+//! the rest of the core, it reads no clock, has no source of randomness, never blocks, and uses neither disk nor
+//! network.
 //!
 //! The modules are in reading order: each depends on those above it.
 

@@ -1,4 +1,4 @@
-//! Names that Nexus operations need outside of their runs (`workflow/nexus/`).
+//! Definitions that Nexus operations need outside of their runs (`workflow/nexus/`).
 
 use alloc::{collections::BTreeMap, format, string::String};
 
@@ -16,14 +16,15 @@ pub type Endpoints = BTreeMap<String, String>;
 /// The URL of a callback that goes to a run of these clusters.
 pub const SYSTEM_URL: &str = "temporal://system";
 
-/// The endpoint that the server itself answers.
+/// The endpoint that the server itself handles.
 pub const SYSTEM_ENDPOINT: &str = "__temporal_system";
 
-/// What an operation of [`SYSTEM_ENDPOINT`] asks for. There is one: signal with start, in the caller's namespace.
+/// Parses the request of an operation of [`SYSTEM_ENDPOINT`]. The only operation is signal-with-start, in the caller's
+/// namespace.
 ///
 /// # Errors
 ///
-/// What is wrong with it.
+/// A description of why the request is invalid.
 pub fn system_request(
     operation: &NexusOperationScheduledEventAttributes,
     namespace: &str,
@@ -48,24 +49,24 @@ pub fn system_request(
     if let Some((field, _)) = required.iter().find(|(_, value)| value.is_empty()) {
         return Err(format!("input.{field} is not set"));
     }
-    // The operation's request id makes it count once, however often it is sent.
+    // The operation's request id deduplicates retries.
     let (namespace, request_id) = (namespace.into(), operation.request_id.clone());
     Ok(SignalWithStartWorkflowExecutionRequest { namespace, request_id, ..request })
 }
 
-/// Workflow ids that begin so are those of operations without a workflow. The rest is the operation's id.
+/// The workflow id prefix of standalone operations (those without a workflow). The operation id follows it.
 pub const PREFIX: &str = "temporal-sys-nexus:";
 
 /// Bytes of the token by which a handler names an operation.
 pub const LONGEST_TOKEN: usize = 4096;
 
-/// The workflow id of an operation without a workflow.
+/// The workflow id of a standalone operation.
 #[must_use]
 pub fn workflow_id(operation: &str) -> String {
     format!("{PREFIX}{operation}")
 }
 
-/// The status of such an operation whose run has this one.
+/// Maps the status of a standalone operation's run to the status of the operation.
 #[must_use]
 pub fn status(of_run: WorkflowExecutionStatus) -> NexusOperationExecutionStatus {
     match of_run {
@@ -78,7 +79,7 @@ pub fn status(of_run: WorkflowExecutionStatus) -> NexusOperationExecutionStatus 
     }
 }
 
-/// The scheme, host and port of a URL. Limits are kept for each of these.
+/// The scheme, host and port of a URL. Limits are tracked per origin.
 #[must_use]
 pub fn origin(url: &str) -> &str {
     let host = url.find("://").map_or(0, |scheme| scheme + "://".len());

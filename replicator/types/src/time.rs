@@ -1,4 +1,5 @@
-//! Moments. Time comes in as an argument, so a moment is just a number that can be constructed, compared and printed.
+//! Timestamps. Time is always passed in as an argument, so a timestamp is just a number that can be constructed,
+//! compared and printed.
 
 use core::{
     fmt,
@@ -11,12 +12,12 @@ use core::{
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// The epoch; as a fire time: at once.
+    /// The epoch. As a fire time, it means immediately.
     pub const ZERO: Self = Self(0);
-    /// Later than everything.
+    /// The latest possible timestamp.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// The moment `millis` milliseconds after the epoch.
+    /// The timestamp `millis` milliseconds after the epoch.
     #[must_use]
     pub const fn from_millis(millis: i64) -> Self {
         Self(millis * 1_000_000)
@@ -34,15 +35,15 @@ impl Timestamp {
         Duration::from_nanos(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 
-    /// How long to sleep before looking at the clock again, when waiting for this moment. Sleep is not measured while a
-    /// machine is suspended, nor does it notice when the clock is set. So no sleep is long.
+    /// How long to sleep before checking the clock again while waiting for this time. The duration is capped, because a
+    /// sleep does not advance while the machine is suspended and does not notice clock adjustments.
     #[must_use]
     pub fn next_look(self, now: Self) -> Duration {
         self.since(now).min(LONGEST_SLEEP)
     }
 }
 
-/// A jump of the clock is noticed after this at the latest.
+/// The maximum time until a clock jump is noticed.
 const LONGEST_SLEEP: Duration = Duration::from_secs(5);
 
 impl Add<Duration> for Timestamp {
@@ -101,7 +102,7 @@ pub fn duration(field: Option<&prost_types::Duration>) -> Duration {
     })
 }
 
-/// The message form of a duration; zero is written as unset when `optional`.
+/// The message form of a duration.
 #[must_use]
 pub fn proto_duration(duration: Duration) -> prost_types::Duration {
     prost_types::Duration {
@@ -111,7 +112,7 @@ pub fn proto_duration(duration: Duration) -> prost_types::Duration {
     }
 }
 
-/// Read a duration such as `1h30m` or `1.5s`, perhaps with days (`2d`). A negative one counts as zero.
+/// Parses a duration such as `1h30m` or `1.5s`, optionally with days (`2d`). A negative duration counts as zero.
 #[must_use]
 pub fn parse_duration(text: &str, with_days: bool) -> Option<Duration> {
     let (is_negative, mut rest) = match text.strip_prefix('-') {
@@ -132,7 +133,7 @@ pub fn parse_duration(text: &str, with_days: bool) -> Option<Duration> {
         if (whole.is_empty() && part.is_empty()) || part.contains('.') {
             return None;
         }
-        // Digits beyond the ninth are less than a second of the largest unit.
+        // Digits beyond the ninth amount to less than a second, even in the largest unit.
         let (digits, scale) = part
             .bytes()
             .take(9)
@@ -148,7 +149,7 @@ pub fn parse_duration(text: &str, with_days: bool) -> Option<Duration> {
     Some(if is_negative { Duration::ZERO } else { Duration::from_nanos(u64::try_from(nanos).ok()?) })
 }
 
-/// Units of durations, in nanoseconds. Not everybody takes the first one.
+/// Duration units, in nanoseconds. The first one, days, is accepted only on request.
 const UNITS: [(&str, i64); 9] = [
     ("d", 86_400 * SECOND),
     ("ns", 1),

@@ -1,9 +1,9 @@
-//! What lost: branches that gave way to another one, and runs that gave way to another run.
+//! The losing side of conflicts: branches that lost to another branch, and runs that were suppressed by another run.
 //!
-//! Little of this is stored. A branch that lost stays in its run's tree for as long as the run is kept. So its events
-//! can be read there, on every cluster that has the tree. The run itself stores only what no event records: the run to
-//! which it gave way, and inputs that the active cluster did not apply to the winner. Clusters may differ in these. A
-//! cluster that did not decide only knows what it sees in the winner.
+//! Little of this is stored separately. A losing branch stays in its run's history tree for as long as the run is
+//! retained, so its events can be read on every cluster that has the tree. The run itself stores only what no event
+//! records: the run that suppressed it, and the inputs that the active cluster did not reapply to the winner. Clusters
+//! may differ in these. A cluster that did not make the decision knows only what it sees in the winner.
 
 mod origin;
 
@@ -25,44 +25,44 @@ pub struct View {
     pub run: RunKey,
     /// Its branches.
     pub histories: VersionHistories,
-    /// The run to which it gave way, or that is current instead of it.
+    /// The run that suppressed this one, or that is current instead of it.
     pub gave_way: Option<GaveWay>,
-    /// When another of its branches was last made current here.
+    /// When this cluster last switched the run's current branch.
     pub resolved: Option<Timestamp>,
 }
 
-/// What a run gave way to: another run, or its own end in another cluster, which has removed it since.
+/// What suppressed a run: another run, or its own close in another cluster, which has since removed it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct GaveWay {
-    /// The run.
+    /// The winning run.
     pub run: RunId,
-    /// The version under which it was started, or under which it ended.
+    /// The version under which the winner was started, or under which the run closed remotely.
     pub version: FailoverVersion,
-    /// When that was noticed here.
+    /// When this cluster detected the suppression.
     pub time: Timestamp,
-    /// Last event that it shares with what won; `None`: it lost as a whole.
+    /// Last event that the run shares with the winner; `None` if the whole run lost.
     pub shared: Option<VersionHistoryItem>,
 }
 
-/// Something that lost.
+/// A losing branch or run.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Conflict {
-    /// Index of the branch that lost; the current one when the run lost as a whole.
+    /// Index of the losing branch; the current branch if the whole run lost.
     pub branch: usize,
-    /// Last event that it shares with what won.
+    /// Last event that the loser shares with the winner.
     pub shared: Option<VersionHistoryItem>,
     /// The version that won.
     pub winner: FailoverVersion,
     /// The run that won, when it is another one.
     pub winning_run: Option<RunId>,
-    /// Events that the loser alone has: from here ...
+    /// First event that only the loser has.
     pub first: EventId,
-    /// ... to before here.
+    /// Exclusive end of those events.
     pub end: EventId,
 }
 
 impl View {
-    /// What lost, in the order of the versions that won.
+    /// Returns the conflicts, ordered by winning version.
     #[must_use]
     pub fn conflicts(&self) -> Vec<Conflict> {
         let all = self.histories.all();
@@ -92,46 +92,46 @@ impl View {
     }
 }
 
-/// An input of a branch or run that lost.
+/// An input of a losing branch or run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Input {
-    /// Where it was first written.
+    /// Where the input was first written.
     pub origin: Origin,
     /// The id of its request; may be empty.
     pub request_id: String,
 }
 
-/// What became of an input.
+/// The outcome of an input, and the run that it relates to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Outcome {
-    /// What became of it.
+    /// The outcome.
     pub fate: Fate,
     /// The workflow's current run at that time.
     pub into: Option<RunId>,
 }
 
-/// What becomes of an input. The numbers are stored.
+/// The outcome of an input of a losing branch or run. The numbers are stored.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fate {
-    /// It was applied to the winner.
+    /// The input was reapplied to the winner.
     Given = 1,
-    /// The winner had it already.
+    /// The winner already had the input.
     Known = 2,
-    /// The workflow is over, and is not run again for it.
+    /// The workflow is closed, and is not run again for this input.
     Over = 3,
-    /// It asked a run to stop, and the winner was started later.
+    /// The input asked a run to stop, and the winner was started later.
     NotMeant = 4,
 }
 
 impl Fate {
-    /// Read a stored number.
+    /// Converts from the stored number.
     #[must_use]
     pub fn from_number(number: i32) -> Option<Self> {
         [Self::Given, Self::Known, Self::Over, Self::NotMeant].into_iter().find(|fate| *fate as i32 == number)
     }
 }
 
-/// Why an event of a losing branch does not count.
+/// Returns a human-readable reason why an event of a losing branch is discarded.
 #[must_use]
 pub fn why(event: EventType) -> &'static str {
     use EventType as E;
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(picture(&view(branches)), expected, "{branches}");
     }
 
-    /// Branches as version histories, `*` before the current one.
+    /// Parses branches written as version histories, with `*` before the current one.
     fn view(branches: &str) -> View {
         let mut entropy = Entropy::new(3);
         let (run, root) = (entropy.run_id(), Branch::root(entropy.run_id(), &mut entropy));

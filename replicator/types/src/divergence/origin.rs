@@ -1,7 +1,7 @@
-//! The name of an input of a losing branch.
+//! The identity of an input of a losing branch.
 //!
-//! When an input is applied again, a link of its event names where it came from. So the history itself shows which inputs
-//! a run has, in every cluster and after every restart, and none is applied twice.
+//! When an input is reapplied, a link in the new event records its origin. The history itself therefore shows which
+//! inputs a run has, in every cluster and after every restart, and no input is applied twice.
 
 use alloc::{format, string::ToString};
 
@@ -16,43 +16,43 @@ use crate::{
     version::{FailoverVersion, VersionHistoryItem},
 };
 
-/// Where an input was first written. This is its name, however often it is applied again.
+/// Where an input was first written. Identifies the input however often it is reapplied.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Origin {
     /// The run.
     pub run: RunId,
-    /// The event there.
+    /// The event in that run.
     pub event: EventId,
-    /// Its version: a run can have several events of one id.
+    /// The event's version: a run can have several events with the same id.
     pub version: FailoverVersion,
 }
 
 impl Origin {
-    /// Where the event was first written, if it was written in `run`.
+    /// Returns the origin of an event of `run`: the one in its links, or else its own position.
     #[must_use]
     pub fn of(run: RunId, event: &HistoryEvent) -> Self {
         Self::named_by(event).unwrap_or(Self::place(run, event))
     }
 
-    /// Where an event is that was written in `run`, even if it was first written elsewhere.
+    /// Returns the position of an event in `run`, even if it was first written elsewhere.
     #[must_use]
     pub fn place(run: RunId, event: &HistoryEvent) -> Self {
         Self { run, event: EventId(event.event_id), version: FailoverVersion(event.version) }
     }
 
-    /// Where an event says that it came from, if it does.
+    /// Returns the origin recorded in the event's links, if any.
     #[must_use]
     pub fn named_by(event: &HistoryEvent) -> Option<Self> {
         event.links.iter().find_map(Self::from_link)
     }
 
-    /// Its place on a branch.
+    /// The origin as a version history item.
     #[must_use]
     pub fn item(self) -> VersionHistoryItem {
         VersionHistoryItem { event_id: self.event, version: self.version }
     }
 
-    /// The link by which an event says that it came from here.
+    /// Builds the link that records this origin in a reapplied event.
     #[must_use]
     pub fn link(self, namespace: &str, workflow: &str, event_type: EventType) -> Link {
         use link::workflow_event::{Reference, RequestIdReference};
@@ -81,7 +81,7 @@ impl Origin {
         })
     }
 
-    /// The key of its item.
+    /// Encodes the origin as an item key.
     #[must_use]
     pub fn to_bytes(self) -> [u8; 32] {
         let mut bytes = [0; 32];
@@ -91,7 +91,7 @@ impl Origin {
         bytes
     }
 
-    /// Read the key of an item.
+    /// Decodes an item key.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (run, rest) = bytes.split_first_chunk::<16>()?;
@@ -105,7 +105,7 @@ impl Origin {
     }
 }
 
-/// Begins the reference of our links. No caller's request id begins so by chance.
+/// The prefix of the request id in our links. No caller's request id has it by chance.
 const MARK: &str = "meridian.reapplied:";
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! Event batches: events that were written together, and the bytes they were first written as.
+//! Event batches: events that were written together, and their original encoding.
 //!
-//! Histories are stored and sent as those bytes. So a cluster that is one release behind never rewrites what it does
-//! not understand.
+//! Histories are stored and replicated in that encoding, so a cluster that is one release behind never re-encodes
+//! events that it does not understand.
 
 use alloc::vec::Vec;
 
@@ -19,7 +19,7 @@ pub struct HistoryBatch {
 }
 
 impl HistoryBatch {
-    /// A batch of events that this cluster writes. Their ids and version must be right.
+    /// Encodes a batch of events that this cluster writes. The events must have consecutive ids and one version.
     #[must_use]
     pub fn born(events: Vec<HistoryEvent>) -> Self {
         assert!(is_batch(&events), "events of a batch have consecutive ids and one version");
@@ -28,11 +28,11 @@ impl HistoryBatch {
         Self { events: history.events, bytes }
     }
 
-    /// A batch that was written elsewhere or earlier.
+    /// Decodes a batch that was written by a peer or read from the store.
     ///
     /// # Errors
     ///
-    /// [`MalformedBatch`] when the bytes are no history, or its events no batch.
+    /// [`MalformedBatch`] if the bytes are not a history, or its events are not a valid batch.
     pub fn received(bytes: Bytes) -> Result<Self, MalformedBatch> {
         let History { events } = History::decode(bytes.clone()).map_err(|_| MalformedBatch)?;
         if is_batch(&events) { Ok(Self { events, bytes }) } else { Err(MalformedBatch) }
@@ -44,13 +44,13 @@ impl HistoryBatch {
         &self.events
     }
 
-    /// The bytes they were first written as: a `temporal.api.history.v1.History`.
+    /// The original encoding: a `temporal.api.history.v1.History`.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// How many bytes they are.
+    /// The encoded size in bytes.
     #[must_use]
     pub fn size(&self) -> i64 {
         i64::try_from(self.bytes.len()).expect("a length in memory fits")
@@ -75,13 +75,13 @@ impl HistoryBatch {
     }
 }
 
-/// Bytes that hold no batch of events.
+/// The bytes are not a valid batch of events.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MalformedBatch;
 
 fn is_batch(events: &[HistoryEvent]) -> bool {
     events.first().is_some_and(|first| first.event_id >= 1 && first.version >= 0)
-        // An event follows the last one, too.
+        // The id after the last event must not overflow.
         && events.last().is_some_and(|last| last.event_id < i64::MAX)
         && events
             .windows(2)

@@ -1,6 +1,6 @@
-//! Branches of a run's history tree, and the tokens that name them.
+//! Branches of a run's history tree, and the tokens that identify them.
 //!
-//! The token's bytes are Temporal's `HistoryBranch` message, because peers read it.
+//! A token is encoded as Temporal's `HistoryBranch` message, because peers read it.
 
 use alloc::vec::Vec;
 
@@ -16,22 +16,22 @@ use crate::{
 /// One root-to-leaf path through a run's events.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Branch {
-    /// The tree: the run id, or for a run made by a reset the run id it came from.
+    /// The tree id: the run id or, for a run created by a reset, the id of the run that it came from.
     pub tree: RunId,
-    /// This line of events.
+    /// The id of this branch.
     pub id: BranchId,
-    /// The stretches it shares with older branches, oldest first; they meet end to begin, and the first begins at 1.
+    /// The event ranges shared with older branches, oldest first. They are contiguous, and the first begins at 1.
     pub ancestors: Vec<BranchRange>,
 }
 
-/// A stretch of a branch: events from `begin` to before `end`.
+/// The events of a branch from `begin` up to but excluding `end`.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct BranchRange {
-    /// Branch that stores the stretch.
+    /// The branch that stores the events.
     pub branch: BranchId,
     /// First event, inclusive.
     pub begin: EventId,
-    /// Where it stops, exclusive.
+    /// End of the range, exclusive.
     pub end: EventId,
 }
 
@@ -62,7 +62,7 @@ impl Branch {
         Self { tree: self.tree, id: entropy.branch_id(), ancestors }
     }
 
-    /// The stored stretches that make up events `first` to before `end`, oldest first.
+    /// The stored ranges that make up the events from `first` up to but excluding `end`, oldest first.
     pub fn ranges(&self, first: EventId, end: EventId) -> impl Iterator<Item = BranchRange> + '_ {
         let own = BranchRange { branch: self.id, begin: self.begin(), end: EventId(i64::MAX) };
         self.ancestors.iter().copied().chain([own]).filter_map(move |range| {
@@ -71,7 +71,7 @@ impl Branch {
         })
     }
 
-    /// The bytes that name this branch.
+    /// Encodes the branch token.
     #[must_use]
     pub fn token(&self) -> Bytes {
         use alloc::string::ToString;
@@ -88,11 +88,11 @@ impl Branch {
         message.encode_to_vec().into()
     }
 
-    /// Read a token that came from a peer or from storage.
+    /// Decodes a token from a peer or from storage.
     ///
     /// # Errors
     ///
-    /// [`MalformedBranchToken`] when the bytes are no branch.
+    /// [`MalformedBranchToken`] if the bytes are not a valid branch token.
     pub fn from_token(token: &[u8]) -> Result<Self, MalformedBranchToken> {
         let message = wire::HistoryBranch::decode(token).map_err(|_| MalformedBranchToken)?;
         let mut ancestors = Vec::with_capacity(message.ancestors.len());
@@ -114,7 +114,7 @@ impl Branch {
     }
 }
 
-/// Bytes that name no branch.
+/// The bytes are not a valid branch token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MalformedBranchToken;
 
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(Branch::from_token(b""), Err(MalformedBranchToken));
     }
 
-    /// Stretches as `index of the branch:begin-end`.
+    /// Formats the ranges as `index of the branch:begin-end`.
     fn picture(all: &[&Branch], branch: &Branch) -> String {
         let index = |id| all.iter().position(|known| known.id == id).unwrap();
         let ranges = branch.ranges(EventId::FIRST, EventId(i64::MAX));

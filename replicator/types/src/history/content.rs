@@ -1,9 +1,9 @@
-//! A number that stands for bytes, so that two clusters can tell whether they hold the same.
+//! Content hashes, with which two clusters check that they store the same bytes.
 
 use super::HistoryBatch;
 
-/// A number for some bytes. It is the same on every platform. It reads eight bytes at a time, because it is computed
-/// for every batch.
+/// Hashes bytes, with the same result on every platform. Processes eight bytes at a time, because it runs for every
+/// batch.
 #[must_use]
 pub fn content(bytes: &[u8]) -> u64 {
     let length = u64::try_from(bytes.len()).expect("a length in memory fits");
@@ -14,7 +14,7 @@ pub fn content(bytes: &[u8]) -> u64 {
     stir(mix(mixed, u64::from_le_bytes(last)))
 }
 
-/// The same for batches. It is a sum, so the part after a fork can be subtracted.
+/// The combined hash of batches. It is a sum, so the part after a fork can be subtracted.
 #[must_use]
 pub fn sum(batches: &[HistoryBatch]) -> u64 {
     batches.iter().fold(0, |sum, batch| sum.wrapping_add(content(batch.bytes())))
@@ -25,7 +25,7 @@ fn mix(mixed: u64, word: u64) -> u64 {
     mixed ^ (mixed >> 29)
 }
 
-/// Sums of contents do not cancel out.
+/// Final mixing step, so that hashes do not cancel out in a sum.
 fn stir(mixed: u64) -> u64 {
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -55,7 +55,7 @@ mod tests {
         }
     }
 
-    /// It is stored and compared between releases: it must never change.
+    /// The hash is stored and compared between releases, so it must never change.
     #[test]
     fn it_is_what_it_was() {
         assert_eq!(content(b""), 6_064_254_516_017_673_848);

@@ -1,4 +1,4 @@
-//! Helpers for the event messages of the public API. The core mostly passes these on.
+//! Helpers for the event messages of the public API, which the core mostly passes through unchanged.
 
 pub use proto::temporal::api::{
     enums::v1::EventType,
@@ -13,7 +13,7 @@ pub fn id(event: &HistoryEvent) -> EventId {
     EventId(event.event_id)
 }
 
-/// The type that goes with attributes; `None` for those that this release neither writes nor applies.
+/// The event type of the attributes; `None` for events that this release neither writes nor applies.
 #[must_use]
 pub fn event_type(attributes: &Attributes) -> Option<EventType> {
     use Attributes as A;
@@ -100,7 +100,7 @@ pub fn is_of_workflow_task(attributes: &Attributes) -> bool {
     )
 }
 
-/// The update that the event brings to the workflow, by its own id.
+/// The id of the update that the event delivers to the workflow.
 #[must_use]
 pub fn brings_update(attributes: &Attributes) -> Option<&str> {
     let request = match attributes {
@@ -111,13 +111,13 @@ pub fn brings_update(attributes: &Attributes) -> Option<&str> {
     request.as_ref()?.meta.as_ref().map(|meta| meta.update_id.as_str())
 }
 
-/// Whether the event tells the workflow something: a signal or an update. Other inputs ask a run to stop.
+/// Whether the event is a message to the workflow: a signal or an update. Other inputs ask a run to stop.
 #[must_use]
 pub fn is_message(attributes: &Attributes) -> bool {
     matches!(attributes, Attributes::WorkflowExecutionSignaledEventAttributes(_)) || brings_update(attributes).is_some()
 }
 
-/// The activity that the event ends, by its scheduled event.
+/// If the event closes an activity, returns the activity's scheduled event id.
 #[must_use]
 pub fn closes_activity(attributes: &Attributes) -> Option<EventId> {
     use Attributes as A;
@@ -130,7 +130,7 @@ pub fn closes_activity(attributes: &Attributes) -> Option<EventId> {
     }))
 }
 
-/// The activity whose deferred start the event is, by its scheduled event.
+/// If the event is the deferred start of an activity, returns the activity's scheduled event id.
 #[must_use]
 pub fn starts_activity(attributes: &Attributes) -> Option<EventId> {
     match attributes {
@@ -139,18 +139,18 @@ pub fn starts_activity(attributes: &Attributes) -> Option<EventId> {
     }
 }
 
-/// What an event says of something between the run and another workflow.
+/// How an event affects a pending external: a child, or a signal or cancellation request to another workflow.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TieNews {
     /// A child has started.
     ChildStarted,
-    /// A child that had started is over.
+    /// A started child has closed.
     ChildClosed,
-    /// It is over, whatever it was.
+    /// A child failed to start, or a signal or cancellation request succeeded or failed.
     Over,
 }
 
-/// What the event says of a tie, and the event that began it.
+/// If the event concerns a pending external, returns its initiating event id and how it is affected.
 #[must_use]
 pub fn of_tie(attributes: &Attributes) -> Option<(EventId, TieNews)> {
     use Attributes as A;
@@ -172,18 +172,18 @@ pub fn of_tie(attributes: &Attributes) -> Option<(EventId, TieNews)> {
     Some((EventId(initiated), news))
 }
 
-/// What an event from outside says of a Nexus operation.
+/// How an external event affects a Nexus operation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum OperationNews<'a> {
     /// The operation with this request id has started.
     Started(&'a str),
-    /// It is over.
+    /// The operation with this request id has closed.
     Closed(&'a str),
-    /// Its handler has answered the request to cancel it.
+    /// The handler has responded to the cancellation request.
     CancelAnswered,
 }
 
-/// What the event says of a Nexus operation, and the event that scheduled it.
+/// If the event concerns a Nexus operation, returns its scheduled event id and how it is affected.
 #[must_use]
 pub fn of_operation(attributes: &Attributes) -> Option<(EventId, OperationNews<'_>)> {
     use Attributes as A;
@@ -201,7 +201,7 @@ pub fn of_operation(attributes: &Attributes) -> Option<(EventId, OperationNews<'
     Some((EventId(scheduled), news))
 }
 
-/// Fill in the started event of an event that ends a child. Other events stay as they are.
+/// Sets the started event id in an event that closes a child. Other events are unchanged.
 pub fn set_child_started(attributes: &mut Attributes, started: EventId) {
     use Attributes as A;
     let field = match attributes {
@@ -215,7 +215,7 @@ pub fn set_child_started(attributes: &mut Attributes, started: EventId) {
     *field = started.0;
 }
 
-/// Fill in the started event of an event that ends an activity. Other events stay as they are.
+/// Sets the started event id in an event that closes an activity. Other events are unchanged.
 pub fn set_activity_started(attributes: &mut Attributes, started: EventId) {
     use Attributes as A;
     match attributes {
@@ -227,7 +227,7 @@ pub fn set_activity_started(attributes: &mut Attributes, started: EventId) {
     }
 }
 
-/// Whether the event ends the run.
+/// Whether the event closes the run.
 #[must_use]
 pub fn closes_run(attributes: &Attributes) -> bool {
     matches!(
@@ -243,7 +243,7 @@ pub fn closes_run(attributes: &Attributes) -> bool {
     )
 }
 
-/// The run that follows one that the event ends, as text; `None` when the event ends none, empty when none follows.
+/// The id of the successor run, as text; `None` if the event cannot have a successor, empty if it has none.
 #[must_use]
 pub fn next_run(attributes: &Attributes) -> Option<&str> {
     use Attributes as A;
@@ -256,8 +256,8 @@ pub fn next_run(attributes: &Attributes) -> Option<&str> {
     }
 }
 
-/// Whether the event is buffered while a workflow task is started. Events from outside are; those of the workflow or
-/// its task are not.
+/// Whether the event is buffered while a workflow task is started. External events are; events of the workflow or its
+/// task are not.
 #[must_use]
 pub fn is_bufferable(attributes: &Attributes) -> bool {
     use Attributes as A;

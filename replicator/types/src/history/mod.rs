@@ -1,4 +1,4 @@
-//! What happened: events, the batches they were written in, and the branches they lie on.
+//! Workflow history: events, the batches in which they were written, and the branches that contain them.
 
 pub mod batch;
 pub mod branch;

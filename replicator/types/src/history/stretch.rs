@@ -1,21 +1,20 @@
-//! Stretches of stored history that were read back.
+//! Ranges of events that are read back from the store.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
 use super::{Branch, HistoryBatch};
 use crate::ids::EventId;
 
-/// A stretch of a branch, from where a batch begins to where one ends.
+/// A range of events on a branch, aligned to batch boundaries.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Stretch {
     /// The branch.
     pub branch: Branch,
     /// First event.
     pub first: EventId,
-    /// Exclusive.
+    /// End of the range, exclusive.
     pub end: EventId,
 }
 
-/// What was read, by the stretch that was requested. A stretch that is missing here has to be read before a decision
-/// that needs it.
+/// The loaded batches, by requested range. A range that is missing here must be loaded before a decision that needs it.
 pub type Stretches = BTreeMap<Stretch, Vec<HistoryBatch>>;

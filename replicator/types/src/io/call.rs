@@ -1,41 +1,41 @@
-//! Calls of one workflow on another, and the answers.
+//! Calls from one workflow to another, and their outcomes.
 
 use super::{Failure, Reply, Response};
 use crate::ids::{EventId, RunId, RunKey};
 
-/// A call of one workflow on another.
+/// Identifies a call from one workflow to another.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct CallId {
-    /// The run that calls.
+    /// The calling run.
     pub run: RunKey,
-    /// The event that began it.
+    /// The event that initiated the call.
     pub event: EventId,
-    /// Whether the run had closed.
+    /// Whether the calling run had closed.
     pub is_left: bool,
 }
 
-/// What the other workflow answered.
+/// The outcome of a call to another workflow.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// It did what was wanted; the run that did, if that matters.
+    /// The call succeeded; with the run that handled it, where relevant.
     Done(Option<RunId>),
-    /// It never will.
+    /// The call was rejected permanently.
     Refused(Why),
 }
 
-/// Why a call was refused for good.
+/// Why a call was rejected permanently.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Why {
-    /// There is no such run, or it is over.
+    /// The run does not exist, or has closed.
     NotFound,
-    /// Another run is in the way of a start.
+    /// The start conflicts with an existing run.
     AlreadyExists,
-    /// It has taken as many as it may, or cannot take this one.
+    /// The target has reached a limit, or cannot accept this call.
     Limit,
 }
 
 impl Answer {
-    /// What a reply means; `None`: nobody knows, or not now. The call has to be repeated.
+    /// Interprets a reply. `None`: the outcome is unknown or the failure is transient, so the call must be retried.
     #[must_use]
     pub fn of(reply: &Reply) -> Option<Self> {
         Some(match reply {

@@ -1,7 +1,7 @@
-//! The whole vocabulary of the seam between a shard and its world.
+//! All inputs and outputs of a shard.
 //!
-//! Inputs and outputs are plain data: no channel, no future, no callback. Every store can carry out a [`Transaction`] and
-//! answer a [`Load`], the simulator's too; every driver can move the rest.
+//! They are plain data: no channels, futures or callbacks. Every store, including the simulator's, can execute a
+//! [`Transaction`] and a [`Load`]; the driver delivers the rest.
 
 mod call;
 mod not_active;

@@ -1,4 +1,4 @@
-//! Reads the gRPC status that says a namespace is active in another cluster.
+//! Parses the gRPC status that reports that a namespace is active in another cluster.
 
 use alloc::string::String;
 

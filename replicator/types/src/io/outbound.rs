@@ -1,4 +1,4 @@
-//! Requests of runs to Nexus handlers and to the receivers of callbacks, and what comes of them.
+//! Requests from runs to Nexus handlers and callback receivers, and their results.
 
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -17,14 +17,14 @@ use crate::{
     version::FailoverVersion,
 };
 
-/// Names a request of a run.
+/// Identifies an outbound request of a run.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct OutboundId {
     /// The run.
     pub run: RunKey,
-    /// What it is for.
+    /// What the request is for.
     pub purpose: Purpose,
-    /// The version of the event that led to it. Another branch may have another event of the same id.
+    /// The version of the event that caused the request. Another branch may have a different event with the same id.
     pub version: FailoverVersion,
 }
 
@@ -33,9 +33,9 @@ pub struct OutboundId {
 pub enum Purpose {
     /// To start the operation that this event scheduled.
     Start(EventId),
-    /// To cancel it.
+    /// To cancel the operation that this event scheduled.
     Cancel(EventId),
-    /// To deliver the callback of this number.
+    /// To deliver the callback with this number.
     Callback(u32),
 }
 
@@ -44,44 +44,44 @@ pub enum Purpose {
 pub enum Outbound {
     /// Start an operation.
     Start {
-        /// As it was scheduled.
+        /// The attributes of the scheduled event.
         operation: Arc<NexusOperationScheduledEventAttributes>,
-        /// What its callback has to name.
+        /// The reference that the operation's callback must carry.
         reference: Reference,
-        /// Leads to the caller.
+        /// A link to the caller.
         link: Box<Link>,
-        /// How long the caller waits for the end.
+        /// How long the caller waits for the operation to complete.
         timeout: Option<Duration>,
     },
-    /// Ask an operation to stop.
+    /// Request cancellation of an operation.
     Cancel {
-        /// As it was scheduled.
+        /// The attributes of the scheduled event.
         operation: Arc<NexusOperationScheduledEventAttributes>,
-        /// What its handler calls it.
+        /// The handler's token for the operation.
         token: String,
     },
-    /// Say how a run ended.
+    /// Report the completion of a run.
     Callback {
-        /// To whom.
+        /// The receiver.
         to: callback::Nexus,
-        /// What.
+        /// The completion to report.
         completion: Arc<Completion>,
     },
 }
 
-/// What came of a request.
+/// The result of an outbound request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Delivery {
-    /// The operation goes on under this token, and its handler will call back.
+    /// The operation runs asynchronously under this token, and its handler will call back.
     Started(String, Vec<Link>),
-    /// The operation is over already.
+    /// The operation completed synchronously.
     Ended(Outcome, Vec<Link>),
-    /// The cancel request or the callback was taken.
+    /// The cancellation request or the callback was accepted.
     Accepted,
-    /// It was refused for good.
+    /// The request was rejected permanently.
     Refused(Failure),
-    /// It failed, and is to be repeated.
+    /// The request failed and must be retried.
     Failed(Failure),
-    /// It was not sent, for this reason. Nothing goes to its destination for so long.
+    /// The request was not sent, for the given reason. Its destination is blocked for the given duration.
     Blocked(String, Duration),
 }

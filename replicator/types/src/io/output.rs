@@ -1,4 +1,4 @@
-//! What a shard wants of its world.
+//! The outputs of a shard.
 
 use alloc::{boxed::Box, string::String};
 
@@ -14,61 +14,61 @@ use crate::{
     time::Timestamp,
 };
 
-/// What a shard wants of its world.
+/// An action that a shard asks its driver to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Read from the store and answer with `handle_loaded`.
+    /// Read from the store, and pass the result to `handle_loaded`.
     Load(LoadId, Load),
-    /// Write to the store and answer with `handle_commit`.
+    /// Write to the store, and pass the result to `handle_commit`.
     Commit(Box<Transaction>),
-    /// Answer a request.
+    /// Reply to a request.
     Reply(RequestId, Box<Reply>),
     /// Offer a task to matching. Offers may repeat; matching drops what it already has.
     Dispatch(Dispatch),
-    /// A dispatched task is no longer wanted; matching may forget it.
+    /// A dispatched task is obsolete; matching may drop it.
     Withdraw(RunKey, EventId),
-    /// A workflow wants something of another one of its namespace: pass the request on to that one's shard, and answer
-    /// with `handle_called`.
+    /// A request from one workflow to another of its namespace: forward it to the target's shard, and pass the result
+    /// to `handle_called`.
     Call(CallId, Box<Request>),
-    /// Send a request to a Nexus handler or to the receiver of a callback, and answer with `handle_delivery`.
+    /// Send a request to a Nexus handler or a callback receiver, and pass the result to `handle_delivery`.
     Outbound(OutboundId, Box<Outbound>),
-    /// Make sure that a closed run is in the archives of its namespace, and answer with `handle_archived`.
+    /// Ensure that a closed run is in the archives of its namespace, then call `handle_archived`.
     Archive(TaskKey, RunKey),
     /// Send to the other end of a stream.
     Frame(StreamKey, Box<Frame>),
-    /// A run changed, durably; whoever waits for it may look.
+    /// A change of a run is durable; wake the callers that wait for it.
     Notify(Notification),
-    /// Something that operators count or read.
+    /// An event for metrics and logs.
     Report(Box<Report>),
-    /// How far this shard is with handing a namespace over.
+    /// This shard's progress in the handover of a namespace.
     Handover(NamespaceId, HandoverProgress),
-    /// A namespace is behind what a peer knows; fetch it from there.
+    /// A peer has a newer record of a namespace; fetch it from that peer.
     RefreshNamespace {
         /// The namespace.
         namespace: NamespaceId,
-        /// The peer that knows better.
+        /// The peer with the newer record.
         from: ClusterId,
     },
 }
 
-/// A peer's task in quarantine: it could not be applied.
+/// A peer's task that is quarantined because it could not be applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuarantinedTask {
-    /// Its run; nil ids if it names none.
+    /// The task's run; nil ids if it has none.
     pub run: RunKey,
-    /// Its number here.
+    /// The task's local id.
     pub task: TaskId,
-    /// The stream on which it came.
+    /// The stream on which the task arrived.
     pub from: StreamKey,
-    /// Its number there.
+    /// The task's id at the source.
     pub source: TaskId,
     /// The task as it was sent: an encoded `temporal.server.api.replication.v1.ReplicationTask`.
     pub message: Bytes,
-    /// Why it was not applied; empty for one that waits behind another.
+    /// Why the task was not applied; empty if it is blocked behind another task.
     pub reason: String,
-    /// When it was put there.
+    /// When the task was quarantined.
     pub since: Timestamp,
-    /// How often it was tried since the shard was taken.
+    /// The number of attempts since the shard was acquired.
     pub tries: u32,
 }
 
@@ -79,26 +79,26 @@ pub struct Lag {
     pub stream: StreamKey,
     /// Whether the stream is open.
     pub is_open: bool,
-    /// Tasks that it has not acknowledged; `None` when they are more than memory holds.
+    /// The number of unacknowledged tasks; `None` if they do not all fit in memory.
     pub tasks: Option<usize>,
     /// When the oldest of them was written.
     pub since: Option<Timestamp>,
 }
 
-/// What keeps a source from sending more. Each bounds what the peer has to hold.
+/// A flow control limit that blocks a source from sending. Each bounds what the peer has to buffer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Limit {
-    /// Tasks that were sent to it and that it has not finished.
+    /// Tasks that were sent and that the peer has not finished.
     Tasks,
-    /// Bytes of them.
+    /// The size of those tasks in bytes.
     Bytes,
 }
 
 impl Limit {
-    /// All of them.
+    /// All limits.
     pub const ALL: [Self; 2] = [Self::Tasks, Self::Bytes];
 
-    /// As operators read it.
+    /// The name shown to operators.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -117,11 +117,11 @@ pub struct Dispatch {
     pub scheduled: EventId,
     /// Attempt.
     pub attempt: i32,
-    /// Where it waits.
+    /// The queue in which the task waits.
     pub queue: DispatchQueue,
     /// When the attempt became ready.
     pub scheduled_time: Timestamp,
-    /// Who may have it, and how urgent it is.
+    /// Which workers may get the task, and its priority.
     pub directions: Directions,
 }
 
@@ -143,15 +143,15 @@ pub struct Notification {
     pub run: RunKey,
     /// Id that its next event will get.
     pub next_event_id: EventId,
-    /// Whether it still runs.
+    /// Whether the run is still open.
     pub is_open: bool,
 }
 
-/// What a shard reports of a namespace that is being handed over.
+/// A shard's progress in the handover of a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum HandoverProgress {
-    /// The new side is so near that it will have everything in a moment.
+    /// The target cluster has nearly caught up, and will have everything in a moment.
     Near,
-    /// Writes are held back, nothing is under way, and everything is durable on the new side.
+    /// Writes are paused, none is in flight, and everything is durable in the target cluster.
     Drained,
 }

@@ -1,4 +1,4 @@
-//! What a shard reports of itself.
+//! Events that a shard reports about itself.
 
 use alloc::string::String;
 
@@ -9,40 +9,40 @@ use crate::{
     version::{FailoverVersion, VersionHistory},
 };
 
-/// Happenings that operators count or read. None of them needs an answer.
+/// An event for metrics and logs. None needs a response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Report {
-    /// The shard decides from now on.
+    /// The shard is ready to process requests.
     Ready {
         /// Its range.
         range: RangeId,
-        /// Tasks that its queues hold.
+        /// The number of tasks in its queues.
         tasks: usize,
     },
-    /// Another host took the shard, or the outcome of a write is unknown. The shard is being acquired again.
+    /// Another host acquired the shard, or the outcome of a write is unknown. The shard is being reacquired.
     OwnershipLost {
-        /// What showed it.
+        /// The commit outcome that revealed it.
         outcome: CommitOutcome,
     },
-    /// A run was not stored as this shard thought. It is read again.
+    /// A stored run was not in the state that this shard expected, and is reloaded.
     ConditionFailed {
         /// The workflow.
         workflow: Option<WorkflowKey>,
     },
-    /// A namespace is active here from now on.
+    /// A namespace has become active in this cluster.
     Promoted {
         /// The namespace.
         namespace: NamespaceId,
         /// Its version.
         version: FailoverVersion,
-        /// Streams on which the old active cluster had not yet said that it writes no more.
+        /// The number of streams on which the previous active cluster had not yet announced that it is quiesced.
         unheard: usize,
     },
     /// A peer's task is durable here.
     Applied {
         /// The peer.
         from: ClusterId,
-        /// When it wrote the task.
+        /// When the peer wrote the task.
         written: Timestamp,
     },
     /// A peer's state after the same events differs from ours.
@@ -52,7 +52,7 @@ pub enum Report {
         /// The peer.
         from: ClusterId,
     },
-    /// A peer's task cannot be applied. It is in quarantine, and later tasks of its run wait behind it.
+    /// A peer's task cannot be applied. It is quarantined, and blocks later tasks of its run.
     Refused {
         /// The peer.
         from: ClusterId,
@@ -60,10 +60,10 @@ pub enum Report {
         task: TaskId,
         /// The run, if the task names one.
         run: Option<RunKey>,
-        /// Why.
+        /// Why the task cannot be applied.
         reason: String,
     },
-    /// A task left quarantine: it was applied after all, or an operator skipped it.
+    /// A task left quarantine: it was finally applied, or an operator skipped it.
     Released {
         /// The peer.
         from: ClusterId,
@@ -72,94 +72,94 @@ pub enum Report {
         /// Its run.
         run: RunKey,
     },
-    /// A peer has deleted tasks that it had not sent. It is asked for a full resend.
+    /// A peer has deleted tasks that it had not sent. A resync is requested from it.
     Gap {
         /// The peer.
         from: ClusterId,
         /// Whether this shard has never acknowledged a task of the peer, as when one of the two was just added.
         is_new: bool,
     },
-    /// A peer was disconnected for longer than tasks are kept for it. It is told so, and will ask for a full resend.
+    /// A peer was disconnected for longer than tasks are retained for it. It is notified, and will request a resync.
     GapTold {
         /// The peer.
         to: ClusterId,
         /// Whether the peer has never acknowledged anything, as when it was just added.
         is_new: bool,
     },
-    /// A peer sends tasks of a namespace whose record does not arrive. The tasks are dropped. Once the namespace is
-    /// known, a full resend of it is asked for.
+    /// A peer sends tasks of a namespace whose record has not arrived. The tasks are dropped, and a resync is requested
+    /// once the namespace is known.
     Forsaken {
         /// The namespace.
         namespace: NamespaceId,
         /// The peer.
         from: ClusterId,
     },
-    /// The store was restored from a backup. Every cluster is asked for a full resend.
+    /// The store was restored from a backup. A resync is requested from every cluster.
     Restored {
-        /// So many namespaces wait for that.
+        /// The number of namespaces that wait for the resync.
         namespaces: usize,
     },
-    /// The other clusters have sent all that they have of a namespace after the store was restored.
+    /// After a restore of the store, the other clusters have sent all their data of a namespace.
     Recovered {
         /// The namespace.
         namespace: NamespaceId,
     },
-    /// A run cannot be read, and so is missing from the full resend to a peer.
+    /// A run cannot be read, and is therefore missing from the resync of a peer.
     Untold {
         /// The run.
         run: RunKey,
         /// The peer.
         to: ClusterId,
-        /// Why.
+        /// Why the run cannot be read.
         reason: String,
     },
-    /// Two branches of a run were written in two clusters, and the current one gave way to that of the higher version.
+    /// Two clusters wrote different branches of a run, and the branch with the higher version replaced the current one.
     Conflict {
         /// The run.
         run: RunKey,
-        /// The branch that is current.
+        /// The new current branch.
         won: VersionHistory,
-        /// The branch that was.
+        /// The previous current branch.
         lost: VersionHistory,
     },
     /// Events of a run were found to be on a branch that is not current.
     Lost {
         /// The run.
         run: RunKey,
-        /// How many.
+        /// The number of events.
         events: i64,
-        /// Their bytes.
+        /// Their size in bytes.
         bytes: i64,
     },
-    /// The history of a run has grown beyond the size of which operators are warned.
+    /// The history of a run has exceeded the warning threshold.
     Grown {
         /// The run.
         run: RunKey,
-        /// By which measure.
+        /// The measure that exceeded the threshold.
         measure: Measure,
-        /// What there is of it.
+        /// Its current value.
         now: i64,
     },
-    /// A run was terminated because its history was too large, or would have become so.
+    /// A run was terminated because its history exceeded the limit, or would have.
     Outgrown {
         /// The run.
         run: RunKey,
-        /// By which measure.
+        /// The measure that exceeded the limit.
         measure: Measure,
-        /// What there was of it, or would have been.
+        /// The value that it had, or would have had.
         now: i64,
     },
-    /// Inputs of losing branches were applied to the current run, where possible.
+    /// Inputs of losing branches were reapplied to the current run, where possible.
     Reapplied {
-        /// The run whose branches they are on.
+        /// The run that has the losing branches.
         from: RunKey,
         /// The workflow's current run.
         into: Option<RunId>,
-        /// Inputs that were applied.
+        /// The number of inputs that were reapplied.
         given: usize,
-        /// Inputs that it had already.
+        /// The number of inputs that the current run already had.
         known: usize,
-        /// Inputs that cannot be applied any more, because the workflow is over.
+        /// The number of inputs that cannot be reapplied because the workflow is closed.
         lost: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! What callers want of a workflow, and the answers.
+//! Requests to a workflow, and their replies.
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
@@ -30,23 +30,23 @@ use crate::{
     version::{FailoverVersion, VersionHistories},
 };
 
-/// Identifies a request; its reply names it.
+/// Identifies a request and its reply.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RequestId(pub u64);
 
-/// What a caller wants of one workflow.
+/// A caller's request to one workflow.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
     /// The workflow.
     pub workflow: WorkflowKey,
-    /// One run of it; `None` is the current one.
+    /// The target run; `None` means the current run.
     pub run: Option<RunId>,
-    /// What is wanted.
+    /// The requested operation.
     pub call: Call,
 }
 
-/// The calls, in the API's own messages where the API has one. The frontend has checked what a message alone can show;
-/// what depends on the run is checked here.
+/// The operations, as the API's own messages where it has one. The frontend has validated the message itself; the shard
+/// validates what depends on the run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Call {
     /// Start a run.
@@ -55,76 +55,76 @@ pub enum Call {
     SignalWithStart(Box<api::SignalWithStartWorkflowExecutionRequest>),
     /// Signal an open run.
     Signal(Box<api::SignalWorkflowExecutionRequest>),
-    /// Update an open run. The answer comes when the update has come as far as its wait policy says; without one, at
-    /// once.
+    /// Update an open run. The reply is sent when the update reaches the stage in its wait policy, or immediately if it
+    /// has none.
     Update(Box<api::UpdateWorkflowExecutionRequest>),
     /// Update the open run, or start one and update it.
     UpdateWithStart(Box<api::StartWorkflowExecutionRequest>, Box<api::UpdateWorkflowExecutionRequest>),
-    /// Learn how far an update has come. The answer comes as for [`Call::Update`].
+    /// Poll the stage of an update. The reply is sent as for [`Call::Update`].
     PollUpdate(Box<api::PollWorkflowExecutionUpdateRequest>),
-    /// Ask an open run to cancel itself.
+    /// Request cancellation of an open run.
     RequestCancel(Box<api::RequestCancelWorkflowExecutionRequest>),
-    /// Close an open run.
+    /// Terminate an open run.
     Terminate(Box<api::TerminateWorkflowExecutionRequest>),
 
-    /// Begin a schedule. Its specification is in the form in which it is kept.
+    /// Create a schedule. Its spec is in canonical form.
     CreateSchedule(Box<api::CreateScheduleRequest>),
-    /// Change a schedule; the same holds for its specification.
+    /// Update a schedule. Its spec is in canonical form.
     UpdateSchedule(Box<api::UpdateScheduleRequest>),
-    /// Want something of a schedule besides.
+    /// Patch a schedule: trigger, backfill, pause or unpause it.
     PatchSchedule(Box<api::PatchScheduleRequest>),
 
-    /// Start an activity without a workflow.
+    /// Start a standalone activity.
     StartActivityExecution(Box<api::StartActivityExecutionRequest>),
-    /// Ask one to stop.
+    /// Request cancellation of a standalone activity.
     CancelActivityExecution(Box<api::RequestCancelActivityExecutionRequest>),
-    /// End one.
+    /// Terminate a standalone activity.
     TerminateActivityExecution(Box<api::TerminateActivityExecutionRequest>),
-    /// Everything that callers may know of one.
+    /// Describe a standalone activity.
     DescribeActivityExecution,
 
-    /// A handler says how a Nexus operation ended.
+    /// A handler reports the completion of a Nexus operation.
     CompleteOperation(Box<Reference>, Box<Completion>),
-    /// Start a Nexus operation without a workflow.
+    /// Start a standalone Nexus operation.
     StartOperation(Box<api::StartNexusOperationExecutionRequest>),
-    /// Ask one to stop.
+    /// Request cancellation of a standalone Nexus operation.
     CancelOperation(Box<Order>),
-    /// End one.
+    /// Terminate a standalone Nexus operation.
     TerminateOperation(Box<Order>),
-    /// Everything that callers may know of one.
+    /// Describe a standalone Nexus operation.
     DescribeOperation,
 
-    /// Begin a batch job.
+    /// Start a batch job.
     StartBatch(Box<api::StartBatchOperationRequest>, Progress),
-    /// A batch job has come so far, or has come to its end.
+    /// Record the progress or the completion of a batch job.
     TellBatch {
-        /// How far.
+        /// The job's progress.
         progress: Progress,
-        /// Whether nothing is left to do.
+        /// Whether the job is complete.
         is_over: bool,
     },
 
     /// Change options of an open run.
     UpdateOptions(Box<api::UpdateWorkflowExecutionOptionsRequest>),
 
-    /// Give workers no tasks of an open run.
+    /// Pause an open run: its tasks are not dispatched to workers.
     Pause(Box<api::PauseWorkflowExecutionRequest>),
-    /// Let it go on.
+    /// Unpause a run.
     Unpause(Box<api::UnpauseWorkflowExecutionRequest>),
 
-    /// Another workflow wants something.
+    /// A request from another workflow.
     Errand(Box<Errand>),
 
-    /// Remove a run and all that is known of it.
+    /// Delete a run and all its data.
     Delete,
-    /// Begin again in the middle of a run, in a run of its own.
+    /// Reset a run to an earlier event, creating a new run.
     Reset(Box<api::ResetWorkflowExecutionRequest>),
 
-    /// A worker takes a workflow task.
+    /// A worker starts a workflow task.
     StartWorkflowTask {
         /// Scheduled event of the task.
         scheduled: EventId,
-        /// Names this attempt to take it; the same id gets the same answer.
+        /// Identifies this start request; a retry with the same id gets the same reply.
         request_id: String,
         /// The poll that was matched.
         poll: Box<api::PollWorkflowTaskQueueRequest>,
@@ -133,82 +133,82 @@ pub enum Call {
     CompleteWorkflowTask(TaskClaim, Box<api::RespondWorkflowTaskCompletedRequest>),
     /// A worker could not complete a workflow task.
     FailWorkflowTask(TaskClaim, Box<api::RespondWorkflowTaskFailedRequest>),
-    /// Forget the sticky queue.
+    /// Clear the sticky queue.
     ResetSticky,
 
-    /// A worker takes an activity.
+    /// A worker starts an activity.
     StartActivity {
         /// Scheduled event of the activity.
         scheduled: EventId,
         /// Attempt that was handed to matching.
         attempt: i32,
-        /// Names this attempt to take it.
+        /// Identifies this start request.
         request_id: String,
         /// The poll that was matched.
         poll: Box<api::PollActivityTaskQueueRequest>,
     },
     /// An activity succeeded.
     CompleteActivity {
-        /// Which one.
+        /// The activity.
         activity: ActivityClaim,
         /// Its result.
         result: Option<Payloads>,
-        /// Who says so.
+        /// The caller's identity.
         identity: String,
     },
     /// An activity failed.
     FailActivity {
-        /// Which one.
+        /// The activity.
         activity: ActivityClaim,
-        /// Why.
+        /// Its failure.
         failure: Option<Box<FailureMessage>>,
-        /// Progress it had made.
+        /// Its last heartbeat details.
         last_heartbeat: Option<Payloads>,
-        /// Who says so.
+        /// The caller's identity.
         identity: String,
     },
-    /// An activity ended because it was asked to.
+    /// An activity confirms its cancellation.
     CancelActivity {
-        /// Which one.
+        /// The activity.
         activity: ActivityClaim,
-        /// What it leaves.
+        /// Details of the cancellation.
         details: Option<Payloads>,
-        /// Who says so.
+        /// The caller's identity.
         identity: String,
     },
-    /// An activity is alive.
+    /// An activity sends a heartbeat.
     HeartbeatActivity {
-        /// Which one.
+        /// The activity.
         activity: ActivityClaim,
-        /// Progress.
+        /// The heartbeat details.
         details: Option<Payloads>,
-        /// Who says so.
+        /// The caller's identity.
         identity: String,
     },
 
-    /// Let no attempt of pending activities start.
+    /// Pause pending activities: no attempt may start.
     PauseActivity(Box<api::PauseActivityRequest>),
-    /// Let attempts of paused activities start again.
+    /// Unpause activities.
     UnpauseActivity(Box<api::UnpauseActivityRequest>),
-    /// Begin the attempts of pending activities anew.
+    /// Reset the attempts of pending activities.
     ResetActivity(Box<api::ResetActivityRequest>),
-    /// Give pending activities other options.
+    /// Update the options of pending activities.
     UpdateActivityOptions(Box<api::UpdateActivityOptionsRequest>),
 
-    /// Ask the workflow a question.
+    /// Query the workflow.
     Query {
-        /// The question.
+        /// The query.
         question: Box<api::QueryWorkflowRequest>,
-        /// Until when the caller waits for the answer.
+        /// The caller's deadline.
         deadline: Timestamp,
     },
-    /// Where the run stands, for whoever reads its history.
+    /// Get the state of the run that is needed to read its history.
     View,
-    /// Everything an operator sees of the run.
+    /// Describe the run.
     Describe,
-    /// Which of its branches lost, and whether the run itself did.
+    /// Get the run's losing branches, and whether the run itself lost.
     Divergence,
-    /// What became of inputs of a branch of the run that lost.
+    /// Get the outcomes of inputs of a losing branch of the run.
     Fates(Vec<divergence::Input>),
 }
 
@@ -227,7 +227,7 @@ pub struct TaskClaim {
     pub version: FailoverVersion,
 }
 
-/// Which activity a worker or operator speaks of.
+/// Identifies the activity that a worker or operator refers to.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ActivityClaim {
     /// By task token: this attempt and no other.
@@ -238,30 +238,30 @@ pub enum ActivityClaim {
         attempt: i32,
         /// Version under which the attempt was started.
         version: FailoverVersion,
-        /// When it was started. A cluster forgets the attempts of a losing branch, so their numbers can come again. Tokens
-        /// of earlier releases have no time.
+        /// When the attempt was started. A cluster forgets the attempts of a losing branch, so attempt numbers can
+        /// repeat. Tokens of earlier releases have no time.
         started_time: Option<Timestamp>,
     },
     /// By activity id: whichever attempt is current.
     ById(String),
 }
 
-/// An answer. It leaves the shard when what it promises is durable.
+/// A reply. It leaves the shard only once the write that it acknowledges is durable.
 pub type Reply = Result<Response, Failure>;
 
-/// Successful answers.
+/// A successful reply.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// Nothing to say but that it is done.
+    /// Success, with no further data.
     Done,
     /// To [`Call::Start`].
     Started(Box<api::StartWorkflowExecutionResponse>),
     /// To [`Call::Signal`].
     Signaled {
-        /// The run that has the signal.
+        /// The run that received the signal.
         run: RunId,
     },
-    /// The same, with the first workflow task, which the caller takes.
+    /// To [`Call::Start`] with eager execution: includes the first workflow task, started for the caller.
     StartedEagerly(Box<api::StartWorkflowExecutionResponse>, Box<StartedWorkflowTask>),
     /// To [`Call::UpdateOptions`]: the options that the run has now.
     Options(Box<WorkflowExecutionOptions>),
@@ -275,29 +275,29 @@ pub enum Response {
     WorkflowTask(Box<StartedWorkflowTask>),
     /// To [`Call::CompleteWorkflowTask`].
     WorkflowTaskCompleted {
-        /// Nothing came of the task, and the history does not have it: the worker goes back to this event.
+        /// Set if the task had no effect and is not recorded in the history: the worker rewinds to this event.
         reset_to: Option<EventId>,
-        /// The task that the worker goes on with, if there is one and it asked for it.
+        /// The worker's next task, if there is one and the worker requested it.
         next: Option<Box<StartedWorkflowTask>>,
-        /// The activities that it has taken for itself.
+        /// The activities that were started eagerly for this worker.
         activities: Vec<StartedActivity>,
     },
     /// To [`Call::StartActivity`]; the token is left for the caller to fill.
     ActivityTask(Box<StartedActivity>),
     /// To [`Call::HeartbeatActivity`].
     Heartbeat {
-        /// The workflow asked the activity to stop.
+        /// The workflow requested cancellation of the activity.
         cancel_requested: bool,
-        /// An operator paused it.
+        /// An operator paused the activity.
         is_paused: bool,
-        /// An operator let its attempts begin anew.
+        /// An operator reset the activity.
         is_reset: bool,
     },
     /// To [`Call::UpdateActivityOptions`]: the options that the last of the activities has now.
     ActivityOptions(Box<ActivityOptions>),
-    /// To [`Call::Query`]: the worker's answer, or that the query was rejected.
+    /// To [`Call::Query`]: the worker's result, or the rejection of the query.
     Queried(Box<api::QueryWorkflowResponse>),
-    /// To [`Call::Query`]: nothing is in flight that the answer must wait for, ask a worker directly.
+    /// To [`Call::Query`]: nothing is in flight that the query must wait for, so dispatch it directly to a worker.
     QueryDirectly(Box<DirectQuery>),
     /// To [`Call::View`].
     View(Box<RunView>),
@@ -307,46 +307,46 @@ pub enum Response {
     DescribedActivity(Box<api::DescribeActivityExecutionResponse>),
     /// To [`Call::DescribeOperation`].
     DescribedOperation(Box<api::DescribeNexusOperationExecutionResponse>),
-    /// To `Shard::skip_quarantined`: the tasks that were there and are gone.
+    /// To `Shard::skip_quarantined`: the tasks that existed and were removed.
     Skipped(Vec<TaskId>),
     /// To [`Call::Divergence`].
     Divergence(Box<divergence::View>),
-    /// To [`Call::Fates`], in the order of the question.
+    /// To [`Call::Fates`], in the order of the request.
     Fates(Vec<Option<divergence::Outcome>>),
 }
 
-/// How far an update has come. What comes later is greater.
+/// The lifecycle stage of an update. Later stages compare greater.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum UpdateStage {
-    /// The server has it.
+    /// The server has received the update.
     Admitted,
-    /// The workflow works on it.
+    /// The workflow is processing the update.
     Accepted,
-    /// It has an outcome.
+    /// The update has an outcome.
     Completed,
 }
 
-/// What is known of an update.
+/// The status of an update.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Updated {
-    /// The run that has it.
+    /// The run that has the update.
     pub run: RunId,
-    /// How far it has come.
+    /// The stage that the update has reached.
     pub stage: UpdateStage,
-    /// How it ended, once it has.
+    /// The outcome, once the update has completed.
     pub outcome: Option<UpdateOutcome>,
-    /// Whether the workflow rejected it, so that no event tells of it.
+    /// Whether the workflow rejected the update, in which case no event records it.
     pub is_rejected: bool,
-    /// What the same request started or found.
+    /// The run that the same request started or found.
     pub start: Option<Box<api::StartWorkflowExecutionResponse>>,
 }
 
 /// How an update ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum UpdateOutcome {
-    /// So.
+    /// The outcome itself.
     Known(Box<Outcome>),
-    /// As an event says, which the driver has to read.
+    /// The outcome is in an event, which the driver must read.
     Written {
         /// The run.
         view: Box<RunView>,
@@ -357,7 +357,7 @@ pub enum UpdateOutcome {
     },
 }
 
-/// A workflow task in a worker's hands, but for the history that the driver attaches.
+/// A started workflow task, without the history, which the driver attaches.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StartedWorkflowTask {
     /// The run as of this task.
@@ -370,26 +370,26 @@ pub struct StartedWorkflowTask {
     pub task_queue: String,
     /// Started event of the last completed task, or none.
     pub previous_started: EventId,
-    /// Whether only events after `previous_started` are wanted.
+    /// Whether the worker needs only the events after `previous_started`.
     pub sticky: bool,
     /// When the task was scheduled.
     pub scheduled_time: Timestamp,
     /// Events of a transient task, which no batch holds; they follow the stored ones.
     pub transient: Vec<HistoryEvent>,
-    /// Questions to be answered with the completion, by id.
+    /// Queries to be answered with the completion, by id.
     pub queries: BTreeMap<String, WorkflowQuery>,
     /// Updates to be answered with the completion.
     pub messages: Vec<Message>,
 }
 
-/// An activity in a worker's hands.
+/// A started activity task.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StartedActivity {
     /// What the worker gets, without the token.
     pub poll: api::PollActivityTaskQueueResponse,
     /// Scheduled event.
     pub scheduled: EventId,
-    /// The attempt, as tokens name it: operators do not reset this number.
+    /// The attempt number used in tokens. Operators' resets do not change it.
     pub attempt: i32,
     /// Version under which the attempt was started; part of the token.
     pub version: FailoverVersion,
@@ -407,7 +407,7 @@ impl StartedActivity {
 /// A query that goes straight to a worker.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DirectQuery {
-    /// The run it asks.
+    /// The queried run.
     pub view: RunView,
     /// Type of the workflow.
     pub workflow_type: String,
@@ -417,11 +417,11 @@ pub struct DirectQuery {
     pub previous_started: EventId,
     /// Queue of the worker that has the run cached, and how long a query may wait there.
     pub sticky: Option<(String, core::time::Duration)>,
-    /// The version of workers that the run wants.
+    /// The worker version that the run requires.
     pub affinity: Affinity,
 }
 
-/// Where a run stands: all that is needed to read its history and to wait for more.
+/// The state of a run that is needed to read its history and to wait for new events.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RunView {
     /// The run.
@@ -430,9 +430,9 @@ pub struct RunView {
     pub first_run: RunId,
     /// Request that started it.
     pub start_request_id: String,
-    /// Request that made it by a reset; else empty.
+    /// The reset request that created the run; otherwise empty.
     pub reset_request_id: String,
-    /// Whether it runs.
+    /// Whether the run is open.
     pub is_open: bool,
     /// Public status.
     pub status: i32,
@@ -446,20 +446,20 @@ pub struct RunView {
     pub transient: Vec<HistoryEvent>,
 }
 
-/// Refusals, by what the caller does next. None of them changed anything.
+/// A failed reply, classified by what the caller should do next. None of these changed anything.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Failure {
-    /// The request is wrong and stays wrong.
+    /// The request is invalid; retrying does not help.
     InvalidArgument(String),
-    /// There is no such run, task or activity, or it is over.
+    /// The run, task or activity does not exist, or has ended.
     NotFound(String),
-    /// An open or closed run is in the way of a start.
+    /// The start conflicts with an open or closed run.
     AlreadyStarted {
-        /// Sentence for people.
+        /// A human-readable message.
         message: String,
-        /// Request that started the run in the way.
+        /// The request that started the conflicting run.
         start_request_id: String,
-        /// That run.
+        /// The conflicting run.
         run: RunId,
         /// First run of its chain.
         first_run: RunId,
@@ -470,12 +470,12 @@ pub enum Failure {
         namespace: String,
         /// This cluster.
         current: String,
-        /// The one to ask.
+        /// The active cluster.
         active: String,
     },
-    /// The run cannot answer yet.
+    /// The run is not ready for the request yet.
     WorkflowNotReady(String),
-    /// The run is in a state that forbids it.
+    /// The run's state does not allow the request.
     FailedPrecondition(String),
     /// The worker answered a query with a failure.
     QueryFailed {
@@ -484,24 +484,25 @@ pub enum Failure {
         /// Its failure.
         failure: Option<Box<FailureMessage>>,
     },
-    /// Too much of something; try later.
+    /// A limit was reached; retry later.
     ResourceExhausted {
-        /// Sentence for people.
+        /// A human-readable message.
         message: String,
         /// `temporal.api.enums.v1.ResourceExhaustedCause`.
         cause: i32,
     },
-    /// Of a request that starts a workflow and updates it: the start is refused, and so nothing was done.
+    /// For update-with-start: the start was rejected, so nothing was done.
     OfStart(Box<Failure>),
-    /// Of the same: the update is refused.
+    /// For update-with-start: the update was rejected.
     OfUpdate(Box<Failure>),
-    /// The shard is another host's. Nothing was done with the request: ask there. A driver says this, and no shard.
+    /// Another host owns the shard. The request had no effect; send it to that host. Only a driver returns this, never
+    /// a shard.
     Moved,
-    /// Nothing is wrong with the request; try again. Also the honest answer when a write may or may not have happened.
+    /// The request is valid; retry it. Also returned when the outcome of a write is unknown.
     Unavailable(String),
-    /// The call is not built. The text names it.
+    /// The call is not implemented. The text names it.
     Unimplemented(String),
 }
 
-/// Answers to buffered queries that came with a completion.
+/// Results of buffered queries that arrived with a workflow task completion.
 pub type QueryResults = BTreeMap<String, WorkflowQueryResult>;

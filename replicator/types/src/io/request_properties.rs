@@ -1,11 +1,11 @@
-//! What a request shows before its workflow is looked at.
+//! Properties of a request that do not depend on the state of its workflow.
 
 use prost::Message;
 
 use super::{Call, Request};
 
 impl Request {
-    /// About how many bytes of memory it takes while it waits.
+    /// The estimated memory use of the request while it is queued, in bytes.
     #[must_use]
     pub fn weight(&self) -> usize {
         let message = match &self.call {
@@ -64,13 +64,13 @@ impl Request {
 }
 
 impl Call {
-    /// Whether the answer may have to wait for a worker. Then the shard has to know when the caller goes.
+    /// Whether the reply may have to wait for a worker. If so, the shard must be notified when the caller disconnects.
     #[must_use]
     pub fn may_wait(&self) -> bool {
         matches!(self, Self::Query { .. } | Self::Update(_) | Self::UpdateWithStart(..) | Self::PollUpdate(_))
     }
 
-    /// Whether its answer promises that something was written. What only offers work, or looks, promises nothing.
+    /// Whether the reply acknowledges a write. Calls that only hand out work or only read do not.
     #[must_use]
     pub fn promises(&self) -> bool {
         !matches!(
@@ -90,7 +90,7 @@ impl Call {
         )
     }
 
-    /// Whether it comes from a worker, about a task that it has or takes.
+    /// Whether the call comes from a worker, about a task that it has or is starting.
     #[must_use]
     pub fn is_of_worker(&self) -> bool {
         match self {
@@ -144,5 +144,5 @@ impl Call {
     }
 }
 
-/// A small message, with all that waits for its answer.
+/// The estimated size of a small message plus the state that waits for its reply.
 const FIXED: usize = 2 << 10;

@@ -20,10 +20,10 @@ use crate::{
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct TransactionId(pub u64);
 
-/// One atomic, conditional write: all of it or nothing.
+/// One atomic, conditional write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Transaction {
-    /// Names it in `handle_commit`.
+    /// Identifies the transaction in `handle_commit`.
     pub id: TransactionId,
     /// The shard that writes.
     pub shard: ShardId,
@@ -48,7 +48,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// A transaction that does nothing yet.
+    /// Creates an empty transaction.
     #[must_use]
     pub fn of(id: TransactionId, shard: ShardId, range: RangeId) -> Self {
         Self {
@@ -66,7 +66,7 @@ impl Transaction {
         }
     }
 
-    /// Runs that it removes.
+    /// The runs that the transaction removes.
     pub fn removed(&self) -> impl Iterator<Item = &RunKey> {
         let removals = self.runs.iter().filter(|write| matches!(write.change, RunChange::Delete { .. }));
         removals.map(|write| &write.run)
@@ -91,22 +91,22 @@ pub struct RunWrite {
     pub run: RunKey,
     /// Condition: the stored record version; `None`: the run must not exist. Else [`CommitOutcome::ConditionFailed`].
     pub expected: Option<RecordVersion>,
-    /// What becomes of it.
+    /// The change.
     pub change: RunChange,
 }
 
-/// What becomes of a stored run.
+/// A change to a stored run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RunChange {
     /// Replace the record and change some items.
     Put {
-        /// Record version from now on.
+        /// The new record version.
         record: RecordVersion,
         /// The run's own record.
         state: Bytes,
         /// Pending items that were added or changed.
         upserts: Vec<(ItemKey, Bytes)>,
-        /// Pending items that are gone.
+        /// Pending items that were removed.
         deletes: Vec<ItemKey>,
     },
     /// Remove the run, its items, its visibility record and these branches of history.
@@ -116,12 +116,13 @@ pub enum RunChange {
     },
 }
 
-/// A row of a run beside its record, so that a write costs what changed and not what is pending.
+/// The key of a row that is stored next to a run's record, so that the cost of a write depends on what changed and not
+/// on how much is pending.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct ItemKey {
-    /// What it is.
+    /// The kind of item.
     pub kind: ItemKind,
-    /// Which one: an event id as eight big-endian bytes, or text.
+    /// The key within the kind: an event id as eight big-endian bytes, or text.
     pub key: Bytes,
 }
 
@@ -136,17 +137,17 @@ pub enum ItemKind {
     Timer = 3,
     /// The request id of a signal.
     SignalRequest = 4,
-    /// Something from a losing branch that the run has, by its origin.
+    /// An input that was reapplied to the run from a losing branch, by its origin.
     Reapplied = 5,
-    /// Something between the run and another workflow, by the event that began it.
+    /// A pending external (a child, signal, cancellation or parent notification), by its initiating event.
     Tie = 6,
     /// A pending Nexus operation, by its scheduled event.
     Operation = 7,
     /// A callback, by its number.
     Callback = 8,
-    /// An update, by its own id.
+    /// An update, by its update id.
     Update = 12,
-    /// What became of an input of a losing branch of the run, by its origin.
+    /// The outcome of an input of a losing branch of the run, by its origin.
     Fate = 16,
 }
 
@@ -159,13 +160,13 @@ pub struct HistoryWrite {
     pub branch: BranchId,
     /// First event of the batch.
     pub node: EventId,
-    /// After its last event.
+    /// The id after the batch's last event.
     pub next: EventId,
-    /// The write; of two batches at one node the higher counts.
+    /// Identifies the write. Of two batches at the same node, the higher id wins.
     pub transaction: TaskId,
-    /// The write before it on this branch.
+    /// The previous write on this branch.
     pub previous: TaskId,
-    /// The events, as first written.
+    /// The events, in their original encoding.
     pub events: Bytes,
 }
 
@@ -176,7 +177,7 @@ pub enum VisibilityWrite {
     Put(Box<VisibilityRecord>),
 }
 
-/// What lists and counts see of a run.
+/// The visibility record of a run, which list and count queries read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VisibilityRecord {
     /// The run.
@@ -193,34 +194,34 @@ pub struct VisibilityRecord {
     pub execution_time: Timestamp,
     /// When it closed.
     pub close_time: Option<Timestamp>,
-    /// Events; known once it closed.
+    /// The number of events; set once the run has closed.
     pub history_length: i64,
-    /// Bytes of history; known once it closed.
+    /// The history size in bytes; set once the run has closed.
     pub history_size: i64,
-    /// Transactions; known once it closed.
+    /// The number of transactions; set once the run has closed.
     pub state_transitions: i64,
-    /// Caller's notes: an encoded `temporal.api.common.v1.Memo`.
+    /// An encoded `temporal.api.common.v1.Memo`.
     pub memo: Bytes,
     /// An encoded `temporal.api.common.v1.SearchAttributes`.
     pub search_attributes: Bytes,
     /// The run that started it as a child.
     pub parent: Option<WorkflowExecution>,
-    /// The run at the top of its family.
+    /// The root of its tree of child workflows.
     pub root: Option<WorkflowExecution>,
 }
 
-/// What became of a write.
+/// The outcome of a write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum CommitOutcome {
-    /// It is durable.
+    /// The write is durable.
     Committed,
     /// A run or pointer was not as expected. Nothing was written.
     ConditionFailed,
-    /// Another owner has taken the shard. Nothing was written.
+    /// Another owner has acquired the shard. Nothing was written.
     ShardOwnershipLost,
     /// The store cannot write now. Nothing was written; the same transaction may be tried again later.
     Unavailable,
-    /// It may or may not have been written.
+    /// The transaction may or may not have been written.
     Unknown,
 }
 
@@ -231,10 +232,10 @@ pub struct LoadId(pub u64);
 /// A read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Load {
-    /// Take over the shard: raise its range id and read its record.
+    /// Acquire the shard: increment its range id and read its record.
     AcquireShard {
-        /// Whether the new range id has to be above any that was ever given, even after the backup from which the store
-        /// was restored.
+        /// Whether the new range id must be above any ever issued, including those issued after the backup from which
+        /// the store was restored.
         leaps: bool,
     },
     /// The current-run pointer of a workflow, and the stored state of its current run.
@@ -247,28 +248,28 @@ pub enum Load {
         category: Category,
         /// Exclusive; `None` is the beginning.
         after: Option<TaskKey>,
-        /// At most so many.
+        /// The maximum number of tasks.
         limit: usize,
     },
     /// Replication tasks after `after` with their events, at most `limit`.
     Backlog {
         /// Exclusive.
         after: TaskId,
-        /// At most so many.
+        /// The maximum number of tasks.
         limit: usize,
     },
-    /// Runs of a namespace after `after`, in the order of workflow id and run id, at most `limit`. The answer has those
-    /// of all shards; the workflow id shows the shard.
+    /// Runs of a namespace after `after`, ordered by workflow id and run id, at most `limit`. The result includes runs
+    /// of all shards; the workflow id determines the shard.
     Runs {
         /// The namespace.
         namespace: NamespaceId,
         /// Exclusive; `None` is the beginning.
         after: Option<(WorkflowId, RunId)>,
-        /// At most so many.
+        /// The maximum number of runs.
         limit: usize,
     },
-    /// Batches of a branch of ours that make up events `first` to before `end`, oldest first; both lie where batches begin.
-    /// At least one batch, and no more than fit into memory at ease.
+    /// The batches of a local branch from event `first` up to but excluding `end`, oldest first; both are batch
+    /// boundaries. Returns at least one batch, and no more than fit comfortably in memory.
     Branch {
         /// The workflow that the branch's tree belongs to.
         workflow: WorkflowKey,
@@ -279,35 +280,35 @@ pub enum Load {
         /// Exclusive.
         end: EventId,
     },
-    /// Events that a peer has and we miss: after `after`, before `before` (either end exclusive; `None` is open).
+    /// Missing events to fetch from a peer, between `after` and `before` (both exclusive; `None` is unbounded).
     PeerHistory {
         /// The peer.
         from: ClusterId,
         /// The run.
         run: RunKey,
-        /// Last event that we have.
+        /// The last local event before the gap.
         after: Option<VersionHistoryItem>,
-        /// First event that we have again.
+        /// The first known event after the gap.
         before: Option<VersionHistoryItem>,
     },
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Loaded {
     /// To [`Load::AcquireShard`].
     Shard {
-        /// The range id from now on.
+        /// The new range id.
         range: RangeId,
         /// The shard's record; empty for a new shard.
         state: Bytes,
-        /// Which life of the store this is.
+        /// The current store incarnation.
         life: Life,
     },
     /// To [`Load::Current`].
     Current(Option<StoredRun>),
-    /// To [`Load::Current`]: the workflow has no run at all, so that none needs to be asked for. A store that cannot tell
-    /// says that there is no current one.
+    /// To [`Load::Current`]: the workflow has no runs at all, so none needs to be loaded. A store that cannot determine
+    /// this reports that there is no current run.
     NoRuns,
     /// To [`Load::Run`].
     Run(Option<StoredRun>),
@@ -319,25 +320,25 @@ pub enum Loaded {
     Runs(Vec<RunKey>),
     /// To [`Load::Branch`].
     Branch {
-        /// The batches, as first written.
+        /// The batches, in their original encoding.
         batches: Vec<Bytes>,
-        /// First event of what is left to be read; `None`: this was all.
+        /// First event that remains to be read; `None` if the range is complete.
         next: Option<EventId>,
     },
     /// To [`Load::PeerHistory`]: batches, oldest first, with the version history of their branch.
     PeerHistory(Box<admin::GetWorkflowExecutionRawHistoryV2Response>),
-    /// The peer says that it has no such run. Nothing is deleted because of it.
+    /// The peer reports that it has no such run. This never causes a deletion.
     PeerNotFound,
-    /// The read failed; it may be tried again.
+    /// The read failed and may be retried.
     Failed(String),
 }
 
-/// A run as it rests in the store.
+/// The stored form of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoredRun {
     /// The run.
     pub run: RunKey,
-    /// How often it was written.
+    /// Its record version.
     pub record: RecordVersion,
     /// Its record.
     pub state: Bytes,
@@ -345,7 +346,7 @@ pub struct StoredRun {
     pub items: Vec<(ItemKey, Bytes)>,
 }
 
-/// A replication task with the events that it names.
+/// A replication task with the events that it refers to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BacklogTask {
     /// The task.

@@ -13,11 +13,12 @@ pub struct StreamKey {
     pub cluster: ClusterId,
     /// Its shard.
     pub shard: ShardId,
-    /// What we do on this stream.
+    /// This shard's role on the stream.
     pub role: StreamRole,
 }
 
-/// Direction of a stream. Two clusters that follow each other have one of each between two shards.
+/// Direction of a stream. Two clusters that replicate to each other have one stream in each direction between two
+/// shards.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum StreamRole {
     /// We send tasks.
@@ -26,21 +27,21 @@ pub enum StreamRole {
     Target,
 }
 
-/// What travels on a stream, in Temporal's messages.
+/// A message on a stream, in Temporal's format.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Frame {
-    /// From source to target: tasks, and how far they reach.
+    /// From source to target: tasks and the source's watermark.
     Tasks(wire::WorkflowReplicationMessages),
-    /// From target to source: how far everything is durable.
+    /// From target to source: the watermark below which everything is durable.
     Ack(wire::SyncReplicationState),
 }
 
 /// What happened to a stream, for `handle_stream`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StreamEvent {
-    /// Both ends are there. As source we go on from the last acknowledged watermark.
+    /// The stream is connected. A source resumes from the last acknowledged watermark.
     Opened,
-    /// The other end is gone. Nothing in flight is known to have arrived.
+    /// The stream is disconnected. Frames in flight may not have arrived.
     Closed,
     /// A frame arrived.
     Frame(Box<Frame>),

@@ -11,17 +11,17 @@ use super::{
 };
 use crate::{ids::WorkflowId, time::Timestamp, version::ClusterName};
 
-/// What the configuration of a cluster allows for one of the two archives.
+/// What a cluster's configuration allows for one of the two archives (history or visibility).
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Offer {
-    /// How URIs may begin, as `s3://`. None: the cluster has no such archive.
+    /// The allowed URI prefixes, such as `s3://`. Empty if the cluster has no such archive.
     pub schemes: Vec<String>,
-    /// For namespaces that say nothing.
+    /// The default for namespaces that specify nothing.
     pub default: Archival,
 }
 
 impl Offer {
-    /// The archive of a new namespace. The names of the request's fields begin with `field`.
+    /// Returns the archival settings of a new namespace. `field` is the prefix of the request's field names.
     pub(super) fn begin(&self, field: &str, state: ArchivalState, uri: &str) -> Result<Archival, Refusal> {
         let is_default = state == ArchivalState::Unspecified && !self.schemes.is_empty();
         let mut archival = Archival::default();
@@ -29,7 +29,7 @@ impl Offer {
         Ok(archival)
     }
 
-    /// Change an archive as a request says. Answers whether it is different now.
+    /// Applies a request to the archival settings. Returns whether they changed.
     pub(super) fn change(
         &self,
         field: &str,
@@ -40,7 +40,7 @@ impl Offer {
         let state = if state == ArchivalState::Unspecified { archival.state } else { state };
         let is_on = state == ArchivalState::Enabled;
         if self.schemes.is_empty() {
-            // Whoever relied on the archive would lose histories.
+            // Otherwise a user who relied on the archive would lose histories.
             if is_on && archival.place().is_none() {
                 let text = format!("{field}_state: the configuration of this cluster enables no such archive");
                 return Err(Refusal::FailedPrecondition(text));
@@ -72,15 +72,15 @@ impl Offer {
 }
 
 impl Archival {
-    /// Its URI, if it is on.
+    /// The archive's URI, if archival is enabled.
     #[must_use]
     pub fn place(&self) -> Option<&str> {
         (self.state == ArchivalState::Enabled).then_some(&self.uri)
     }
 }
 
-/// When a cluster archives a run that closes there now; `None`: never. The active cluster does so at once. The others look
-/// later whether it did, and so finish its work if it was lost.
+/// When this cluster archives a run that closes now; `None`: never. The active cluster archives immediately. Standbys
+/// check later whether it did, and so finish its work if it was lost.
 #[must_use]
 pub fn due(namespace: &Namespace, here: &ClusterName, workflow: &WorkflowId, now: Timestamp) -> Option<Timestamp> {
     namespace.carried.history_archival.place().or(namespace.carried.visibility_archival.place())?;
@@ -88,12 +88,12 @@ pub fn due(namespace: &Namespace, here: &ClusterName, workflow: &WorkflowId, now
     (!workflow.as_str().starts_with(SERVERS_OWN)).then(|| now + wait)
 }
 
-/// How ids of schedules, batch jobs and the like begin. They are not archived.
+/// The workflow id prefix of schedules, batch jobs and other system runs, which are not archived.
 const SERVERS_OWN: &str = "temporal-sys-";
 
 const STANDBY_WAITS: Duration = Duration::from_secs(60);
 
-/// Bytes of a URI after its scheme. The key of an object has 1,024 at most.
+/// The maximum length of a URI after its scheme, in bytes. Object keys are limited to 1,024 bytes.
 const LONGEST: usize = 400;
 
 #[cfg(test)]

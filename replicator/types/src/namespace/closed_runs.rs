@@ -1,13 +1,13 @@
-//! What happens to inputs of losing branches when the workflow is over. Each namespace chooses.
+//! The per-namespace policy for inputs of losing branches when the workflow is closed.
 
 use alloc::{collections::BTreeMap, format, string::String};
 
 use super::refusal::{Refusal, invalid};
 
-/// The answer.
+/// What happens to inputs of losing branches when the workflow is closed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum ClosedRuns {
-    /// The workflow stays closed. It is reported that the inputs were applied to no run.
+    /// The workflow stays closed. The inputs are reported as applied to no run.
     #[default]
     Stay,
     /// If there are inputs to apply, the run is reset to its last completed workflow task, and the new run gets them.
@@ -15,16 +15,16 @@ pub enum ClosedRuns {
 }
 
 impl ClosedRuns {
-    /// Entry of a namespace's data with the choice. Every tool can set it, and every cluster receives it.
+    /// The key of the policy in a namespace's data, which every tool can set and every cluster receives.
     pub const KEY: &str = "meridian.closed-runs";
 
-    /// The choice in a namespace's data. A value of a later release counts as the default.
+    /// Reads the policy from a namespace's data. An unknown value, from a later release, counts as the default.
     #[must_use]
     pub fn of(data: &BTreeMap<String, String>) -> Self {
         data.get(Self::KEY).and_then(|text| Self::parse(text)).unwrap_or_default()
     }
 
-    /// Refuse data with an unknown choice.
+    /// Rejects data with an unknown policy.
     pub(super) fn check(data: &BTreeMap<String, String>) -> Result<(), Refusal> {
         match data.get(Self::KEY) {
             Some(text) if Self::parse(text).is_none() => {

@@ -1,7 +1,8 @@
-//! One name for two namespaces: clusters that each had one of their own before one of the two was shared.
+//! Namespace name collisions: two clusters each registered a namespace under the same name before one of the two was
+//! shared.
 //!
-//! Clusters name a namespace by its id, and callers by its name. A call that is meant for one of the two may be
-//! forwarded to a cluster where the name is the other one's. There it would reach the wrong namespace.
+//! Clusters identify a namespace by id, but callers by name. A call for one of the two may be forwarded to a cluster
+//! where the name belongs to the other, and would reach the wrong namespace there.
 
 use alloc::{string::String, vec::Vec};
 use core::fmt;
@@ -14,32 +15,32 @@ use proto::temporal::{
 use super::{Namespace, federation::distinct};
 use crate::{ids::NamespaceId, version::ClusterName};
 
-/// What a cluster has under a name.
+/// The namespace that a cluster has under a given name.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Held {
     /// The cluster.
     by: ClusterName,
-    /// `None` when it is only about to be registered.
+    /// `None` if the namespace is not registered yet.
     id: Option<NamespaceId>,
-    /// The clusters that it is in, or is to be in; empty when it is local.
+    /// The namespace's current or intended clusters; empty if it is local.
     clusters: Vec<ClusterName>,
     active: ClusterName,
 }
 
-/// A shared namespace is to be in a cluster where another namespace has its name.
+/// A shared namespace is configured for a cluster where another namespace has its name.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Collision {
-    /// The name of both.
+    /// The name of both namespaces.
     pub name: String,
-    /// A cluster that has the shared one.
+    /// A cluster that has the shared namespace.
     pub from: ClusterName,
-    /// Its id; `None` when it is only about to be registered.
+    /// The id of the shared namespace; `None` if it is not registered yet.
     pub id: Option<NamespaceId>,
-    /// The cluster that has the other one.
+    /// The cluster that has the other namespace.
     pub to: ClusterName,
-    /// The id of that.
+    /// The id of the other namespace.
     pub other: NamespaceId,
-    /// Whether the shared one is to be active there.
+    /// Whether the shared namespace is configured to be active in `to`.
     is_active_there: bool,
 }
 
@@ -51,27 +52,27 @@ impl Held {
         Self { by: by.clone(), id: Some(namespace.id), clusters, active: namespace.active.clone() }
     }
 
-    /// A namespace of cluster `by` after a change, which is active where it is now. One that is only about to be
-    /// registered has no id yet, and nobody should look for one.
+    /// A namespace of cluster `by` after a change, but with its current active cluster. A namespace that is not
+    /// registered yet has no id, so that users do not search for one.
     #[must_use]
     pub fn after(old: Option<&Namespace>, new: &Namespace, by: &ClusterName) -> Self {
         let active = old.map_or(by, |old| &old.active).clone();
         Self { id: old.map(|old| old.id), active, ..Self::of(new, by) }
     }
 
-    /// Its id; `None` when it is only about to be registered.
+    /// The namespace's id; `None` if it is not registered yet.
     #[must_use]
     pub fn id(&self) -> Option<NamespaceId> {
         self.id
     }
 
-    /// Whether both are one namespace.
+    /// Whether both are the same namespace.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.id == other.id
     }
 
-    /// The answer of cluster `by` to AdminService.GetNamespace; `None` when it makes no sense.
+    /// Parses cluster `by`'s response to `AdminService.GetNamespace`; `None` if it is malformed.
     #[must_use]
     pub fn of_answer(answer: &GetNamespaceResponse, by: &ClusterName) -> Option<Self> {
         let replication = answer.replication_config.as_ref().filter(|_| answer.is_global_namespace);
@@ -94,7 +95,8 @@ impl Held {
     }
 }
 
-/// The collision when two clusters have these under the same name. There is none if they have no cluster in common.
+/// Returns the collision between two clusters' namespaces of the same name. There is none if they have no cluster in
+/// common.
 #[must_use]
 pub fn between(name: &str, one: &Held, another: &Held) -> Option<Collision> {
     if one.is_same(another) {
@@ -112,7 +114,7 @@ pub fn between(name: &str, one: &Held, another: &Held) -> Option<Collision> {
     })
 }
 
-/// Other clusters that a change adds to a namespace, or makes the active one. There its name must be free, or belong to
+/// The other clusters that a change adds to a namespace or makes active. In each, the name must be free or belong to
 /// this namespace.
 #[must_use]
 pub fn concerned(old: Option<&Namespace>, new: &Namespace, here: &ClusterName) -> Vec<ClusterName> {

@@ -1,4 +1,4 @@
-//! What a cluster's configuration and its peers allow a namespace to be.
+//! The constraints that a cluster's configuration and its peers put on a namespace.
 
 use alloc::{format, vec::Vec};
 use core::time::Duration;
@@ -10,29 +10,29 @@ use super::{
 };
 use crate::version::{ClusterName, Topology};
 
-/// The clusters as one of them sees them when it judges a change of a namespace.
+/// One cluster's view of all clusters, against which it validates namespace changes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Federation {
-    /// Every known cluster. A namespace cannot be given to those that are not connected.
+    /// Every known cluster. A namespace cannot be assigned to a disconnected one.
     pub topology: Topology,
-    /// Whether this cluster has global namespaces at all.
+    /// Whether global namespaces are enabled in this cluster.
     pub global_namespaces: bool,
     /// Whether global namespaces are registered here.
     pub is_master: bool,
-    /// Bounds of a setting that every cluster must share.
+    /// The retention bounds, which must be the same in every cluster.
     pub retention: RetentionBounds,
     /// Where histories may be archived.
     pub history_archival: Offer,
-    /// Where records for lists may be archived.
+    /// Where visibility records may be archived.
     pub visibility_archival: Offer,
 }
 
-/// The shortest retention that is accepted.
+/// The minimum retention.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RetentionBounds {
-    /// Of a local namespace.
+    /// For a local namespace.
     pub local: Duration,
-    /// Of a global one. Retention must be longer than peers may lag, because a peer may still ask for a run.
+    /// For a global namespace. Retention must exceed the lag of peers, because a peer may still fetch a run.
     pub global: Duration,
 }
 
@@ -44,7 +44,7 @@ impl Default for RetentionBounds {
 }
 
 impl Federation {
-    /// A cluster that stands alone, and is its own master.
+    /// A standalone cluster, which is its own master.
     #[must_use]
     pub fn alone(topology: Topology) -> Self {
         Self {
@@ -57,8 +57,8 @@ impl Federation {
         }
     }
 
-    /// Whether a namespace may be in the clusters of `new`. It may stay where `old` was: a dead cluster that was
-    /// disconnected must not prevent the failover that is needed then.
+    /// Validates the clusters of `new`. The clusters of `old` are always allowed: a dead cluster that was disconnected
+    /// must not block the failover away from it.
     pub(super) fn check_clusters(&self, new: &Namespace, old: Option<&Namespace>) -> Result<(), Refusal> {
         if old.is_none_or(|old| old.active != new.active) {
             self.check_cluster(&new.active)?;
@@ -83,7 +83,7 @@ impl Federation {
         Ok(())
     }
 
-    /// The retention that a request must have. It must not be too short; more than a century counts as a century.
+    /// Validates the required retention of a request against the minimum. More than a century is capped to a century.
     pub(super) fn check_retention(
         &self,
         field: Option<&prost_types::Duration>,
@@ -98,7 +98,7 @@ impl Federation {
     }
 }
 
-/// The names, each once, in their order.
+/// Deduplicates the names, preserving their order.
 pub(super) fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<ClusterName> {
     let mut distinct = Vec::new();
     for name in names.map(ClusterName::from) {

@@ -1,17 +1,17 @@
-//! How a cluster merges the record of a namespace that a peer sends.
+//! Merges a namespace record received from a peer.
 //!
-//! A task is the whole record as it was at the peer. Two parts of it are merged, each by its own order, and of each
-//! part the greater one stays: settings by the config version, the active cluster by the failover version. Both orders
-//! are total. So clusters that received the same records agree, even if some came twice, late or out of order:
+//! A task contains the peer's whole record. Its two parts are merged independently, and the greater value of each wins:
+//! the settings by config version, the active cluster by failover version. Both orders are total, so clusters that
+//! received the same records agree, even if some arrived twice, late or out of order:
 //!
 //! ```text
 //!   settings   (config version,   then the settings themselves)
 //!   failover   (failover version, then the history of failovers)
 //! ```
 //!
-//! Temporal compares only the versions. Then two clusters that changed settings at the same time would differ for ever.
+//! Temporal compares only the versions, so two clusters that change settings concurrently would differ permanently.
 //!
-//! A namespace that any cluster removed stays removed, whatever the versions say ([`super::removal`]).
+//! A namespace that any cluster removed stays removed, regardless of the versions ([`super::removal`]).
 
 use alloc::{format, vec::Vec};
 use core::{cmp::Ordering, time::Duration};
@@ -33,7 +33,7 @@ use crate::{
     version::{ClusterName, FailoverVersion},
 };
 
-/// The namespaces here with the id and with the name of a task.
+/// This cluster's namespaces that match the id and the name of a task.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Known<'a> {
     /// The namespace with the task's id.
@@ -42,12 +42,12 @@ pub struct Known<'a> {
     pub by_name: Option<&'a Namespace>,
 }
 
-/// The record that `here` has after it merged `task`, or `None` when that changes nothing.
+/// Returns the record of cluster `here` after merging `task`, or `None` if nothing changes.
 ///
 /// # Errors
 ///
-/// When the task is malformed, or its name or id belongs to another namespace here. Trying again does not help until an
-/// operator has acted.
+/// If the task is malformed, or its name or id belongs to another namespace here. Retrying does not help until an
+/// operator intervenes.
 pub fn merge(
     known: Known<'_>,
     task: &NamespaceTaskAttributes,
@@ -55,11 +55,11 @@ pub fn merge(
 ) -> Result<Option<Namespace>, Refusal> {
     let received = parse(task)?;
     match known {
-        // A new namespace of other clusters only, whose name may be taken here. But one that exists here is always
-        // merged, so that a cluster learns when it was removed from it.
+        // Ignore a new namespace that is only in other clusters; its name may be taken here. A namespace that exists
+        // here is always merged, so that a cluster learns when it was removed from it.
         Known { by_id: None, .. } if !received.is_on(here) => Ok(None),
         Known { by_id: None, by_name: None } => Ok(Some(received)),
-        // A removed one has given its name back, and another one may have it.
+        // A removed namespace has released its name, which another namespace may have taken.
         Known { by_id: Some(old), by_name }
             if (old.is_removed() || received.is_removed()) && !planted(Defect::RemovalIsForgotten) =>
         {
@@ -75,22 +75,22 @@ pub fn merge(
     }
 }
 
-/// Whether a merged record has to be sent to the other clusters, and how. New settings are, although their author sends them
-/// to all. It may lose its store before all have them. And a cluster that they add has ignored the failovers that their
-/// author did not know of.
+/// Whether a merged record must be forwarded to the other clusters, and as which operation. New settings are forwarded
+/// although their author sends them to all clusters: the author may lose its store before all have them, and a cluster
+/// that the settings add has ignored the failovers that the author did not know of.
 #[must_use]
 pub fn passed_on(old: Option<&Namespace>, new: &Namespace) -> Option<NamespaceOperation> {
-    // Peers are not told of a namespace that is deleted only here.
+    // A namespace that is deleted only here is not replicated.
     let is_public = new.state != NamespaceState::Deleted || new.is_removed();
     let is_news = old.is_some_and(|old| order_of_settings(old, new) == Ordering::Less);
     (is_public && is_news).then_some(NamespaceOperation::Update)
 }
 
-/// The greater one of each part.
+/// Merges two records by taking the greater value of each part.
 fn greater(old: &Namespace, received: Namespace) -> Namespace {
     let mut new = old.clone();
     if order_of_settings(old, &received) == Ordering::Less {
-        // What is deleted here stays deleted, even if peers were not told.
+        // A namespace that is deleted here stays deleted, even if the deletion was not replicated.
         new.state = if old.state == NamespaceState::Deleted { old.state } else { received.state };
         new.description = received.description;
         new.owner_email = received.owner_email;
@@ -113,9 +113,10 @@ fn greater(old: &Namespace, received: Namespace) -> Namespace {
     new
 }
 
-/// Which settings stay. If the versions are equal, the contents decide, which every cluster compares in the same way.
+/// Orders two records by their settings. Equal versions are ordered by content, which every cluster compares in the
+/// same way.
 fn order_of_settings(old: &Namespace, received: &Namespace) -> Ordering {
-    // Of a removed namespace the state is known. It must not decide about the rest.
+    // The state of a removed namespace is fixed, and must not decide which of the other settings win.
     let is_removed = old.is_removed() || received.is_removed();
     let content = |namespace: &Namespace| {
         let settings = stored::settings(namespace);
@@ -125,7 +126,7 @@ fn order_of_settings(old: &Namespace, received: &Namespace) -> Ordering {
     old.config_version.cmp(&received.config_version).then_with(|| content(old).cmp(&content(received)))
 }
 
-/// The record that a task holds.
+/// Parses the record in a task.
 fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
     let (Some(info), Some(config), Some(replication)) = (&task.info, &task.config, &task.replication_config) else {
         let missing = match (&task.info, &task.config) {
@@ -342,18 +343,18 @@ mod tests {
         }
     }
 
-    /// Something that happens among the clusters `a`, `b` and `c`.
+    /// An action in one of the clusters `a`, `b` and `c`.
     #[derive(Clone, Debug)]
     enum Step {
-        /// Somebody changes a setting at a cluster.
+        /// A user changes a setting in a cluster.
         Edit(usize, String),
-        /// Somebody fails over, at one cluster, to another.
+        /// A user requests, in one cluster, a failover to another.
         Failover(usize, usize),
-        /// Somebody changes the list of clusters.
+        /// A user changes the list of clusters.
         List(usize, bool),
-        /// Somebody removes the namespace.
+        /// A user removes the namespace.
         Remove(usize),
-        /// A cluster hears something that another told once, however long ago.
+        /// A cluster receives a task that another one sent at any earlier time.
         Hear { by: usize, from: usize, which: prop::sample::Index },
     }
 
@@ -372,8 +373,8 @@ mod tests {
     }
 
     proptest! {
-        /// Any interleaving, reordering and duplication of what three clusters tell each other, concurrent edits and
-        /// failovers included, ends with equal records once each has heard everything.
+        /// Any interleaving, reordering and duplication of the tasks of three clusters, including concurrent edits and
+        /// failovers, ends with equal records once each cluster has received everything.
         #[test]
         fn clusters_that_heard_the_same_agree(
             steps in proptest::collection::vec(any_step(), 0..40),
@@ -473,7 +474,7 @@ mod tests {
         }
     }
 
-    /// What `b` makes of a task that tells of `told`, when it knows `old`.
+    /// Checks the result when `b`, which has `old`, merges a task that contains `received`.
     #[track_caller]
     fn check(title: &str, old: Option<&Namespace>, received: &Namespace, expected: Result<&str, &str>) {
         let found = merge(Known { by_id: old, by_name: old }, &attributes(received), &"b".into())

@@ -1,7 +1,7 @@
-//! Namespaces: their settings, which cluster may write for them, and how that changes.
+//! Namespaces: their settings, their active cluster, and how both change.
 //!
-//! Every rule is a function of the record, the request and the known clusters. The result is data: the new record, and
-//! whether peers get it ([`Change`]); or a [`Refusal`], and nothing has changed.
+//! Every rule is a function of the record, the request and the known clusters. The result is data: either the new
+//! record and whether it is replicated ([`Change`]), or a [`Refusal`], in which case nothing has changed.
 
 pub mod closed_runs;
 pub mod record;
@@ -39,7 +39,7 @@ use proto::temporal::server::api::enums::v1::NamespaceOperation;
 pub struct Change {
     /// The record.
     pub namespace: Namespace,
-    /// The kind of change that peers are sent; `None` when they are sent nothing.
+    /// The operation that is replicated to peers; `None` if the change is not replicated.
     pub publish: Option<NamespaceOperation>,
 }
 

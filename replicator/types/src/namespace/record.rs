@@ -1,4 +1,4 @@
-//! A namespace as every cluster knows it.
+//! The namespace record that every cluster keeps.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::time::Duration;
@@ -21,52 +21,51 @@ use crate::{
 pub struct Namespace {
     /// The same in every cluster.
     pub id: NamespaceId,
-    /// What callers write.
+    /// The name that callers use.
     pub name: String,
-    /// Whether it may be used.
+    /// Whether the namespace may be used.
     pub state: NamespaceState,
     /// Free text.
     pub description: String,
     /// Free text.
     pub owner_email: String,
-    /// Free entries; merged, never removed.
+    /// Custom entries; merged, never removed.
     pub data: BTreeMap<String, String>,
     /// How long closed runs are kept. Never zero.
     pub retention: Duration,
-    /// Settings that only peers and callers use.
+    /// Archival settings, bad binaries and search attribute aliases.
     pub carried: Carried,
-    /// Whether it may live in several clusters. A local one has version 0, a global one has not.
+    /// Whether the namespace may be in several clusters. The failover version is 0 if and only if it is local.
     pub is_global: bool,
     /// The cluster that may write.
     pub active: ClusterName,
-    /// The clusters that have it, as the settings say. Two concurrent changes can leave `active` out: see
-    /// [`Self::members`].
+    /// The configured clusters. Two concurrent changes can leave `active` out: see [`Self::members`].
     pub clusters: Vec<ClusterName>,
-    /// Whether the active cluster takes writes.
+    /// Whether the active cluster accepts writes.
     pub replication_state: ReplicationState,
     /// Counts changes of settings.
     pub config_version: i64,
-    /// Names `active`, and counts its changes.
+    /// Identifies `active`, and increases with each change of it.
     pub failover_version: FailoverVersion,
     /// The latest failovers, oldest first; at most [`Self::FAILOVERS_KEPT`].
     pub failover_history: Vec<(Timestamp, FailoverVersion)>,
-    /// The life of the store in which this cluster last resumed the namespace after a restore, once it had asked the
-    /// other clusters ([`super::recovery`]). Local to the cluster.
+    /// The store incarnation in which this cluster last resumed the namespace after a restore, having asked the other
+    /// clusters ([`super::recovery`]). Local to the cluster.
     pub resumed_in: Option<Life>,
-    /// The cluster that must have every write before a caller is told of it. Local to the cluster, and only of use where the
-    /// namespace is active.
+    /// The synchronous replica: the cluster that must have every write before it is acknowledged to the caller. Local
+    /// to the cluster, and only used where the namespace is active.
     pub partner: Option<ClusterName>,
-    /// How long the record of a removed namespace stays at least. Local to the cluster.
+    /// The record of a removed namespace is kept at least until this time. Local to the cluster.
     pub kept_until: Option<Timestamp>,
 }
 
-/// Further settings of a namespace. A peer replaces the whole record, so a setting that
-/// is not sent is deleted there.
+/// Additional settings of a namespace. A peer replaces the whole record, so a setting that is not sent is deleted
+/// there.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Carried {
-    /// Where closed histories go.
+    /// Where the histories of closed runs are archived.
     pub history_archival: Archival,
-    /// Where closed visibility records go.
+    /// Where the visibility records of closed runs are archived.
     pub visibility_archival: Archival,
     /// Binaries that must not run, by checksum.
     pub bad_binaries: BTreeMap<String, BadBinaryInfo>,
@@ -74,12 +73,12 @@ pub struct Carried {
     pub search_attribute_aliases: BTreeMap<String, String>,
 }
 
-/// One of the two archives.
+/// The settings of one of the two archives.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Archival {
-    /// Whether it is on.
+    /// Whether archival is enabled.
     pub state: ArchivalState,
-    /// Where it is.
+    /// The location of the archive.
     pub uri: String,
 }
 
@@ -88,35 +87,35 @@ pub struct Archival {
 pub enum NamespaceState {
     /// In use.
     Registered = 1,
-    /// Open runs go on; nothing new starts.
+    /// Open runs continue; no new runs start.
     Deprecated = 2,
     /// Being removed.
     Deleted = 3,
 }
 
-/// Whether the active cluster takes writes. Local to the cluster that set it.
+/// Whether the active cluster accepts writes. Local to the cluster that set it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ReplicationState {
-    /// It does.
+    /// Writes are accepted.
     Normal,
-    /// It holds them back, so that its peers catch up before one of them takes over.
+    /// Writes are paused, so that peers can catch up before one of them takes over.
     Handover(Pause),
 }
 
-/// For whom writes are held back, and how long at most.
+/// The target cluster and the deadline of a write pause.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Pause {
-    /// The cluster that is to take over; `None` when somebody else drives the failover and only wants writes held back.
+    /// The target cluster; `None` if an external caller drives the failover and only requested the pause.
     pub to: Option<ClusterName>,
-    /// From then on the active cluster takes writes again, even if whoever asked for the pause is gone.
+    /// The active cluster resumes writes at this time, even if the requester of the pause is gone.
     pub until: Timestamp,
 }
 
 impl Namespace {
-    /// How many failovers are remembered.
+    /// The maximum length of the failover history.
     pub const FAILOVERS_KEPT: usize = 10;
 
-    /// A local namespace of `cluster`, with no more settings than it needs.
+    /// Creates a local namespace of `cluster` with minimal settings.
     #[must_use]
     pub fn local(id: NamespaceId, name: impl Into<String>, cluster: ClusterName, retention: Duration) -> Self {
         Self {
@@ -141,11 +140,11 @@ impl Namespace {
         }
     }
 
-    /// A global namespace of `clusters`, active in the first of them, whose version is `version`.
+    /// Creates a global namespace of `clusters`, active in the first of them under `version`.
     ///
     /// # Panics
     ///
-    /// When there is no cluster, or the version is that of local namespaces.
+    /// If there is no cluster, or the version is that of local namespaces.
     #[must_use]
     pub fn global(
         id: NamespaceId,
@@ -162,7 +161,7 @@ impl Namespace {
         namespace
     }
 
-    /// Append to the failover history unless its end says the same.
+    /// Appends the current version to the failover history, unless it is already the last entry.
     pub(super) fn remember_failover(&mut self, now: Timestamp) {
         let history = &mut self.failover_history;
         if history.last().is_none_or(|(_, version)| *version != self.failover_version) {
@@ -172,7 +171,7 @@ impl Namespace {
         history.drain(..surplus);
     }
 
-    /// The clusters that have it: those of the settings, and the active one if a concurrent change left it out.
+    /// The member clusters: the configured ones, plus the active one if a concurrent change left it out.
     pub fn members(&self) -> impl Iterator<Item = &ClusterName> {
         let forgotten = (!self.clusters.contains(&self.active)).then_some(&self.active);
         self.clusters.iter().chain(forgotten)
@@ -189,26 +188,26 @@ impl Namespace {
         self.members().any(|member| member == cluster)
     }
 
-    /// What happens to inputs of losing branches when the workflow is over.
+    /// What happens to inputs of losing branches when the workflow is closed.
     #[must_use]
     pub fn closed_runs(&self) -> ClosedRuns {
         ClosedRuns::of(&self.data)
     }
 
-    /// Whether other clusters must receive what happens in it.
+    /// Whether the namespace's writes must be replicated to other clusters.
     #[must_use]
     pub fn is_replicated(&self) -> bool {
         self.is_global && self.members().nth(1).is_some()
     }
 
-    /// Whether clusters other than `cluster` must receive what that one writes. A cluster that was taken out of the
-    /// namespace may still have to end runs.
+    /// Whether the writes of `cluster` must be replicated to other clusters. A cluster that was removed from the
+    /// namespace may still have to close runs.
     #[must_use]
     pub fn has_others_than(&self, cluster: &ClusterName) -> bool {
         self.is_global && self.members().any(|member| member != cluster)
     }
 
-    /// Whether `cluster` may write for it. A local namespace is active where it is.
+    /// Whether `cluster` may write to the namespace. A local namespace is always active in its cluster.
     #[must_use]
     pub fn is_active_in(&self, cluster: &ClusterName) -> bool {
         !self.is_global || self.active == *cluster
@@ -216,7 +215,7 @@ impl Namespace {
 }
 
 impl NamespaceState {
-    /// The state with this number of the API.
+    /// Converts from the API's enum value.
     #[must_use]
     pub fn from_wire(number: i32) -> Option<Self> {
         match number {
@@ -229,7 +228,7 @@ impl NamespaceState {
 }
 
 impl ReplicationState {
-    /// Its number in the API.
+    /// Converts to the API's enum value.
     #[must_use]
     pub fn to_wire(&self) -> i32 {
         match self {
@@ -238,7 +237,7 @@ impl ReplicationState {
         }
     }
 
-    /// Why and until when writes are held back, if they are.
+    /// The write pause, if there is one.
     #[must_use]
     pub fn pause(&self) -> Option<&Pause> {
         match self {
@@ -249,7 +248,7 @@ impl ReplicationState {
 }
 
 impl Default for Archival {
-    /// Never enabled, as a cluster without archives says it.
+    /// Never enabled, as reported by a cluster without archives.
     fn default() -> Self {
         Self { state: ArchivalState::Disabled, uri: String::new() }
     }

@@ -1,30 +1,31 @@
-//! Namespaces of a cluster whose store was restored from a backup.
+//! Recovery of namespaces after a cluster's store was restored from a backup.
 //!
-//! Operators who restore a cluster have often failed its namespaces over before, which the backup does not show. So
-//! every other cluster is asked first. If a namespace is active here after all, it goes on under a version far above
-//! any that it may have had since the backup, so that new events never reuse a lost event's id and version. The same
-//! goes for a namespace that is in no other cluster any more, because operators remove clusters that are gone for good.
+//! Operators who restore a cluster have often failed its namespaces over first, which the backup does not show. The
+//! cluster therefore asks every other cluster first. If a namespace is still active here, it resumes under a version
+//! far above any that it may have had since the backup, so that new events never reuse the id and version of a lost
+//! event. The same applies to a namespace that has no other cluster left, because operators remove clusters that are
+//! permanently lost.
 
 use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
 use super::{Change, Federation, Namespace};
 use crate::{ids::Life, time::Timestamp};
 
-/// Whether other clusters have to be asked about a namespace before this one goes on: in every life of the store but
-/// the first, once. That includes a local namespace, which may have become global after the backup.
+/// Whether other clusters must be asked about a namespace before this cluster resumes it: once in every store
+/// incarnation except the first. This includes a local namespace, which may have become global after the backup.
 #[must_use]
 pub fn is_waiting(namespace: &Namespace, life: Life) -> bool {
     life != Life::FIRST && namespace.resumed_in != Some(life)
 }
 
-/// The same for a global namespace, whose shards also wait.
+/// Like [`is_waiting`], but only for a global namespace, whose shards also wait.
 #[must_use]
 pub fn is_wanted(namespace: &Namespace, life: Life) -> bool {
     namespace.is_global && is_waiting(namespace, life)
 }
 
-/// Every other cluster was asked, in this life of the store: go on, and if the namespace is active here, under a new
-/// version. `None` when nothing has to be resumed.
+/// Resumes a namespace after every other cluster was asked in this store incarnation, under a new version if it is
+/// active here. Returns `None` if there is nothing to resume.
 #[must_use]
 pub fn resume(old: &Namespace, life: Life, now: Timestamp, federation: &Federation) -> Option<Change> {
     if !is_wanted(old, life) {
@@ -39,11 +40,11 @@ pub fn resume(old: &Namespace, life: Life, now: Timestamp, federation: &Federati
     Some(change)
 }
 
-/// Go on under the version that the record has: a quorum has given a new one already, or the namespace is local.
+/// Resumes under the record's version: the quorum has already assigned a new one, or the namespace is local.
 #[must_use]
 pub fn resume_unchanged(old: &Namespace, life: Life) -> Change {
     let namespace = Namespace { resumed_in: Some(life), ..super::handover::change::release(old).namespace };
-    // A standby sends the record, too: only some clusters may have heard of a change that it made after the backup.
+    // A standby also sends the record: a change that it made after the backup may have reached only some clusters.
     let publish = namespace.is_replicated().then_some(NamespaceOperation::Update);
     Change { namespace, publish }
 }

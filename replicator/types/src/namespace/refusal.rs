@@ -3,10 +3,10 @@
 use alloc::string::String;
 use core::fmt;
 
-/// A refusal, by what the caller does next. Nothing was changed. Its text is the one that the API gives.
+/// A refusal, classified by what the caller should do next. Nothing was changed. The text is the API's error message.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Refusal {
-    /// The request is wrong and stays wrong.
+    /// The request is invalid; retrying does not help.
     InvalidArgument(String),
     /// There is no namespace of this name or id.
     NotFound(String),
@@ -14,7 +14,7 @@ pub enum Refusal {
     AlreadyExists(String),
     /// Something else has to be done first; the text says what.
     FailedPrecondition(String),
-    /// The request wants something that is not built; the text names it.
+    /// The request needs an unimplemented feature; the text names it.
     Unimplemented(String),
 }
 

@@ -12,7 +12,7 @@ use crate::{
     version::{ClusterName, FailoverVersion},
 };
 
-/// Register a namespace under `id`. `taken` says whether its name is.
+/// Registers a namespace under `id`. `taken` is whether its name is already in use.
 ///
 /// # Errors
 ///

@@ -1,10 +1,11 @@
 //! Removing a namespace with all its runs.
 //!
-//! Its name is free at once, so the record gets another one: `shop-deleted-1de0f`, with the beginning of its id. By that name every
-//! cluster knows that the runs have to go, too. A namespace can also be marked as deleted without that.
+//! The name is released immediately, and the record is renamed to, for example, `shop-deleted-1de0f`, with a prefix of
+//! its id. From that name every cluster knows that the runs must be deleted too. A namespace can also be marked as
+//! deleted without being removed.
 //!
-//! The record of a namespace that other clusters may have stays for good. Otherwise a cluster that was away would bring the
-//! namespace back.
+//! The record of a namespace that other clusters may have is kept permanently. Otherwise a cluster that was
+//! disconnected would resurrect the namespace.
 
 use alloc::{
     format,
@@ -16,11 +17,12 @@ use proto::temporal::server::api::enums::v1::NamespaceOperation;
 use super::{Change, Federation, Namespace, NamespaceState, refusal::Refusal};
 use crate::{ids::NamespaceId, time::Timestamp};
 
-/// Remove a namespace. `None`: it is removed already. `is_taken` says whether another namespace has a name.
+/// Removes a namespace. Returns `None` if it is already removed. `is_taken` returns whether another namespace has a
+/// name.
 ///
 /// # Errors
 ///
-/// When it is active in another cluster, or is being handed over.
+/// If the namespace is active in another cluster, or is being handed over.
 pub fn remove(
     old: &Namespace,
     is_taken: impl Fn(&str) -> bool,
@@ -53,14 +55,14 @@ pub fn remove(
     Ok(Some(Change { namespace, publish }))
 }
 
-/// What becomes of a namespace that is removed here or at a peer, when their records are `merged`.
+/// Completes the `merged` record of a namespace that was removed here or at a peer.
 pub(super) fn greater(old: &Namespace, merged: Namespace, is_taken: impl Fn(&str) -> bool) -> Namespace {
     let name = if old.is_removed() { old.name.clone() } else { new_name(old, is_taken) };
     Namespace { name, state: NamespaceState::Deleted, ..merged }
 }
 
 impl Namespace {
-    /// Whether it was removed, and its runs are to go.
+    /// Whether the namespace was removed, so that its runs must be deleted.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.state == NamespaceState::Deleted && names(&self.name, self.id)
@@ -73,17 +75,17 @@ pub(super) fn names(name: &str, id: NamespaceId) -> bool {
     beginning.len() >= SHORTEST && id.to_string().starts_with(beginning)
 }
 
-/// The name of a namespace once it is removed. As much of its id is in it as it takes to have a name of its own.
+/// The name of a namespace after its removal, with as long a prefix of its id as is needed to make it unique.
 fn new_name(old: &Namespace, is_taken: impl Fn(&str) -> bool) -> String {
     let id = old.id.to_string();
     let name = |length: usize| format!("{}{MARK}{}", old.name, &id[..length]);
     (SHORTEST..id.len()).map(name).find(|name| !is_taken(name)).unwrap_or_else(|| name(id.len()))
 }
 
-/// Between the name that it had and the beginning of its id.
+/// Separates the original name from the id prefix.
 const MARK: &str = "-deleted-";
 
-/// How much of its id is in its name, at least.
+/// The minimum length of the id prefix.
 const SHORTEST: usize = 5;
 
 #[cfg(test)]

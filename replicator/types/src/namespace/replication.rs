@@ -1,4 +1,4 @@
-//! A namespace in messages: for peers, for callers and for stores.
+//! Converts a namespace to and from messages for peers, callers and stores.
 
 use alloc::{string::ToString, vec::Vec};
 
@@ -21,7 +21,7 @@ use crate::{
     version::FailoverVersion,
 };
 
-/// The message that peers get.
+/// Builds the replication task for peers.
 #[must_use]
 pub fn task(namespace: &Namespace, operation: NamespaceOperation) -> ReplicationTask {
     ReplicationTask {
@@ -35,9 +35,9 @@ pub fn task(namespace: &Namespace, operation: NamespaceOperation) -> Replication
     }
 }
 
-/// The same message, made from an answer to AdminService.GetNamespace.
+/// Builds the attributes of that task from a response to `AdminService.GetNamespace`.
 ///
-/// A handover concerns only the cluster that began it, so it is left out.
+/// A handover concerns only the cluster that began it, so it is omitted.
 #[must_use]
 pub fn task_of_answer(answer: GetNamespaceResponse) -> NamespaceTaskAttributes {
     NamespaceTaskAttributes { namespace_operation: NamespaceOperation::Update.into(), ..attributes(answer) }
@@ -62,7 +62,7 @@ fn attributes(answer: GetNamespaceResponse) -> NamespaceTaskAttributes {
     }
 }
 
-/// The answer to AdminService.GetNamespace.
+/// Builds the response to `AdminService.GetNamespace`.
 #[must_use]
 pub fn describe(namespace: &Namespace) -> GetNamespaceResponse {
     GetNamespaceResponse {
@@ -76,7 +76,7 @@ pub fn describe(namespace: &Namespace) -> GetNamespaceResponse {
     }
 }
 
-/// Its name and state, as callers see them, without the server's capabilities.
+/// The namespace's name and state for callers, without the server's capabilities.
 #[must_use]
 pub fn info(namespace: &Namespace) -> NamespaceInfo {
     NamespaceInfo {
@@ -90,7 +90,7 @@ pub fn info(namespace: &Namespace) -> NamespaceInfo {
     }
 }
 
-/// Its settings, as callers see them.
+/// The namespace's settings for callers.
 #[must_use]
 pub fn config(namespace: &Namespace) -> NamespaceConfig {
     NamespaceConfig {
@@ -99,7 +99,7 @@ pub fn config(namespace: &Namespace) -> NamespaceConfig {
     }
 }
 
-/// Where it lives, as callers see it.
+/// The namespace's clusters for callers.
 #[must_use]
 pub fn replication_config(namespace: &Namespace) -> NamespaceReplicationConfig {
     NamespaceReplicationConfig {
@@ -113,7 +113,7 @@ pub fn replication_config(namespace: &Namespace) -> NamespaceReplicationConfig {
     }
 }
 
-/// Its failovers, as callers see them.
+/// The namespace's failover history for callers.
 #[must_use]
 pub fn failover_history(history: &[(Timestamp, FailoverVersion)]) -> Vec<FailoverStatus> {
     let status = |(time, version): &(Timestamp, FailoverVersion)| FailoverStatus {
@@ -123,13 +123,13 @@ pub fn failover_history(history: &[(Timestamp, FailoverVersion)]) -> Vec<Failove
     history.iter().map(status).collect()
 }
 
-/// The failovers that a message holds.
+/// Parses the failover history of a message.
 pub(super) fn parse_failover_history(history: &[FailoverStatus]) -> Vec<(Timestamp, FailoverVersion)> {
     let time = |status: &FailoverStatus| status.failover_time.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
     history.iter().map(|status| (time(status), FailoverVersion(status.failover_version))).collect()
 }
 
-/// The settings that have no effect here, without the retention.
+/// The additional settings as a message, without the retention.
 pub(super) fn carried_config(carried: &Carried) -> NamespaceConfig {
     NamespaceConfig {
         workflow_execution_retention_ttl: None,
@@ -142,7 +142,7 @@ pub(super) fn carried_config(carried: &Carried) -> NamespaceConfig {
     }
 }
 
-/// The settings that have no effect here, from a message.
+/// Parses the additional settings of a message.
 pub(super) fn parse_carried(config: &NamespaceConfig) -> Carried {
     let archival = |state: enums::ArchivalState, uri: &str| Archival { state, uri: uri.into() };
     Carried {
@@ -170,7 +170,7 @@ mod tests {
         ReplicationState::Handover(Pause { to: None, until: Timestamp(9) })
     }
 
-    /// A Meridian cluster sends on what a Temporal cluster sent, without any change.
+    /// A Meridian cluster forwards what a Temporal cluster sent without any change.
     #[test]
     fn captured_messages_are_told_as_they_were_heard() {
         for (title, bytes) in [

@@ -1,6 +1,7 @@
-//! Registering search attributes in a namespace, and removing them.
+//! Registering and removing the search attributes of a namespace.
 //!
-//! Both change the names of fields in its settings, as `UpdateNamespace` can, so they replicate with the namespace.
+//! Both change the field aliases in the namespace's settings, as `UpdateNamespace` can, so they replicate with the
+//! namespace.
 
 use alloc::{collections::BTreeMap, format, string::String};
 
@@ -18,8 +19,8 @@ use crate::{
     time::Timestamp,
 };
 
-/// Register search attributes: names, and the numbers of their types in the API. One that is there stays as it is. `None`:
-/// all are there.
+/// Registers search attributes, given by name and the API's type number. Existing attributes are unchanged. Returns
+/// `None` if all already exist.
 ///
 /// # Errors
 ///
@@ -45,8 +46,8 @@ pub fn register(
     change(old, fields, now, federation)
 }
 
-/// Remove search attributes. Runs keep their values, which nobody sees until a name is registered again. `None`: there are
-/// none of these names.
+/// Removes search attributes. Runs keep their values, which are hidden until the name is registered again. Returns
+/// `None` if none of the names exists.
 ///
 /// # Errors
 ///
@@ -69,7 +70,7 @@ pub fn remove(
     change(old, fields, now, federation)
 }
 
-/// The type of an attribute that may be registered.
+/// Validates an attribute for registration, and returns its type.
 fn check(name: &str, kind: i32) -> Result<Type, Refusal> {
     if builtin::is_reserved(name) {
         return invalid(format!("Search attribute {name} is reserved by system."));

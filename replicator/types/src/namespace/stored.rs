@@ -1,4 +1,4 @@
-//! A namespace as bytes in the store.
+//! The stored encoding of a namespace.
 
 use alloc::{string::ToString, vec::Vec};
 use core::fmt;
@@ -26,7 +26,7 @@ impl fmt::Display for Corrupt {
     }
 }
 
-/// The bytes that the store keeps.
+/// Encodes a namespace for the store.
 #[must_use]
 pub fn encode(namespace: &Namespace) -> Vec<u8> {
     rows::Namespace {
@@ -50,7 +50,7 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
     .encode_to_vec()
 }
 
-/// The part of a record that the config version counts.
+/// The part of a record that the config version covers.
 pub(super) fn settings(namespace: &Namespace) -> rows::Namespace {
     rows::Namespace {
         state: namespace.state as i32,
@@ -64,11 +64,11 @@ pub(super) fn settings(namespace: &Namespace) -> rows::Namespace {
     }
 }
 
-/// The namespace that the store keeps.
+/// Decodes a stored namespace.
 ///
 /// # Errors
 ///
-/// When the bytes are not what [`encode`] wrote.
+/// If the bytes were not written by [`encode`].
 pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
     let row = rows::Namespace::decode(bytes).map_err(|_| Corrupt("row"))?;
     let id = <[u8; 16]>::try_from(&row.id[..]).map_err(|_| Corrupt("id"))?;
@@ -98,7 +98,7 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
     })
 }
 
-/// A pause without any details counts as over.
+/// A pause without details counts as expired.
 fn replication_state(number: i32, pause: Option<rows::Pause>) -> Option<ReplicationState> {
     match enums::ReplicationState::try_from(number).ok()? {
         enums::ReplicationState::Normal => Some(ReplicationState::Normal),

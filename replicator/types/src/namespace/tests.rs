@@ -51,7 +51,7 @@ pub(super) fn cluster_list(names: &[&str]) -> Vec<ClusterReplicationConfig> {
     names.iter().map(|name| ClusterReplicationConfig { cluster_name: (*name).into(), ..Default::default() }).collect()
 }
 
-/// Any namespace, sensible or not, that is local if and only if its version says so.
+/// An arbitrary namespace, valid or not, that is local if and only if its failover version is 0.
 pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
     let texts = ("[a-z]{1,3}", "[a-z]{0,3}", "[a-z]{0,3}", proptest::collection::btree_map("[a-z]", "[a-z]", 0..3));
     let states = (1..=3, 1..=2);
@@ -90,8 +90,8 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
     )
 }
 
-/// `global, active a of a b, config 1, version 2 (9s: 2), told`, without what is as in a new namespace. `told`: peers
-/// get it.
+/// Summarizes a change as `global, active a of a b, config 1, version 2 (9s: 2), told`, omitting default values. `told`
+/// means that the change is replicated.
 pub(super) fn summary(change: &Change) -> String {
     let namespace = &change.namespace;
     let mut parts = Vec::new();

@@ -24,9 +24,9 @@ use super::{
 };
 use crate::{time::Timestamp, version::ClusterName};
 
-/// Change a namespace as the request says.
+/// Applies an update request to a namespace.
 ///
-/// Peers get the record again even when nothing changed. So an operator can repeat a change that did not reach them.
+/// The record is replicated even if nothing changed, so an operator can repeat a change that did not reach the peers.
 ///
 /// # Errors
 ///
@@ -93,8 +93,8 @@ pub fn update(
     Ok(Change { namespace: new, publish })
 }
 
-/// Let open runs end, and start no new ones. Peers must get this change: otherwise their record would look as new as
-/// this one for ever.
+/// Deprecates a namespace: open runs may finish, and no new ones start. The change must be replicated: otherwise the
+/// peers' records would permanently appear as new as this one.
 ///
 /// # Errors
 ///
@@ -111,8 +111,8 @@ pub fn deprecate(old: &Namespace, federation: &Federation) -> Result<Change, Ref
     Ok(Change { namespace: new, publish })
 }
 
-/// Whether peers get the change. If the list of clusters shrank to one, the clusters that were removed must learn of
-/// it. Peers do not learn that a namespace is marked as deleted, unless it is removed ([`super::removal`]).
+/// Whether the change is replicated. If the list of clusters shrank to one, the removed clusters must learn of it.
+/// Marking a namespace as deleted is not replicated, unless it is removed ([`super::removal`]).
 fn publish(namespace: &Namespace, clusters_changed: bool) -> Option<NamespaceOperation> {
     let concerned = namespace.is_replicated() || namespace.is_global && clusters_changed;
     (concerned && namespace.state != NamespaceState::Deleted).then_some(NamespaceOperation::Update)
@@ -140,7 +140,7 @@ fn set_info(namespace: &mut Namespace, info: &UpdateNamespaceInfo) -> Result<boo
     Ok(changed)
 }
 
-/// States only move forward, and not while a handover is under way.
+/// States only move forward, and not while a handover is in progress.
 fn set_state(namespace: &mut Namespace, state: NamespaceState) -> Result<bool, Refusal> {
     if namespace.state == state {
         return Ok(false);
@@ -253,7 +253,7 @@ fn set_replication_state(
     Ok(true)
 }
 
-/// To name the active cluster is a failover, even if it is active already. It ends a handover.
+/// Setting the active cluster is a failover, even if that cluster is already active. It ends a handover.
 fn set_active(namespace: &mut Namespace, config: &NamespaceReplicationConfig) -> bool {
     if config.active_cluster_name.is_empty() {
         return false;
@@ -265,8 +265,8 @@ fn set_active(namespace: &mut Namespace, config: &NamespaceReplicationConfig) ->
 
 const STATE: &str = "Invalid namespace state update.";
 
-/// How long writes are held back when the request does not say. A caller might never end the pause. This is as long as
-/// Temporal's own handover may take.
+/// How long writes are paused when the request gives no limit, since a caller might never end the pause. Equal to the
+/// maximum duration of Temporal's own handover.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// `limit.maxBadBinaries`.

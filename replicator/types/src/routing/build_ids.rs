@@ -1,4 +1,4 @@
-//! What the build-id rules and sets of a task queue say. They came before deployments.
+//! Evaluates the build-id rules and version sets of a task queue, which predate deployments.
 
 use alloc::{string::String, vec::Vec};
 use core::iter::successors;
@@ -8,7 +8,7 @@ use proto::{
     temporal::api::taskqueue::v1::{BuildIdAssignmentRule, build_id_assignment_rule::Ramp},
 };
 
-/// How many of a hundred new runs a rule takes.
+/// The percentage of new runs that a rule applies to.
 #[must_use]
 pub fn percentage(rule: &BuildIdAssignmentRule) -> f32 {
     rule.ramp.map_or(100.0, |Ramp::PercentageRamp(ramp)| ramp.ramp_percentage)
@@ -25,7 +25,7 @@ pub fn redirects(ids: &BuildIds) -> impl Iterator<Item = (&str, &str)> {
     rules.map(|rule| (rule.source_build_id.as_str(), rule.target_build_id.as_str()))
 }
 
-/// The build of a new run that has this place among a hundred; empty: none.
+/// The build assigned to a new run at this percentile (0 to 100); empty: none.
 #[must_use]
 pub fn assigned(ids: &BuildIds, place: f64) -> &str {
     let rule = assignments(ids).find(|rule| place < f64::from(percentage(rule)));
@@ -46,23 +46,23 @@ pub fn successor<'a>(ids: &'a BuildIds, build: &'a str) -> &'a str {
     newest_compatible(ids, build).or_else(|| chain(ids, build).last()).unwrap_or(build)
 }
 
-/// The default of the set that has a build.
+/// The default build of the set that contains `build`.
 #[must_use]
 pub fn newest_compatible<'a>(ids: &'a BuildIds, build: &str) -> Option<&'a str> {
     ids.sets[set_of(ids, build)?].build_ids.last().map(String::as_str)
 }
 
-/// Which set has a build.
+/// The index of the set that contains `build`.
 #[must_use]
 pub fn set_of(ids: &BuildIds, build: &str) -> Option<usize> {
     ids.sets.iter().position(|set| set.build_ids.iter().any(|id| id == build))
 }
 
-/// The builds to which redirect rules lead, one after the other. It ends even if they go round in a circle.
+/// The successive targets of the redirect rules that start at `build`. Terminates even if the rules form a cycle.
 pub fn chain<'a>(ids: &'a BuildIds, build: &'a str) -> impl Iterator<Item = &'a str> {
     let next = |from: &&str| redirects(ids).find(|(source, _)| source == from).map(|(_, target)| target);
     successors(Some(build), next).skip(1).take(LONGEST_CHAIN + 1)
 }
 
-/// The most redirect rules that may follow each other.
+/// The maximum length of a chain of redirect rules.
 pub const LONGEST_CHAIN: usize = 50;

@@ -1,4 +1,4 @@
-//! What a run says of the workers and the order of its tasks.
+//! A run's requirements for the worker version and the priority of its tasks.
 
 use alloc::{format, string::String, sync::Arc};
 use core::fmt;
@@ -9,31 +9,32 @@ use proto::temporal::api::{
     enums::v1::WorkerVersioningMode,
 };
 
-/// Who may have a task, and how urgent it is.
+/// Which workers may get a task, and its priority.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Directions {
-    /// Its priority and fairness key.
+    /// The task's priority and fairness key.
     pub priority: Option<Priority>,
-    /// Its workers.
+    /// The required worker version.
     pub affinity: Affinity,
 }
 
-/// The version of workers that a run wants.
+/// The worker version that a run requires.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub enum Affinity {
-    /// The one that new runs get.
+    /// The version that new runs get.
     #[default]
     Target,
-    /// The ramping one, whatever its percentage. Without one, the current one.
+    /// The ramping version, regardless of its percentage; the current version if none is ramping.
     Ramp,
-    /// This one.
+    /// Exactly this version.
     Pinned(Version),
-    /// This build without a deployment, or the one that replaces it. `None`: the run has begun on workers without a
-    /// version, and only a deployment takes it from them.
+    /// This build, which has no deployment, or its successor. `None`: the run started on unversioned workers, and only
+    /// a deployment moves it off them.
     Build(Option<Version>),
 }
 
-/// One build of a deployment's workers. It is written `deployment:build`. Builds of rules and sets have no deployment.
+/// One build of a deployment's workers, written as `deployment:build`. Builds of build-id rules and version sets have
+/// no deployment.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Version(Arc<(String, String)>);
 
@@ -44,26 +45,26 @@ impl Version {
         Self(Arc::new((deployment.into(), build.into())))
     }
 
-    /// Read it in either form. The name of a deployment has neither a colon nor a dot.
+    /// Parses `deployment:build` or `deployment.build`. A deployment name contains neither a colon nor a dot.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         text.split_once([':', '.']).map(|(deployment, build)| Self::new(deployment, build))
     }
 
-    /// That of a worker, if it wants only the tasks of its version.
+    /// The version of a worker, if it has opted into versioning.
     #[must_use]
     pub fn of_worker(options: Option<&WorkerDeploymentOptions>) -> Option<Self> {
         let options = options.filter(|options| options.worker_versioning_mode() == WorkerVersioningMode::Versioned)?;
         Some(Self::new(&options.deployment_name, &options.build_id))
     }
 
-    /// A build of rules and sets. The empty id stands for workers without a version.
+    /// A build of build-id rules and version sets. The empty id means unversioned workers.
     #[must_use]
     pub fn of_build(id: &str) -> Option<Self> {
         (!id.is_empty()).then(|| Self::new("", id))
     }
 
-    /// That of a worker that polls. Some SDKs say it in both ways.
+    /// The version of a poller. Some SDKs send it in both forms.
     #[must_use]
     pub fn of_poller(
         options: Option<&WorkerDeploymentOptions>,
@@ -72,7 +73,7 @@ impl Version {
         Self::of_worker(options).or_else(|| Self::of_build(&build.filter(|build| build.use_versioning)?.build_id))
     }
 
-    /// The build of rules and sets that has completed a task.
+    /// The build of build-id rules and version sets that completed a task.
     #[must_use]
     pub fn of_stamp(stamp: Option<&WorkerVersionStamp>) -> Option<Self> {
         Self::of_build(&stamp.filter(|stamp| stamp.use_versioning)?.build_id)
@@ -90,13 +91,13 @@ impl Version {
         &self.0.1
     }
 
-    /// The form that older fields of the API have.
+    /// The `deployment.build` form that older API fields use.
     #[must_use]
     pub fn dotted(&self) -> String {
         format!("{}.{}", self.deployment(), self.build())
     }
 
-    /// Its message.
+    /// Converts to the API message.
     #[must_use]
     pub fn to_wire(&self) -> WorkerDeploymentVersion {
         WorkerDeploymentVersion { deployment_name: self.deployment().into(), build_id: self.build().into() }
@@ -115,7 +116,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// The priority of an activity or a child: what it does not say itself comes from its workflow.
+/// The priority of an activity or a child. Unset fields are inherited from its workflow.
 #[must_use]
 pub fn inherit_priority(own: Option<&Priority>, workflow: Option<&Priority>) -> Option<Priority> {
     let (Some(own), Some(workflow)) = (own, workflow) else { return own.or(workflow).cloned() };

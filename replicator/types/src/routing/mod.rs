@@ -1,8 +1,9 @@
-//! Which workers get the tasks of a namespace, and how fast.
+//! Task routing: which workers get the tasks of a namespace, and at what rate.
 //!
 //! A namespace has one record with its worker deployments, its workflow rules and the settings of its task queues.
-//! Every cluster may change it, and [`merge`]s it with those of its peers. A run gives its tasks [`Directions`].
-//! [`Routing`] makes a version of both when the task waits in matching, so a new current version changes no run.
+//! Every cluster may change it, and [`merge`]s it with those of its peers. A run attaches a [`Directions`] to each
+//! task. [`Routing`] resolves the two to a version while the task waits in matching, so a new current version changes
+//! no run.
 
 pub mod build_ids;
 mod directions;

@@ -1,8 +1,8 @@
-//! How the entries of a record are stamped, and how two records become one.
+//! The stamps of a record's entries, and the merge of two records.
 //!
-//! Of two entries, that of the later life stays. Within a life the later change stays, and builds and task queues are
-//! united. So clusters that heard the same agree, and a worker's first poll in one cluster undoes nothing that an operator
-//! did in another.
+//! Of two entries, the one of the later generation wins. Within a generation the later change wins, and builds and task
+//! queues are merged as a union. Clusters that received the same records therefore agree, and a worker's first poll in
+//! one cluster does not undo an operator's change in another.
 
 use alloc::{collections::BTreeMap, string::String};
 use core::{cmp::Ordering, mem::take};
@@ -17,18 +17,18 @@ use crate::time::Timestamp;
 
 /// A deployment or a build.
 pub trait Entry: Message + Clone + Default {
-    /// Its stamp.
+    /// The entry's stamp.
     fn stamp(&self) -> Stamp;
 
-    /// One without contents.
+    /// Creates an empty entry.
     fn bare(life: u64, created: Option<Timestamp>) -> Self;
 
-    /// Whether it was created, and not deleted since.
+    /// Whether the entry was created and not deleted since.
     fn exists(&self) -> bool {
         self.stamp().life % 2 == 1
     }
 
-    /// Create it, unless it exists.
+    /// Creates the entry, unless it exists.
     fn create(&mut self, now: Timestamp) -> &mut Self {
         if !self.exists() {
             *self = Self::bare(self.stamp().life | 1, Some(now));
@@ -36,14 +36,14 @@ pub trait Entry: Message + Clone + Default {
         self
     }
 
-    /// Delete it. Its stamp stays, so that no peer brings it back.
+    /// Deletes the entry. Its stamp is kept, so that no peer resurrects it.
     fn delete(&mut self) {
         if self.exists() {
             *self = Self::bare(self.stamp().life.saturating_add(1), None);
         }
     }
 
-    /// Its stamp after a change by an operator.
+    /// The entry's stamp after a change by an operator.
     fn next_stamp(&self, now: Timestamp) -> Option<Stamp> {
         Some(Stamp { changed: later(self.stamp().changed, now), ..self.stamp() })
     }
@@ -64,7 +64,7 @@ macro_rules! entries {
 }
 entries!(Deployment, Build);
 
-/// The time of a change that follows another one.
+/// The time of a change: `now`, but strictly later than the previous change.
 #[must_use]
 pub fn later(before: i64, now: Timestamp) -> i64 {
     now.0.max(before.saturating_add(1))
@@ -78,7 +78,7 @@ pub fn queues_of(build: &Build) -> impl Iterator<Item = (TaskQueueType, &str)> {
     })
 }
 
-/// Take over what is newer in a peer's record.
+/// Merges a peer's record into ours.
 pub fn merge(ours: &mut Record, theirs: Record) {
     let queues = |ours: &mut BTreeMap<String, u32>, theirs: BTreeMap<String, u32>| {
         theirs.into_iter().for_each(|(name, bits)| *ours.entry(name).or_default() |= bits);
@@ -105,7 +105,7 @@ fn keep_later<M: Message>(ours: &mut M, theirs: M, changed: fn(&M) -> i64) {
     }
 }
 
-/// `parts` are what an entry has that is united and not replaced.
+/// `parts` selects the part of an entry that is merged as a union rather than replaced.
 fn merge_entries<E: Entry, P: Default>(
     all: &mut BTreeMap<String, E>,
     received: BTreeMap<String, E>,

@@ -1,4 +1,4 @@
-//! A record, ready to say where a task goes.
+//! A routing record, indexed for routing tasks.
 
 use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec::Vec};
 
@@ -10,7 +10,7 @@ use proto::{
 use super::{Affinity, Entry, Version, build_ids, queues_of};
 use crate::{fingerprint::fingerprint32, ids::NamespaceId, time::Timestamp};
 
-/// Those of all namespaces that have one.
+/// The routing of every namespace that has a record.
 pub type Routings = BTreeMap<NamespaceId, Arc<Routing>>;
 
 /// The worker deployments of a namespace, and the settings of its task queues.
@@ -23,32 +23,32 @@ pub struct Routing {
     rules: Vec<Rule>,
 }
 
-/// Who gets the new work of a task queue. No version means the workers that have none.
+/// How the new work of a task queue is split between versions. A version of `None` means unversioned workers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Split {
-    /// Gets the rest.
+    /// The current version, which gets the remainder.
     pub current: Option<Version>,
-    /// Gets a percentage.
+    /// The ramping version and its percentage.
     pub ramp: Option<(Option<Version>, f32)>,
-    /// Since when.
+    /// When the split last changed.
     pub since: Timestamp,
 }
 
 impl Routing {
-    /// That of a namespace without a record.
+    /// The routing of a namespace without a record.
     pub const NONE: &'static Self = &Self {
         record: Record { deployments: BTreeMap::new(), queues: BTreeMap::new(), rules: BTreeMap::new() },
         splits: BTreeMap::new(),
         rules: Vec::new(),
     };
 
-    /// That of a namespace.
+    /// Returns the routing of a namespace.
     #[must_use]
     pub fn of(all: &Routings, namespace: NamespaceId) -> &Self {
         all.get(&namespace).map_or(Self::NONE, Arc::as_ref)
     }
 
-    /// If several deployments have a task queue, the one decides whose routing was changed last.
+    /// If several deployments have a task queue, the one whose routing changed last wins.
     #[must_use]
     pub fn new(record: Record) -> Self {
         let rules = record.rules.values().filter(|entry| entry.rule.is_some()).cloned().collect();
@@ -60,7 +60,7 @@ impl Routing {
                 let split = this.divide(config, kind, queue);
                 let known = splits.entry(kind).or_default().entry(queue.into()).or_default();
                 if known.since <= split.since {
-                    // A deployment that only ramps takes its part from the one that has the queue.
+                    // A deployment that only ramps takes its share from the deployment that has the queue.
                     *known = Split { current: split.current.or(known.current.take()), ..split };
                 } else if known.current.is_none() {
                     known.current = split.current;
@@ -82,7 +82,7 @@ impl Routing {
         }
     }
 
-    /// What it was made of.
+    /// The underlying record.
     #[must_use]
     pub fn record(&self) -> &Record {
         &self.record
@@ -106,13 +106,13 @@ impl Routing {
         self.build(version).and_then(|build| build.queues.get(queue)).is_some_and(|bits| bits & 1 << kind as u32 != 0)
     }
 
-    /// Who gets the new work of a task queue, if a deployment says so.
+    /// The split of a task queue's new work, if a deployment defines one.
     #[must_use]
     pub fn split(&self, kind: TaskQueueType, queue: &str) -> Option<&Split> {
         self.splits.get(&kind)?.get(queue)
     }
 
-    /// What operators have set for a task queue.
+    /// The operator's configuration of a task queue.
     #[must_use]
     pub fn config(&self, kind: TaskQueueType, queue: &str) -> Option<&TaskQueueConfig> {
         self.record.queues.get(queue)?.types.get(&kind.into())?.config.as_ref()
@@ -129,9 +129,9 @@ impl Routing {
         self.rules.iter().filter(move |entry| is_in_force(entry, now))
     }
 
-    /// The version whose workers get a task of a workflow; `None`: workers without a version.
+    /// The version whose workers get a task of a workflow; `None`: unversioned workers.
     ///
-    /// A workflow has the same place in a ramp in every cluster and at every time. So a ramp that grows takes none back.
+    /// A workflow has the same percentile in every cluster and at all times, so a growing ramp never loses a workflow.
     #[must_use]
     pub fn version_for(
         &self,
@@ -150,7 +150,7 @@ impl Routing {
         if let Affinity::Build(Some(own)) = affinity {
             return Version::of_build(ids.map_or(own.build(), |ids| build_ids::successor(ids, own.build())));
         }
-        // The fingerprint is only for keys that are as long as an id.
+        // The fingerprint supports only keys that are at least as long as an id.
         let key = || format!("{workflow:40}");
         let place = || f64::from(fingerprint32(key().as_bytes())) * 100.0 / (f64::from(u32::MAX) + 1.0);
         let deployed = self.split(kind, queue).and_then(|split| match &split.ramp {
@@ -172,7 +172,7 @@ pub fn is_in_force(entry: &Rule, now: Timestamp) -> bool {
 }
 
 impl Version {
-    /// Note in a record that a worker of this version polls a task queue.
+    /// Records that a worker of this version polls a task queue.
     pub fn enrol(&self, record: &mut Record, kind: TaskQueueType, queue: &str, now: Timestamp) {
         let deployment = record.deployments.entry(self.deployment().into()).or_default().create(now);
         let build = deployment.builds.entry(self.build().into()).or_default().create(now);

@@ -1,4 +1,4 @@
-//! Where tasks go, and that clusters agree on it.
+//! Tests that tasks are routed correctly, and that clusters agree on the routing.
 
 use alloc::{collections::BTreeSet, string::ToString};
 

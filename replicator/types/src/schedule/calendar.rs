@@ -1,4 +1,4 @@
-//! Calendars of schedules: the ways to write them down, and the one form in which they are kept.
+//! Parses the calendar formats of schedules into the canonical form in which they are stored.
 
 use alloc::{
     format,
@@ -14,7 +14,7 @@ struct Field {
     name: &'static str,
     least: i32,
     most: i32,
-    /// Words for values, from the least on.
+    /// Names of the values, starting at the minimum.
     words: &'static [&'static str],
 }
 
@@ -32,12 +32,12 @@ const WEEKDAY: Field = Field { name: "DayOfWeek", least: 0, most: 6, words: WEEK
 /// The last year in which a schedule acts.
 pub const LAST_YEAR: i16 = 2100;
 
-/// A calendar whose fields are texts, in the form in which it is kept. What is left out is 0 for the time of day, and every
-/// day otherwise.
+/// Converts a calendar with text fields to canonical form. Omitted time-of-day fields default to 0, and other omitted
+/// fields to every value.
 ///
 /// # Errors
 ///
-/// What is wrong with it.
+/// A description of why the calendar is invalid.
 pub fn structured(calendar: &CalendarSpec) -> Result<StructuredCalendarSpec, String> {
     check_comment(&calendar.comment)?;
     let or = |text: &'static str| move |given: &'_ str| if given.is_empty() { text.to_string() } else { given.into() };
@@ -54,11 +54,11 @@ pub fn structured(calendar: &CalendarSpec) -> Result<StructuredCalendarSpec, Str
     })
 }
 
-/// The same of five to seven fields of a cron string.
+/// Converts a cron string of five to seven fields to canonical form.
 ///
 /// # Errors
 ///
-/// What is wrong with it.
+/// A description of why the string is invalid.
 pub fn of_cron(text: &str, comment: &str) -> Result<StructuredCalendarSpec, String> {
     let text = match text {
         "@yearly" | "@annually" => "0 0 1 1 *",
@@ -88,11 +88,11 @@ pub fn of_cron(text: &str, comment: &str) -> Result<StructuredCalendarSpec, Stri
     })
 }
 
-/// Check a calendar that has ranges, and fill in their ends and steps.
+/// Validates a structured calendar, and fills in the ends and steps of its ranges.
 ///
 /// # Errors
 ///
-/// What is wrong with it.
+/// A description of why the calendar is invalid.
 pub fn checked(mut calendar: StructuredCalendarSpec) -> Result<StructuredCalendarSpec, String> {
     check_comment(&calendar.comment)?;
     for (field, ranges) in fields(&mut calendar) {
@@ -139,10 +139,10 @@ fn check_comment(comment: &str) -> Result<(), String> {
     if comment.len() <= LONGEST_COMMENT { Ok(()) } else { Err("invalid calendar spec: comment is too long".into()) }
 }
 
-/// A list of ranges.
+/// Parses a list of ranges.
 fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
     let bounds = || format!("[{}-{}]", field.least, field.most);
-    // Sundays end a week, too.
+    // Sunday may also be written as 7.
     let most = if field.name == WEEKDAY.name { 7 } else { field.most };
     let value = |text: &str| {
         let word = text.get(..3).map(str::to_ascii_lowercase);
@@ -167,7 +167,7 @@ fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
             }
             None => {
                 let first = value(span).ok_or_else(|| format!("{} is not in range {}", field.name, bounds()))?;
-                // With a step, a single value is where a range begins that has no end.
+                // With a step, a single value is the start of an open-ended range.
                 (first, if part == span { first } else { field.most })
             }
         };
@@ -183,5 +183,5 @@ fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
     Ok(ranges)
 }
 
-/// Bytes.
+/// In bytes.
 const LONGEST_COMMENT: usize = 200;

@@ -1,4 +1,4 @@
-//! What a schedule does when something has happened: which actions begin, which wait, and when it looks again.
+//! The decision logic of a schedule: which actions start, which are buffered, and when the schedule wakes up next.
 
 use alloc::{
     boxed::Box,
@@ -23,54 +23,54 @@ use crate::{
     time::{Timestamp, duration},
 };
 
-/// Something that a schedule learns.
+/// An input to a schedule's decision.
 #[derive(Clone, Debug, PartialEq)]
 pub enum News {
-    /// A caller wants something besides.
+    /// A caller patched the schedule.
     Patched(SchedulePatch),
-    /// A caller wants something else from now on.
+    /// A caller updated the schedule.
     Changed(Box<Schedule>),
-    /// An action has begun: its workflow, and the first run of that.
+    /// An action has started: its workflow and that workflow's first run.
     Started(WorkflowExecution),
     /// The workflow of an action cannot be started.
     Refused(String),
-    /// The workflow of an action is over.
+    /// The workflow of an action has closed.
     Closed(Box<Closed>),
-    /// The workflow of an action was removed, so nobody knows how it ended.
+    /// The workflow of an action was removed, so its outcome is unknown.
     Gone(WorkflowExecution),
 }
 
-/// What a schedule wants to happen.
+/// The effects of a schedule's decision.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// Actions to begin.
+    /// Actions to start.
     pub starts: Vec<Action>,
-    /// Workflows that are asked to cancel themselves.
+    /// Workflows to cancel.
     pub cancelled: Vec<WorkflowExecution>,
-    /// Workflows that are terminated.
+    /// Workflows to terminate.
     pub terminated: Vec<WorkflowExecution>,
-    /// When it looks again, if it has to.
+    /// When the schedule must wake up next, if at all.
     pub wake: Option<Timestamp>,
-    /// Whether it has nothing to do any more, and has had nothing for a long time.
+    /// Whether the schedule has nothing left to do, and has been idle long enough to expire.
     pub is_over: bool,
 }
 
-/// A schedule that decides.
+/// The context of one decision of a schedule.
 #[derive(Debug)]
 pub struct Decision<'a> {
-    /// What callers want. Its state is in `state`.
+    /// The schedule as defined by callers. Its state is in `state`.
     pub schedule: &'a mut Schedule,
-    /// What it remembers.
+    /// The schedule's stored state.
     pub state: &'a mut State,
-    /// The moment.
+    /// The current time.
     pub now: Timestamp,
-    /// Decides how its actions are spread.
+    /// The seed of the jitter.
     pub seed: u64,
-    /// So many actions may be starting at the same time. Others wait.
+    /// The maximum number of actions that may be starting concurrently. Others wait.
     pub most_starting: usize,
 }
 
-/// What a new schedule remembers.
+/// The initial state of a new schedule.
 #[must_use]
 pub fn begin(schedule: &Schedule, now: Timestamp) -> State {
     State {
@@ -82,7 +82,7 @@ pub fn begin(schedule: &Schedule, now: Timestamp) -> State {
     }
 }
 
-/// How a schedule deals with an action while another one runs.
+/// The schedule's overlap policy, which defaults to skip.
 #[must_use]
 pub fn overlap_policy(schedule: &Schedule) -> Overlap {
     match schedule.policies.as_ref().map(|policies| policies.overlap_policy()) {
@@ -91,7 +91,7 @@ pub fn overlap_policy(schedule: &Schedule) -> Overlap {
     }
 }
 
-/// The next times of its specification, whether or not it is paused then.
+/// The next times of the schedule's spec, whether or not it is paused.
 #[must_use]
 pub fn future(schedule: &Schedule, state: &State, seed: u64, now: Timestamp, most: usize) -> Vec<Timestamp> {
     let spec = schedule.spec.clone().unwrap_or_default();
@@ -102,7 +102,7 @@ pub fn future(schedule: &Schedule, state: &State, seed: u64, now: Timestamp, mos
 }
 
 impl Decision<'_> {
-    /// Take the news, and decide.
+    /// Applies the inputs and returns the resulting plan.
     pub fn decide(mut self, news: Vec<News>) -> Plan {
         let mut plan = Plan::default();
         let is_behind = self.take_times();
@@ -134,12 +134,12 @@ impl Decision<'_> {
         self.state.state.as_ref().is_some_and(|state| state.paused)
     }
 
-    /// Whether it may note another action by itself.
+    /// Whether the schedule may buffer another automatic action.
     fn acts(&self) -> bool {
         !self.is_paused() && self.actions_left().is_none_or(|left| left > 0)
     }
 
-    /// How many actions it may still note, if their number is limited. Those that wait are noted already.
+    /// How many more actions may be buffered, if their number is limited. Buffered actions are already counted.
     fn actions_left(&self) -> Option<usize> {
         let limits = self.state.state.as_ref().filter(|state| state.limited_actions)?;
         let waiting = self.state.waiting.iter().filter(|action| !action.is_manual).count();
@@ -174,7 +174,7 @@ impl Decision<'_> {
         times.max().unwrap_or(self.now)
     }
 
-    /// Note the actions that have fallen due. Answers whether there may be more.
+    /// Buffers the actions that are due. Returns whether there may be more.
     fn take_times(&mut self) -> bool {
         if self.is_paused() {
             self.pass_times(self.times().waiting(self.looked(), self.now));
@@ -212,13 +212,13 @@ impl Decision<'_> {
         due.len() == MOST_TIMES
     }
 
-    /// Leave out the times up to now, except one that waits for its jitter.
+    /// Skips the times up to now, except one that is waiting for its jitter.
     fn pass_times(&mut self, waiting: Option<Time>) {
         let looked = waiting.map_or(self.now, |time| time.nominal - Duration::from_nanos(1));
         self.state.looked = Some(looked.max(self.looked()).into());
     }
 
-    /// An action is wanted. What it has to wait for is decided later.
+    /// Buffers an action. Whether it has to wait is decided later.
     fn wait(&mut self, action: Action) {
         if self.state.waiting.len() < MOST_BUFFERED {
             self.state.waiting.push(action);
@@ -269,7 +269,7 @@ impl Decision<'_> {
             });
         }
         for BackfillRequest { start_time, end_time, overlap_policy: policy } in patch.backfill_request {
-            // The start is one of the times.
+            // The start time is inclusive.
             let looked = start_time.map_or(Timestamp::ZERO, Timestamp::from) - Duration::from_nanos(1);
             self.state.backfills.push(Backfill { looked: Some(looked.into()), end: end_time, overlap_policy: policy });
         }
@@ -313,7 +313,8 @@ impl Decision<'_> {
         }
     }
 
-    /// Another cluster began an action that is still to begin here, and its workflow is over. Nobody will tell it again.
+    /// Another cluster started an action that has not started here yet, and its workflow has closed. The close will not
+    /// be reported again.
     fn remember_ended(&mut self, closed: Closed) {
         if closed.execution.as_ref().is_none_or(|workflow| !self.is_to_come(&workflow.workflow_id)) {
             return;
@@ -331,7 +332,7 @@ impl Decision<'_> {
         self.state.ended = ended.into_iter().filter(is_needed).collect();
     }
 
-    /// Whether the action with this workflow waits, is being started, or is of a time that was not looked at yet.
+    /// Whether the action with this workflow id is buffered, is being started, or has a time that is not processed yet.
     fn is_to_come(&self, workflow: &str) -> bool {
         let Some(time) = workflow.strip_prefix(self.workflow_id()).and_then(|rest| rest.strip_prefix('-')) else {
             return false;
@@ -343,9 +344,9 @@ impl Decision<'_> {
 
     fn closed(&mut self, closed: Closed) {
         let Some(workflow) = &closed.execution else { return };
-        // A quick one may be over before the answer to its start is here.
+        // A fast workflow may close before the response to its start arrives.
         self.started(workflow.clone());
-        // Each action has a workflow of its own. Two clusters may have begun it, and only one of the two runs won.
+        // Each action has its own workflow id. Two clusters may have started it, and only one of the two runs won.
         let is_it = |known: &WorkflowExecution| known.workflow_id == workflow.workflow_id;
         let info = self.info();
         let recent = info.recent_actions.iter_mut();
@@ -376,8 +377,7 @@ impl Decision<'_> {
         }
     }
 
-    /// Note actions of the past that callers want, as long as there is room for them. Answers whether a search has to
-    /// go on.
+    /// Buffers backfill actions while the buffer has capacity. Returns whether a search must be continued.
     fn take_backfills(&mut self) -> bool {
         if self.state.backfills.is_empty() {
             return false;
@@ -413,7 +413,8 @@ impl Decision<'_> {
         false
     }
 
-    /// Begin what may begin now. What else is wanted waits, is dropped, or ends what is in its way.
+    /// Starts the buffered actions that may start now. The others wait, are dropped, or stop the workflows that block
+    /// them.
     fn begin_actions(&mut self, plan: &mut Plan) {
         let mut left = Vec::new();
         for action in core::mem::take(&mut self.state.waiting) {
@@ -428,7 +429,7 @@ impl Decision<'_> {
             {
                 left.push(action);
             } else if matches!(policy, Overlap::CancelOther | Overlap::TerminateOther) {
-                // Only the newest goes on when the others have ended.
+                // Only the newest action starts once the other workflows have closed.
                 let before = left.len();
                 left.retain(|waits| waits.overlap_policy() != policy);
                 self.info().overlap_skipped += i64::try_from(before - left.len()).unwrap_or(0);
@@ -441,7 +442,7 @@ impl Decision<'_> {
         self.state.waiting = left;
     }
 
-    /// Whether an action that others wait for runs, or is about to.
+    /// Whether an action that blocks others is running or starting.
     fn is_busy(&self) -> bool {
         let runs = self.state.info.as_ref().is_some_and(|info| !info.running_workflows.is_empty());
         runs || self.state.starting.iter().any(|action| action.overlap_policy() != Overlap::AllowAll)
@@ -488,34 +489,34 @@ fn or(policy: Overlap, default: Overlap) -> Overlap {
     if policy == Overlap::Unspecified { default } else { policy }
 }
 
-/// A time as it is in ids: whole seconds in UTC.
+/// Formats a time for use in ids: whole seconds in UTC.
 #[must_use]
 pub fn text_of(time: Timestamp) -> String {
     jiff::Timestamp::from_second(time.seconds()).map_or_else(|_| String::new(), |time| time.to_string())
 }
 
-/// How late an action may begin, unless the schedule says something else.
+/// The default for how late an action may start.
 pub const CATCHUP_WINDOW: Duration = Duration::from_secs(365 * 86_400);
 
-/// No schedule is that strict about it.
+/// The minimum catch-up window.
 pub const SHORTEST_CATCHUP_WINDOW: Duration = Duration::from_secs(10);
 
-/// A schedule that has nothing to do any more is forgotten after this time.
+/// A schedule with nothing left to do is deleted after this time.
 const IDLE: Duration = Duration::from_secs(7 * 86_400);
 
-/// So many times are looked at in one turn.
+/// The maximum number of times processed in one turn.
 const MOST_TIMES: usize = 1000;
 
-/// So many actions wait at most.
+/// The maximum number of buffered actions.
 const MOST_BUFFERED: usize = 1000;
 
-/// While so many wait, no more are taken from backfills.
+/// Backfills add no actions while this many are buffered.
 const MOST_WAITING: usize = 100;
 
-/// So many are started at the same time, at most.
+/// The maximum number of actions that are started concurrently.
 pub const MOST_STARTING: usize = 20;
 
-/// So many actions are listed.
+/// The maximum number of recent actions that are listed.
 const MOST_RECENT: usize = 10;
 
 #[cfg(test)]

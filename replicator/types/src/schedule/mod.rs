@@ -1,7 +1,7 @@
-//! Schedules: at which times they act, and what they do then. All of it is functions of what a schedule remembers and of
-//! the time.
+//! Schedules: when they act, and what they do. All logic is a function of the schedule's state and the current time.
 //!
-//! A schedule is a run of its own (`workflow/kinds/schedules/mod.rs`). So its state is durable and replicated as that of a workflow is.
+//! A schedule is a run of its own (`workflow/kinds/schedules/mod.rs`), so its state is durable and replicated like that
+//! of a workflow.
 
 pub mod calendar;
 pub mod decide;
@@ -11,7 +11,7 @@ use alloc::{format, string::String};
 
 use uuid::Uuid;
 
-/// Workflow ids that begin so are those of schedules. The rest is the schedule's id.
+/// The workflow id prefix of schedules. The schedule id follows it.
 pub const PREFIX: &str = "temporal-sys-scheduler:";
 
 /// The workflow type of schedules.
@@ -36,13 +36,15 @@ pub fn is_schedule(workflow: &str) -> bool {
     workflow.starts_with(PREFIX)
 }
 
-/// The request that starts a workflow for a schedule. `id` is the same in every cluster, for one schedule and time.
+/// The id of the request that starts a workflow for a schedule. For a given schedule and time, `id` is the same in
+/// every cluster.
 #[must_use]
 pub fn request_id(id: &Uuid, schedule: &str) -> String {
     format!("{id}@{schedule}")
 }
 
-/// The workflow id of the schedule that a request is from. The chain of runs that the request started keeps it.
+/// The workflow id of the schedule that sent a request. The chain of runs that the request started keeps the request
+/// id.
 #[must_use]
 pub fn of_request(request_id: &str) -> Option<&str> {
     request_id.split_once('@').map(|(_, schedule)| schedule).filter(|schedule| is_schedule(schedule))

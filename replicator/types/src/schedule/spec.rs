@@ -13,11 +13,11 @@ use proto::temporal::api::schedule::v1::{IntervalSpec, Range, ScheduleSpec, Stru
 use super::calendar::{self, LAST_YEAR};
 use crate::time::{Timestamp, duration, parse_duration, proto_duration};
 
-/// The specification in the one form in which it is kept.
+/// Converts a spec to the canonical form in which it is stored.
 ///
 /// # Errors
 ///
-/// What is wrong with it, in the words of Temporal's server.
+/// Why the spec is invalid, in the wording of Temporal's server.
 #[allow(deprecated, reason = "callers still send `exclude_calendar`")]
 pub fn canonical(spec: &ScheduleSpec) -> Result<ScheduleSpec, String> {
     let mut kept = ScheduleSpec {
@@ -107,18 +107,18 @@ fn find_zone(spec: &ScheduleSpec) -> Result<TimeZone, String> {
 /// A time at which a schedule acts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Time {
-    /// As the specification says it.
+    /// The time according to the spec.
     pub nominal: Timestamp,
-    /// A little later, if the schedule spreads its actions.
+    /// The nominal time plus jitter.
     pub due: Timestamp,
 }
 
-/// What a search for the next time found.
+/// The result of a search for the next time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Next {
-    /// This one.
+    /// The next time.
     At(Time),
-    /// All times up to this moment are excluded. The search has to go on from there.
+    /// All times up to this one are excluded. The search must continue from there.
     After(Timestamp),
     /// The specification has no more times.
     Never,
@@ -130,7 +130,7 @@ pub struct Times {
     zone: TimeZone,
     calendars: Vec<Calendar>,
     excluded: Vec<Calendar>,
-    /// Whole seconds: how long, and from where.
+    /// The period and phase of each interval, in whole seconds.
     intervals: Vec<(i64, i64)>,
     start: Option<Timestamp>,
     end: Option<Timestamp>,
@@ -138,7 +138,7 @@ pub struct Times {
     seed: u64,
 }
 
-/// A bit for each value.
+/// A calendar as bit sets, with one bit for each value.
 #[derive(Clone, Copy, Debug)]
 struct Calendar {
     seconds: u64,
@@ -147,12 +147,12 @@ struct Calendar {
     days: u64,
     months: u64,
     weekdays: u64,
-    /// From the year 2000 on.
+    /// Bit 0 is the year 2000.
     years: u128,
 }
 
 impl Times {
-    /// Those of a specification. `seed` decides how its actions are spread.
+    /// Creates the times of a spec. `seed` determines the jitter.
     #[must_use]
     pub fn new(spec: &ScheduleSpec, seed: u64) -> Self {
         let seconds =
@@ -171,13 +171,13 @@ impl Times {
         }
     }
 
-    /// The first time after a moment, if one search finds it.
+    /// The first time after `after`, if a single search finds it.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Time> {
         if let Next::At(time) = self.search(after) { Some(time) } else { None }
     }
 
-    /// Search for the first time after a moment, with bounded effort.
+    /// Searches for the first time after `after`, with bounded effort.
     #[must_use]
     pub fn search(&self, after: Timestamp) -> Next {
         let before_start = self.start.map(|start| Timestamp(start.0.saturating_sub(SECOND)));
@@ -205,13 +205,13 @@ impl Times {
         Time { nominal, due: nominal + Duration::from_millis(late) }
     }
 
-    /// Those whose nominal time is after a moment and which are due by another one.
+    /// The times whose nominal time is after `after` and that are due by `end`.
     pub fn between(&self, after: Timestamp, end: Timestamp) -> impl Iterator<Item = Time> {
         let next = move |time: &Time| self.next(time.nominal);
         core::iter::successors(self.next(after), next).take_while(move |time| time.due <= end)
     }
 
-    /// The last time whose nominal time is after a moment and not after `now`, if it still waits for its jitter.
+    /// The last time whose nominal time is after `after` and not after `now`, if it is still waiting for its jitter.
     #[must_use]
     pub fn waiting(&self, after: Timestamp, now: Timestamp) -> Option<Time> {
         // Jitter ends before the next time, so only the last one can wait. Bisect for it.
@@ -233,11 +233,12 @@ impl Times {
         self.next(nominal - Duration::from_nanos(1)).filter(|time| time.nominal == nominal)
     }
 
-    /// If a time is excluded: the last second of its minute, hour or day, as far as all times in there are excluded.
+    /// If `time` is excluded, returns the last second of its minute, hour or day, as far as all remaining times in that
+    /// period are excluded.
     fn excluded_until(&self, time: Timestamp) -> Option<Timestamp> {
         let local = self.zone.to_datetime(jiff::Timestamp::from_second(time.seconds()).ok()?);
         let (second, minute) = (i64::from(local.second()), i64::from(local.minute()));
-        // An interval of whole minutes stays on its second of the minute.
+        // An interval of whole minutes always falls on the same second of the minute.
         let of_interval = |(every, phase): &(i64, i64)| if every % 60 == 0 { 1 << (phase % 60) } else { SIXTY };
         let seconds = self.calendars.iter().map(|calendar| calendar.seconds);
         let seconds = seconds.chain(self.intervals.iter().map(of_interval)).fold(0, |all, bits| all | bits);
@@ -254,7 +255,7 @@ impl Times {
         Some(Timestamp(time.0.saturating_add(left * SECOND)))
     }
 
-    /// The first time after a moment, excluded or not.
+    /// The first time after `after`, ignoring exclusions.
     fn unfiltered(&self, after: Timestamp) -> Option<Timestamp> {
         let second = after.seconds();
         let intervals = self.intervals.iter().map(|(every, phase)| {
@@ -268,7 +269,7 @@ impl Times {
 }
 
 impl Calendar {
-    /// Of a calendar with ranges. One that leaves out anything but years has no times.
+    /// Converts a structured calendar. If any field but the year is empty, the calendar has no times.
     fn new(calendar: &StructuredCalendarSpec) -> Self {
         let bits = |ranges: &[Range], first: i32, default: u128| {
             if ranges.is_empty() {
@@ -310,7 +311,8 @@ impl Calendar {
             && has(self.seconds, time.second())
     }
 
-    /// The first second after one. An hour that the clocks leave out has none, and one that comes twice has each twice.
+    /// The first matching second after `after`. An hour that a clock change skips has no matches, and a repeated hour
+    /// has each match twice.
     fn next(&self, zone: &TimeZone, after: i64) -> Option<i64> {
         if [self.seconds, self.minutes, self.hours, self.days, self.months, self.weekdays].contains(&0) {
             return None;
@@ -347,7 +349,7 @@ fn has(bits: u64, value: i8) -> bool {
     bits & 1 << value != 0
 }
 
-/// A number that differs from time to time, the same in every cluster.
+/// A pseudo-random number that depends on the time and is the same in every cluster.
 fn spread(seed: u64, time: Timestamp) -> u64 {
     let mixed = (seed ^ time.0.cast_unsigned()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (mixed ^ mixed >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 16
@@ -356,14 +358,14 @@ fn spread(seed: u64, time: Timestamp) -> u64 {
 /// Nanoseconds.
 const SECOND: i64 = 1_000_000_000;
 
-/// Before it, no schedule acts by a calendar.
+/// Calendars match no year before this one.
 const FIRST_YEAR: i16 = 2000;
 
 /// The bits of all seconds or minutes, and of all hours.
 const SIXTY: u64 = (1 << 60) - 1;
 const TWENTY_FOUR: u64 = (1 << 24) - 1;
 
-/// One search passes over so many excluded stretches, so that it does not hold up its shard.
+/// The maximum number of excluded periods that one search skips, so that it does not block its shard.
 const MOST_EXCLUDED: usize = 100_000;
 
 #[cfg(test)]

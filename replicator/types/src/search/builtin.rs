@@ -9,15 +9,16 @@ pub enum Setter {
     Server,
     /// The server, for features that use it. Callers may not.
     Features,
-    /// Workers and callers may set it, too.
+    /// Workers and callers, as well as the server.
     Anybody,
-    /// Anybody may in Temporal. It hides a run from lists, which is not built.
+    /// Not settable here. In Temporal anybody may set it to hide a run from visibility queries, which is not
+    /// implemented.
     Nobody,
 }
 
 use Setter::{Anybody, Features, Nobody, Server};
 
-/// Each with its type.
+/// All built-in attributes, with their types and setters.
 pub const ALL: [(&str, Type, Setter); 33] = [
     ("WorkflowId", Keyword, Server),
     ("RunId", Keyword, Server),
@@ -60,7 +61,7 @@ pub fn find(name: &str) -> Option<(Type, Setter)> {
     ALL.iter().find(|(known, ..)| *known == name).map(|(_, kind, setter)| (*kind, *setter))
 }
 
-/// Whether no namespace can register this name.
+/// Whether the name is reserved, so that no namespace can register it.
 #[must_use]
 pub fn is_reserved(name: &str) -> bool {
     find(name).is_some() || name.starts_with("Temporal") || INTERNAL.contains(&name)

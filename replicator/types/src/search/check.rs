@@ -1,4 +1,4 @@
-//! Whether a run may have the search attributes that somebody gives it.
+//! Validates the search attributes that are set on a run.
 
 use alloc::{
     format,
@@ -14,17 +14,17 @@ use super::{
     value::{self, TYPE},
 };
 
-/// What is wrong with search attributes. The texts are those of the API.
+/// Why search attributes are invalid. The texts are the API's error messages.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Problem {
-    /// The namespace has no such attribute, or it takes no such value.
+    /// The namespace has no such attribute, or the value is invalid for it.
     Wrong(String),
-    /// They have too many bytes.
+    /// The attributes exceed a size limit.
     TooLarge(String),
 }
 
 impl Problem {
-    /// Its text.
+    /// The error message.
     #[must_use]
     pub fn text(self) -> String {
         match self {
@@ -33,8 +33,8 @@ impl Problem {
     }
 }
 
-/// Check what a start, a command or whatever else gives to a run. Returns it as it goes into the event: with the type of each
-/// value beside it. `namespace` is the name of the namespace.
+/// Validates the attributes that a start request, a command or any other source sets on a run. Returns them in the form
+/// for the event, with each value's type in its metadata. `namespace` is the name of the namespace.
 ///
 /// # Errors
 ///
@@ -51,7 +51,7 @@ pub fn check(namespace: &str, names: Names<'_>, given: &SearchAttributes) -> Res
             let text = format!("invalid value for search attribute {name} of type {}: {}", kind.name(), shown(payload));
             return Err(Problem::Wrong(text));
         };
-        // `null` as JSON is not taken for nothing when the event is applied.
+        // JSON `null` would not be treated as a removal when the event is applied.
         let is_null = values.is_empty() && payload.data != "[]";
         let mut payload = if is_null { value::nothing() } else { payload.clone() };
         payload.metadata.insert(TYPE.to_string(), kind.name().into());
@@ -61,7 +61,7 @@ pub fn check(namespace: &str, names: Names<'_>, given: &SearchAttributes) -> Res
     Ok(checked)
 }
 
-/// The type of an attribute that somebody may set.
+/// Returns the type of an attribute, if callers may set it.
 fn settable(namespace: &str, names: Names<'_>, name: &str) -> Result<Type, Problem> {
     match builtin::find(name) {
         Some((kind, Setter::Anybody)) => return Ok(kind),
@@ -76,7 +76,7 @@ fn settable(namespace: &str, names: Names<'_>, name: &str) -> Result<Type, Probl
     names.find(name).ok_or_else(unknown)
 }
 
-/// What several of them together may not exceed, and each alone.
+/// Checks the size limits of each value and of the total.
 fn check_sizes(attributes: &SearchAttributes) -> Result<(), Problem> {
     for (name, payload) in &attributes.indexed_fields {
         let size = payload.data.len();
@@ -88,7 +88,7 @@ fn check_sizes(attributes: &SearchAttributes) -> Result<(), Problem> {
     check_total(attributes.encoded_len())
 }
 
-/// Refuse a run whose search attributes would have so many bytes.
+/// Checks the total size of a run's search attributes.
 ///
 /// # Errors
 ///
@@ -100,7 +100,7 @@ pub fn check_total(bytes: usize) -> Result<(), Problem> {
     Err(Problem::TooLarge(format!("total size of search attributes {bytes} exceeds size limit {LARGEST}")))
 }
 
-/// A payload as text for its sender.
+/// Formats a payload for an error message.
 fn shown(payload: &Payload) -> String {
     let text = core::str::from_utf8(&payload.data).unwrap_or("bytes");
     match text.char_indices().nth(LONGEST_SHOWN) {
@@ -109,16 +109,16 @@ fn shown(payload: &Payload) -> String {
     }
 }
 
-/// Attributes of a run at most.
+/// The maximum number of attributes of a run.
 const MOST: usize = 100;
 
-/// Bytes of a value at most.
+/// The maximum size of a value, in bytes.
 pub const LARGEST_VALUE: usize = 2 << 10;
 
-/// Bytes of all attributes of a run at most.
+/// The maximum total size of a run's attributes, in bytes.
 const LARGEST: usize = 40 << 10;
 
-/// Characters of a wrong value that its sender gets back.
+/// The maximum number of characters of an invalid value that an error message shows.
 const LONGEST_SHOWN: usize = 100;
 
 #[cfg(test)]
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(refused, Err(Problem::Wrong("number of search attributes 101 exceeds limit 100".into())));
     }
 
-    /// The type that is noted beside the value.
+    /// Checks the type that is recorded in the value's metadata.
     #[track_caller]
     fn check_one(name: &str, value: &str, expected: Result<&str, &str>) {
         let registered = [("Keyword01".to_string(), "Colour".to_string())].into();

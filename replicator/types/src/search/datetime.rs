@@ -1,7 +1,6 @@
-//! Moments as text: RFC 3339.
+//! Parses RFC 3339 timestamps.
 
-/// Nanoseconds since the epoch of an RFC 3339 time. Outside the years 1678 to 2262 it is the nearest number that there
-/// is.
+/// Parses an RFC 3339 timestamp into nanoseconds since the epoch. Saturates outside the years 1678 to 2262.
 #[must_use]
 pub fn parse(text: &str) -> Option<i64> {
     let (date, rest) = text.split_once(['T', 't'])?;
@@ -33,7 +32,7 @@ pub fn parse(text: &str) -> Option<i64> {
     Some(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// Nanoseconds of the digits behind the point. What is smaller is dropped.
+/// Converts fractional digits to nanoseconds, truncating any finer precision.
 fn nanos(fraction: &str) -> Option<i64> {
     if fraction.is_empty() || fraction.len() > 30 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;

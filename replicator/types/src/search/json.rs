@@ -1,6 +1,6 @@
-//! JSON of search attributes: a value without parts, or a list of such values.
+//! The JSON subset of search attributes: a scalar, or a list of scalars.
 //!
-//! Numbers stay text until their type is known, so that none loses digits on the way.
+//! Numbers are kept as text until their type is known, so that they lose no precision.
 
 use alloc::{format, string::String, vec::Vec};
 
@@ -13,13 +13,13 @@ pub(super) enum Json<'d> {
     Bool(bool),
     /// A number, as written.
     Number(&'d str),
-    /// A text.
+    /// A string.
     Text(String),
-    /// Values that are no lists.
+    /// A list of scalars.
     List(Vec<Self>),
 }
 
-/// Read all of `data`. `None`: it is no JSON, or has parts that no search attribute has.
+/// Parses all of `data`. Returns `None` if it is not JSON, or has a structure that no search attribute has.
 pub(super) fn parse(data: &[u8]) -> Option<Json<'_>> {
     let mut rest = space(core::str::from_utf8(data).ok()?);
     let value = match rest.strip_prefix('[') {
@@ -32,7 +32,7 @@ pub(super) fn parse(data: &[u8]) -> Option<Json<'_>> {
     space(rest).is_empty().then_some(value)
 }
 
-/// What follows an opening bracket.
+/// Parses the rest of a list after its opening bracket.
 fn list<'d>(rest: &mut &'d str) -> Option<Vec<Json<'d>>> {
     let mut items = Vec::new();
     *rest = space(rest);
@@ -70,7 +70,7 @@ fn scalar<'d>(rest: &mut &'d str) -> Option<Json<'d>> {
     }
 }
 
-/// Whether a word is a number: digits without a leading zero, perhaps a fraction, perhaps an exponent.
+/// Whether a token is a number: digits without a leading zero, an optional fraction and an optional exponent.
 fn is_number(word: &str) -> bool {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let (number, exponent) = word.split_once(['e', 'E']).map_or((word, None), |(number, rest)| (number, Some(rest)));
@@ -82,7 +82,7 @@ fn is_number(word: &str) -> bool {
         && exponent.is_none_or(|exponent| digits(exponent.strip_prefix(['+', '-']).unwrap_or(exponent)))
 }
 
-/// What follows an opening quote, up to the closing one.
+/// Parses the rest of a string after its opening quote.
 fn text(rest: &mut &str) -> Option<String> {
     let mut text = String::new();
     loop {
@@ -98,7 +98,7 @@ fn text(rest: &mut &str) -> Option<String> {
     }
 }
 
-/// What follows a backslash.
+/// Parses an escape sequence after its backslash.
 fn escaped(rest: &mut &str) -> Option<char> {
     let sign = rest.chars().next()?;
     *rest = &rest[sign.len_utf8()..];
@@ -111,7 +111,7 @@ fn escaped(rest: &mut &str) -> Option<char> {
         't' => '\t',
         'u' => {
             let first = unit(rest)?;
-            // Characters outside the first plane are two units.
+            // Characters outside the Basic Multilingual Plane are surrogate pairs.
             let second = match rest.strip_prefix("\\u") {
                 Some(mut after) if (0xd800..0xdc00).contains(&first) => {
                     let second = unit(&mut after).filter(|second| (0xdc00..0xe000).contains(second));
@@ -126,7 +126,7 @@ fn escaped(rest: &mut &str) -> Option<char> {
     })
 }
 
-/// Four hexadecimal digits.
+/// Parses four hexadecimal digits.
 fn unit(rest: &mut &str) -> Option<u16> {
     let (digits, after) = rest.split_at_checked(4)?;
     *rest = after;

@@ -1,9 +1,9 @@
-//! Search attributes: values that a run has, so that lists can find it.
+//! Search attributes: values on a run by which visibility queries find it.
 //!
-//! Some belong to the server ([`builtin`]). Others are registered in a namespace, which gives each a type. The namespace's
-//! record says so in Temporal's way: it names a field for each, as `Keyword03`, and the field tells the type ([`Names`]).
-//! Events and runs have the values under the names that callers use. So a value keeps its meaning when two clusters
-//! register names at the same time, and when a name is removed and another one gets its field.
+//! Some belong to the server ([`builtin`]). Others are registered in a namespace, each with a type. The namespace
+//! record stores them as Temporal does: each name is the alias of a field such as `Keyword03`, and the field determines
+//! the type ([`Names`]). Events and runs store the values under the names that callers use. A value therefore keeps its
+//! meaning when two clusters register names concurrently, and when a name is removed and its field is reused.
 
 pub mod builtin;
 pub mod datetime;
@@ -25,28 +25,28 @@ use proto::temporal::api::enums::v1::IndexedValueType;
 /// The type of a search attribute.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Type {
-    /// Text that is found by its words.
+    /// Text that is matched by its words.
     Text,
-    /// Text that is found as a whole.
+    /// Text that is matched as a whole.
     Keyword,
-    /// A whole number.
+    /// An integer.
     Int,
-    /// Any number.
+    /// A floating-point number.
     Double,
     /// True or false.
     Bool,
-    /// A moment.
+    /// A timestamp.
     Datetime,
-    /// Texts, each of which is found as a whole.
+    /// A list of strings, each matched as a whole.
     KeywordList,
 }
 
 impl Type {
-    /// All of them.
+    /// All types.
     pub const ALL: [Self; 7] =
         [Self::Text, Self::Keyword, Self::Int, Self::Double, Self::Bool, Self::Datetime, Self::KeywordList];
 
-    /// Its name in the API, in fields and beside values.
+    /// The type's name in the API, in field names and in payload metadata.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -66,7 +66,7 @@ impl Type {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// Its number in the API.
+    /// Converts to the API's enum.
     #[must_use]
     pub fn to_wire(self) -> IndexedValueType {
         match self {

@@ -4,7 +4,7 @@ use alloc::{collections::BTreeMap, format, string::String};
 
 use super::{Type, builtin};
 
-/// The search attributes of a namespace: those that it registered, and those that every one has.
+/// The search attributes of a namespace: the registered ones and the built-in ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Names<'a> {
     /// Registered names, by their fields.
@@ -15,7 +15,7 @@ impl<'a> Names<'a> {
     /// The longest name that can be registered, in bytes.
     pub const LONGEST: usize = 255;
 
-    /// Those of a namespace whose record says this.
+    /// Wraps the aliases of a namespace record.
     #[must_use]
     pub fn new(registered: &'a BTreeMap<String, String>) -> Self {
         Self { registered }
@@ -30,14 +30,14 @@ impl<'a> Names<'a> {
         self.registered().find(|(known, _)| *known == name).map(|(_, kind)| kind)
     }
 
-    /// What it registered, with types. Records of peers may have fields that stand for no type; what they name is not
-    /// registered.
+    /// The registered attributes, with their types. A peer's record may have fields that denote no type; their aliases
+    /// are ignored.
     pub fn registered(&self) -> impl Iterator<Item = (&'a str, Type)> + use<'a> {
         let names = self.registered.iter().filter(|(_, name)| (1..=Self::LONGEST).contains(&name.len()));
         names.filter_map(|(field, name)| Some((name.as_str(), type_of(field)?)))
     }
 
-    /// The first field of a type that has no name, neither here nor in `taken`; `None`: all have one.
+    /// The first field of a type that has no alias, neither here nor in `taken`; `None` if all have one.
     #[must_use]
     pub fn free_field(&self, kind: Type, taken: &BTreeMap<String, String>) -> Option<String> {
         fields(kind).find(|field| !self.registered.contains_key(field) && !taken.contains_key(field))
@@ -50,12 +50,12 @@ impl<'a> Names<'a> {
     }
 }
 
-/// The fields of a type, as `Keyword01`.
+/// The fields of a type, such as `Keyword01`.
 pub fn fields(kind: Type) -> impl Iterator<Item = String> {
     (1..=kind.most()).map(move |number| format!("{}{number:02}", kind.name()))
 }
 
-/// The type that a field stands for.
+/// The type that a field denotes.
 fn type_of(field: &str) -> Option<Type> {
     let name = field.trim_end_matches(|c: char| c.is_ascii_digit());
     let is_numbered = field.len() > name.len();

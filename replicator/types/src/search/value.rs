@@ -17,18 +17,19 @@ use super::{
 /// A value that can be compared with others of its type.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Value {
-    /// A number; a moment, in nanoseconds since the epoch; true (1) or false (0). Of a number that need not be whole it is
-    /// what [`real`] makes.
+    /// An integer, a timestamp in nanoseconds since the epoch, or true (1) or false (0). A floating-point number is
+    /// encoded with [`real`].
     Number(i64),
     /// Text.
     Text(String),
 }
 
-/// The values of a payload, of which only a list has several; none: it says that there is no value.
+/// Parses the values of a payload. Only a list has several; an empty result means that the payload is null or an empty
+/// list.
 ///
 /// # Errors
 ///
-/// It has no value of this type.
+/// If the payload is not a valid value of this type.
 pub fn read(payload: &Payload, kind: Type) -> Result<Vec<Value>, NoValue> {
     match encoding(payload) {
         b"binary/null" => return Ok(Vec::new()),
@@ -45,7 +46,7 @@ pub fn read(payload: &Payload, kind: Type) -> Result<Vec<Value>, NoValue> {
     items.into_iter().map(|item| value(item, kind).ok_or(NoValue)).collect()
 }
 
-/// A payload has no value of the type.
+/// A payload is not a valid value of the expected type.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct NoValue;
 
@@ -60,12 +61,12 @@ fn value(json: Json<'_>, kind: Type) -> Option<Value> {
     }
 }
 
-/// A number that is ordered among others as `number` is.
+/// Maps a floating-point number to an integer with the same sort order.
 #[must_use]
 pub fn real(number: f64) -> i64 {
     // Without this, zero and minus zero would differ.
     let bits = (number + 0.0).to_bits().cast_signed();
-    // The bits of negative numbers are ordered the other way round.
+    // The bits of negative numbers sort in reverse.
     bits ^ (((bits >> 63).cast_unsigned()) >> 1).cast_signed()
 }
 
@@ -85,33 +86,33 @@ pub fn each(attributes: &SearchAttributes) -> impl Iterator<Item = (&str, Type, 
     })
 }
 
-/// What removes an attribute.
+/// The null payload, which removes an attribute.
 #[must_use]
 pub fn nothing() -> Payload {
     Payload { metadata: [(ENCODING.to_string(), "binary/null".into())].into(), ..Payload::default() }
 }
 
-/// A list of keywords that the server itself gives a run.
+/// The payload of a keyword list that the server sets on a run.
 #[must_use]
 pub fn keywords<'a>(words: impl Iterator<Item = &'a str>) -> Payload {
     let words: Vec<String> = words.map(json::quoted).collect();
     of_server(Type::KeywordList, format!("[{}]", words.join(",")))
 }
 
-/// A keyword that the server itself gives a run.
+/// The payload of a keyword that the server sets on a run.
 #[must_use]
 pub fn keyword(word: &str) -> Payload {
     of_server(Type::Keyword, json::quoted(word))
 }
 
-/// A value that the server itself gives a run, as JSON.
+/// The payload of a JSON value that the server sets on a run.
 #[must_use]
 pub fn of_server(kind: Type, json: String) -> Payload {
     let metadata = [(ENCODING.to_string(), "json/plain".into()), (TYPE.to_string(), kind.name().into())].into();
     Payload { metadata, data: json.into(), ..Payload::default() }
 }
 
-/// The attributes that have a value: what a run begins with.
+/// Keeps only the attributes that have a value: the initial attributes of a run.
 #[must_use]
 pub fn with_values(attributes: SearchAttributes) -> SearchAttributes {
     let has_value = |(name, payload): &(String, Payload)| {
@@ -120,7 +121,7 @@ pub fn with_values(attributes: SearchAttributes) -> SearchAttributes {
     SearchAttributes { indexed_fields: attributes.indexed_fields.into_iter().filter(has_value).collect() }
 }
 
-/// What callers see of the attributes that a run has: those that its namespace has, each with its type.
+/// The attributes of a run that callers see: those that its namespace has, each with its type.
 #[must_use]
 pub fn shown(attributes: SearchAttributes, names: Names<'_>) -> SearchAttributes {
     let typed = |(name, mut payload): (String, Payload)| {
@@ -137,7 +138,7 @@ fn encoding(payload: &Payload) -> &[u8] {
 
 const ENCODING: &str = "encoding";
 
-/// Where a payload notes the type of its value.
+/// The payload metadata key of the value's type.
 pub const TYPE: &str = "type";
 
 #[cfg(test)]

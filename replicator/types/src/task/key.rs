@@ -1,11 +1,11 @@
-//! Order of a queue.
+//! Task queues and the order of their tasks.
 
 use crate::{ids::TaskId, time::Timestamp};
 
 /// Which queue of the shard a task belongs to. The numbers are stored.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Category {
-    /// For matching, at once.
+    /// For matching, immediately.
     Transfer = 1,
     /// For a later time.
     Timer = 2,
@@ -13,9 +13,9 @@ pub enum Category {
     Replication = 3,
     /// For the visibility store.
     Visibility = 4,
-    /// From a peer, and not applied.
+    /// Tasks from peers that could not be applied.
     Quarantine = 16,
-    /// Runs that diverged. There is nothing to do: operators find them here.
+    /// Runs that diverged. Never executed: this is an index for operators.
     Divergence = 17,
     /// Runs that were removed.
     Tombstone = 18,
@@ -24,7 +24,7 @@ pub enum Category {
 /// Position of a task in its queue.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct TaskKey {
-    /// When the task is due; [`Timestamp::ZERO`] in queues that wait for no time.
+    /// When the task is due; [`Timestamp::ZERO`] in immediate queues.
     pub fire_time: Timestamp,
     /// Number from the shard's sequence.
     pub id: TaskId,

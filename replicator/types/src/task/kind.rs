@@ -1,4 +1,5 @@
-//! The kinds of task, each naming the event and version it was generated from, so that it can be recognised as stale.
+//! The kinds of task. Each task records the event and version that generated it, so that a stale task can be
+//! recognised.
 
 use alloc::{boxed::Box, string::String};
 
@@ -12,10 +13,10 @@ use crate::{
     version::{Base, FailoverVersion, VersionHistory},
 };
 
-/// A task as it rests in a queue.
+/// A task in a queue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HistoryTask {
-    /// Its place in the queue.
+    /// The task's position in the queue.
     pub key: TaskKey,
     /// The run it is about.
     pub run: RunKey,
@@ -26,7 +27,7 @@ pub struct HistoryTask {
 }
 
 impl HistoryTask {
-    /// Whether it is sent to a cluster that has the namespace.
+    /// Whether the task is replicated to `cluster`, given that the cluster has the namespace.
     #[must_use]
     pub fn is_for(&self, cluster: ClusterId) -> bool {
         let TaskKind::Replication(task) = &self.kind else { return false };
@@ -37,19 +38,19 @@ impl HistoryTask {
 /// What a task is for.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TaskKind {
-    /// Hand something to matching.
+    /// Dispatch work to matching.
     Transfer(TransferTask),
-    /// Do something when its time has come.
+    /// Act at a given time.
     Timer(TimerTask),
-    /// Tell other clusters.
+    /// Replicate to other clusters.
     Replication(ReplicationTask),
     /// Apply a peer's task, which could not be applied so far.
     Quarantined(Box<Quarantined>),
-    /// The run has branches that lost, or lost itself. There is nothing to do: operators find it here.
+    /// The run has losing branches, or lost itself. Never executed: it lets operators find the run.
     Diverged,
-    /// There is nothing to do: this stands for a run that was removed.
+    /// Marks a run that was removed. Never executed.
     Tombstone(Box<Tombstone>),
-    /// Bring a change of the run to lists that are apart from the store. The core neither writes nor reads these.
+    /// Write a change of the run to separate visibility stores. The core neither writes nor reads these tasks.
     Visibility(Bytes),
 }
 
@@ -69,7 +70,7 @@ impl TaskKind {
     }
 }
 
-/// A task for matching. It stays in its queue until the worker's start is durable, so that matching keeps no store.
+/// A task for matching. It stays in its queue until the worker's start is durable, so matching needs no storage.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TransferTask {
     /// A workflow task waits for a worker.
@@ -86,17 +87,17 @@ pub enum TransferTask {
         /// Its attempt.
         attempt: i32,
     },
-    /// Inputs of a losing branch have to be applied to the current run. Not for matching: the active cluster does it by
-    /// itself. It is in this queue because it has to be done at once.
+    /// Inputs of a losing branch must be reapplied to the current run. The active cluster executes this task itself,
+    /// without matching. It is in this queue because it is due immediately.
     Reapply,
-    /// A caller deleted the run, and it has to be removed. Not for matching either; the cluster that the caller asked
-    /// does it, active or not.
+    /// A caller deleted the run, and it must be removed. The cluster that received the request executes this task
+    /// itself, whether or not it is active.
     Delete,
-    /// The run wants something of other workflows. Its state says what.
+    /// The run has requests to other workflows, which are recorded in its state.
     Call,
 }
 
-/// A task with a time. What is due is read from state when it fires; the task only says where to look.
+/// A task with a fire time. It only triggers a check: what is due is read from the run's state when it fires.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TimerTask {
     /// A started workflow task was not completed.
@@ -106,7 +107,7 @@ pub enum TimerTask {
         /// Its attempt.
         attempt: i32,
     },
-    /// No worker took a sticky workflow task.
+    /// No worker started a sticky workflow task.
     WorkflowTaskScheduleToStart {
         /// Its scheduled event.
         scheduled: EventId,
@@ -130,14 +131,14 @@ pub enum TimerTask {
     RunTimeout,
     /// The execution timeout of the chain of runs has passed.
     ExecutionTimeout,
-    /// The retention of the closed run is over.
+    /// The retention of the closed run has expired.
     Retention,
-    /// The closed run has to go to the archives of its namespace. The task is done when it is there.
+    /// The closed run must be written to the archives of its namespace. The task completes once it is archived.
     Archive,
 }
 
-/// A task for other clusters. It has everything that they get, except the events. So the run itself is not needed to
-/// send it.
+/// A task for other clusters. It contains everything that they receive except the events, so it can be sent without
+/// loading the run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplicationTask {
     /// Events were written.
@@ -150,22 +151,22 @@ pub enum ReplicationTask {
         scheduled: EventId,
         /// What the peer gets: an encoded `temporal.server.api.replication.v1.SyncActivityTaskAttributes`.
         attributes: Bytes,
-        /// The one cluster that it is for; `None`: every peer.
+        /// The only target cluster; `None`: every peer.
         to: Option<ClusterId>,
     },
     /// The run was removed.
     Deletion {
         /// When the transaction was decided.
         written: Timestamp,
-        /// The run, as it was.
+        /// The run at the time of its removal.
         removal: Box<Removal>,
-        /// The one cluster that it is for; `None`: every peer.
+        /// The only target cluster; `None`: every peer.
         to: Option<ClusterId>,
     },
 }
 
 impl ReplicationTask {
-    /// The one cluster that it is for; `None`: every peer.
+    /// The only target cluster; `None`: every peer.
     #[must_use]
     pub fn to(&self) -> Option<ClusterId> {
         match self {
@@ -175,7 +176,7 @@ impl ReplicationTask {
     }
 }
 
-/// A batch of events that a transaction wrote, and the run that it started, if it did.
+/// Replicates a batch of events that a transaction wrote, and the run that it started, if any.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HistoryStretch {
     /// When the transaction was decided.
@@ -184,15 +185,15 @@ pub struct HistoryStretch {
     pub batch: WrittenBatch,
     /// The run that was started in the same transaction, with its first batch.
     pub new_run: Option<(RunId, WrittenBatch)>,
-    /// With the first batch of a run that a reset made: the run whose history it shares up to there.
+    /// Set with the first batch of a run created by a reset: the run with which it shares the preceding history.
     pub base: Option<Base>,
-    /// In a resend: whether the run ends with this batch, and its workflow has no current run.
+    /// In a resync: whether the run ends with this batch, and its workflow has no current run.
     pub is_past: bool,
-    /// The one cluster that it is for; `None`: every peer.
+    /// The only target cluster; `None`: every peer.
     pub to: Option<ClusterId>,
 }
 
-/// Where a batch is stored, and how its run was afterwards.
+/// The location of a stored batch, and the state of its run after the write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WrittenBatch {
     /// Branch that holds it.
@@ -201,11 +202,11 @@ pub struct WrittenBatch {
     pub versions: VersionHistory,
     /// First event, inclusive.
     pub first: EventId,
-    /// After the last event.
+    /// The id after the last event.
     pub next: EventId,
-    /// Request that started the run. Only the first batch has it; else empty.
+    /// The request that started the run. Set only for the first batch; otherwise empty.
     pub start_request_id: String,
-    /// Request that made the run by a reset. Only the first batch of a full resend has it; else the base has it.
+    /// The reset request that created the run. Set only for the first batch of a resync; otherwise it is in the base.
     pub reset_request_id: String,
     /// Digest of the run's state after the transaction
     /// (`MutableState::digest`), for the peer to compare. Only the last task

@@ -1,7 +1,7 @@
 //! A peer's task that this cluster could not apply. It stays in quarantine until it can be applied, or an operator
 //! skips it.
 //!
-//! Quarantine is a queue of its own, and as durable as what was applied. So the watermark of the stream may pass the
+//! Quarantine is a separate queue that is as durable as applied tasks, so the stream's watermark may advance past the
 //! task.
 
 use alloc::string::String;
@@ -20,12 +20,12 @@ pub struct Quarantined {
     pub cluster: ClusterId,
     /// Its shard.
     pub shard: ShardId,
-    /// Id of the task there.
+    /// The task's id at the source.
     pub source: TaskId,
     /// The task as it was sent: an encoded `temporal.server.api.replication.v1.ReplicationTask`.
     pub message: Bytes,
-    /// Why it could not be applied; empty when it waits behind another task of its run.
+    /// Why the task could not be applied; empty if it is blocked behind another task of its run.
     pub reason: String,
-    /// When it was put there.
+    /// When the task was quarantined.
     pub since: Timestamp,
 }

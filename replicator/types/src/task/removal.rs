@@ -1,4 +1,4 @@
-//! What remains of a run that was removed: what peers get, and what this cluster remembers.
+//! What remains of a removed run: the removal that is replicated to peers, and the local tombstone.
 
 use alloc::{string::ToString, vec::Vec};
 
@@ -14,9 +14,9 @@ use crate::{
 pub struct Removal {
     /// The versions of the branch that was current.
     pub versions: VersionHistory,
-    /// Whether the run was closed and its retention was over. Then no cluster runs it again, even if one has more of
-    /// it. Otherwise a caller deleted it. Then a cluster that has more of it keeps it, because whoever wrote that did
-    /// not know of the deletion.
+    /// Whether the run was closed and its retention had expired. If so, no cluster runs it again, even one that has
+    /// more of its events. Otherwise a caller deleted it, and a cluster that has more of its events keeps it, because
+    /// their writer did not know of the deletion.
     pub is_over: bool,
     /// The run that was current when this one was removed after its retention.
     pub successor: Option<RunId>,
@@ -43,7 +43,7 @@ impl Removal {
         self.versions.last()
     }
 
-    /// Whether an event of the run changes nothing about the removal.
+    /// Whether the removal covers this event of the run, so that the event does not affect it.
     #[must_use]
     pub fn covers(&self, event: VersionHistoryItem) -> bool {
         // Only one cluster writes under a version, so this is the order of writing.
@@ -51,7 +51,7 @@ impl Removal {
         self.is_over || order(event) <= order(self.last())
     }
 
-    /// The message form, with the name of the run.
+    /// Converts to the message form, with the run id.
     #[must_use]
     pub fn to_wire(&self, run: RunId) -> ours::Removed {
         let items = items(self.versions.items());
@@ -81,10 +81,10 @@ impl Removal {
     }
 }
 
-/// Stands for a run that was removed, so that late tasks of peers do not bring it back.
+/// Marks a removed run, so that late tasks from peers do not resurrect it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Tombstone {
-    /// The run, as it was.
+    /// The run at the time of its removal.
     pub removal: Removal,
     /// Clusters that may have an older copy of it, and have not received the removal yet.
     pub awaits: Vec<ClusterId>,
@@ -97,7 +97,7 @@ pub(super) fn items(items: &[VersionHistoryItem]) -> Vec<wire::VersionHistoryIte
     items.iter().map(item).collect()
 }
 
-/// The versions of a branch from their message form, followed by `last`; `None` when no branch could have them.
+/// Parses version history items, followed by `last`; `None` if they are not a valid version history.
 pub(super) fn versions(items: &[wire::VersionHistoryItem], last: Option<VersionHistoryItem>) -> Option<VersionHistory> {
     let item = |item: &wire::VersionHistoryItem| VersionHistoryItem {
         event_id: EventId(item.event_id),

@@ -1,4 +1,4 @@
-//! How a task rests in its queue: its place is the key of the row, the rest is its value.
+//! The stored form of a task: its position in the queue is the row's key, and the rest is the row's value.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::fmt;
@@ -205,7 +205,7 @@ impl HistoryTask {
     }
 }
 
-/// Bytes that hold no task; says which part is wrong.
+/// The bytes are not a valid task. The text names the invalid part.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MalformedTask(pub &'static str);
 

@@ -1,4 +1,4 @@
-//! Where a run begins that shares a part of another one's history.
+//! The base of a run that shares a history prefix with another run.
 
 use alloc::string::String;
 
@@ -10,8 +10,8 @@ use crate::ids::RunId;
 pub struct Base {
     /// The run.
     pub run: RunId,
-    /// Last event that both have.
+    /// Last event that both runs share.
     pub last: VersionHistoryItem,
-    /// Request that made the new run.
+    /// The request that created the new run.
     pub request_id: String,
 }

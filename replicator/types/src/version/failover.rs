@@ -1,4 +1,4 @@
-//! Failover versions: a number that names the cluster which was active, and grows with every failover.
+//! Failover versions: a number that identifies the active cluster and increases with every failover.
 //!
 //! Every cluster owns one residue modulo the increment, its initial failover version. A failover picks the smallest
 //! version of the new cluster that is not below the old one, so of two versions the higher was chosen later.
@@ -66,7 +66,7 @@ impl Topology {
     ///
     /// # Errors
     ///
-    /// When the numbers could not tell clusters apart.
+    /// If the increment or the id is out of range.
     pub fn new(increment: i64, current: ClusterName, id: ClusterId) -> Result<Self, TopologyError> {
         if increment <= 0 || increment > i64::from(i32::MAX) {
             return Err(TopologyError::Increment);
@@ -82,11 +82,12 @@ impl Topology {
         Ok(topology)
     }
 
-    /// Make a cluster known, or confirm one that is.
+    /// Adds a cluster, or confirms a known one.
     ///
     /// # Errors
     ///
-    /// When the id is out of range, or belongs to another name, or the name to another id. Nothing changes then.
+    /// If the id is out of range or belongs to another name, or the name belongs to another id. The topology is then
+    /// unchanged.
     pub fn add(&mut self, name: ClusterName, id: ClusterId) -> Result<(), TopologyError> {
         if id.0 <= 0 || i64::from(id.0) >= self.increment {
             return Err(TopologyError::InitialVersion);
@@ -108,7 +109,7 @@ impl Topology {
         }
     }
 
-    /// An operator has disconnected a cluster from this one.
+    /// Records that an operator has disconnected a cluster from this one.
     pub fn disconnect(&mut self, name: ClusterName) {
         self.disconnected.insert(name);
     }
@@ -119,7 +120,7 @@ impl Topology {
         self.clusters.contains_key(name) && !self.disconnected.contains(name)
     }
 
-    /// Note how many shards a cluster has.
+    /// Records the shard count of a cluster.
     pub fn set_shards(&mut self, cluster: ClusterId, count: u32) {
         if count > 0 {
             self.shards.insert(cluster, count);
@@ -139,9 +140,9 @@ impl Topology {
         (1..=if ours == 0 { 0 } else { theirs }).map(ShardId).filter(move |there| there.0 % fewer == shard.0 % fewer)
     }
 
-    /// Whether a stream is the one for a workflow. It is between this cluster and a peer, and ends in `shard` of the
-    /// cluster `end`, which is one of the two. If both have the same number of shards, each stream connects equal
-    /// shards, so it is always the right one. While a number is not known, every stream counts.
+    /// Whether a stream carries a workflow's tasks. The stream is between this cluster and `peer`, and ends at `shard`
+    /// of cluster `end`, which is one of the two. If both have the same shard count, each stream connects equal shards
+    /// and always matches. While a shard count is unknown, every stream matches.
     #[must_use]
     pub fn is_way_of(&self, workflow: &WorkflowKey, peer: ClusterId, end: ClusterId, shard: ShardId) -> bool {
         let [ours, theirs, there] = [self.current_id(), peer, end].map(|id| self.shards.get(&id));
@@ -189,14 +190,14 @@ impl Topology {
         Some(next_version(self.id_of(cluster)?, self.increment, version))
     }
 
-    /// A version of `cluster` far above `version`, which cannot have been used, even if the store has lost the latest
-    /// ones. `None` for an unknown cluster.
+    /// A version of `cluster` so far above `version` that it cannot have been used, even if the store has lost the
+    /// latest versions. `None` for an unknown cluster.
     #[must_use]
     pub fn leap(&self, cluster: &ClusterName, version: FailoverVersion) -> Option<FailoverVersion> {
         self.next_version(cluster, FailoverVersion(version.0.saturating_add(self.increment.saturating_mul(ROUNDS))))
     }
 
-    /// The id that `version` names. Version 0 names nobody.
+    /// The id of the cluster that owns `version`. Version 0 has no owner.
     #[must_use]
     pub fn owner(&self, version: FailoverVersion) -> Option<ClusterId> {
         if version == FailoverVersion::EMPTY {
@@ -222,7 +223,7 @@ pub fn next_version(id: ClusterId, increment: i64, version: FailoverVersion) -> 
     FailoverVersion(if is_over { same_round + increment } else { same_round })
 }
 
-/// Numbers that could not tell clusters apart.
+/// Failover version settings that would not distinguish clusters.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TopologyError {
     /// The increment must be from 1 to 2^31-1.

@@ -1,5 +1,5 @@
-//! What a later release writes and an earlier one cannot read. Each cluster says on its streams what it knows, and
-//! nothing that a member of the namespace does not know is written for it.
+//! Features that a later release writes and an earlier one cannot read. Each cluster announces the features that it
+//! supports on its streams, and a feature is not used in a namespace unless every member supports it.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,7 @@ use core::fmt;
 
 use crate::ids::ClusterId;
 
-/// Kinds of events that not every release knows. The numbers are sent and stored.
+/// Kinds of events that not every release supports. The numbers are sent and stored.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Feature {
     /// Child workflows, and signals and cancel requests to other workflows.
@@ -22,22 +22,22 @@ pub enum Feature {
     WorkflowPause = 4,
     /// Children in other namespaces, and signals and cancel requests to workflows there.
     OtherNamespaces = 5,
-    /// Schedules, and workflows that tell one when they are over.
+    /// Schedules, and workflows that notify a schedule when they close.
     Schedules = 6,
     /// Activities without a workflow.
     StandaloneActivities = 7,
     /// Nexus operations and callbacks.
     Nexus = 8,
-    /// Runs that only some versions of workers may have.
+    /// Runs that are restricted to some worker versions.
     WorkerVersions = 9,
     /// Callbacks of updates.
     UpdateCallbacks = 10,
-    /// Operations of the Nexus endpoint that the server itself answers.
+    /// Operations of the Nexus endpoint that the server itself handles.
     SystemEndpoint = 11,
 }
 
 impl Feature {
-    /// What this release knows.
+    /// The features that this release supports.
     pub const ALL: [Self; 11] = [
         Self::OtherWorkflows,
         Self::Updates,
@@ -52,7 +52,7 @@ impl Feature {
         Self::SystemEndpoint,
     ];
 
-    /// Those with these numbers. A later release may send others.
+    /// The features with these numbers. Unknown numbers, which a later release may send, are ignored.
     #[must_use]
     pub fn of_numbers(numbers: &[i32]) -> BTreeSet<Self> {
         Self::ALL.into_iter().filter(|feature| numbers.contains(&(*feature as i32))).collect()
@@ -83,17 +83,17 @@ impl fmt::Display for Feature {
     }
 }
 
-/// What each peer has said that it knows.
+/// The features that each peer has announced.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Announced(BTreeMap<ClusterId, BTreeSet<Feature>>);
 
 impl Announced {
-    /// A peer knows these, and no others.
+    /// Replaces the features of a peer.
     pub fn note(&mut self, peer: ClusterId, features: BTreeSet<Feature>) {
         self.0.insert(peer, features);
     }
 
-    /// Whether a peer knows a feature.
+    /// Whether a peer supports a feature.
     #[must_use]
     pub fn knows(&self, peer: ClusterId, feature: Feature) -> bool {
         self.0.get(&peer).is_some_and(|features| features.contains(&feature))

@@ -11,12 +11,12 @@ use crate::{
     ids::EventId,
 };
 
-/// One branch: where its events lie, and who wrote them.
+/// One branch: where its events are stored, and under which versions they were written.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct BranchHistory {
-    /// Where the events lie.
+    /// Where the events are stored.
     pub branch: Branch,
-    /// Who wrote them.
+    /// The versions under which the events were written.
     pub versions: VersionHistory,
 }
 
@@ -36,8 +36,8 @@ impl VersionHistories {
         Self { histories: vec![BranchHistory { branch, versions }], current: 0 }
     }
 
-    /// Accept branches from storage; `None` when `current` is not one of them, or when they do not all begin under one
-    /// version, as the branches of a run do.
+    /// Builds the histories from stored branches; `None` if `current` is out of range, or if the branches do not all
+    /// begin under the same version, as the branches of one run do.
     #[must_use]
     pub fn from_parts(histories: Vec<BranchHistory>, current: usize) -> Option<Self> {
         let begun_under = |history: &BranchHistory| history.versions.items()[0].version;
@@ -73,8 +73,8 @@ impl VersionHistories {
         self.histories[index].versions.append(item);
     }
 
-    /// Add a branch that shares everything up to and including `item` with the branch at `from`, and begins to differ
-    /// after it. Not made current. Answers its index.
+    /// Adds a branch that shares all events up to and including `item` with the branch at `from`. Does not make it
+    /// current. Returns its index.
     pub fn fork(&mut self, from: usize, item: VersionHistoryItem, entropy: &mut Entropy) -> usize {
         let parent = &self.histories[from];
         let fork = BranchHistory {
@@ -85,14 +85,14 @@ impl VersionHistories {
         self.histories.len() - 1
     }
 
-    /// From now on mutable state summarises the branch at `index`.
+    /// Makes the branch at `index` current.
     pub fn switch(&mut self, index: usize) {
         assert!(index < self.histories.len(), "a branch of the run");
         self.current = index;
     }
 
-    /// The branch that shares most with `incoming`, and the last event that they share. If several share as much, it is
-    /// the one with the fewest stretches. `None` when no branch shares anything.
+    /// The branch that shares the most events with `incoming`, and the last shared event. Among equals, the branch with
+    /// the fewest version history items wins. `None` if no branch shares anything.
     #[must_use]
     pub fn lowest_common_ancestor(&self, incoming: &VersionHistory) -> Option<(usize, VersionHistoryItem)> {
         let shared = self.histories.iter().enumerate().filter_map(|(index, history)| {
@@ -104,14 +104,15 @@ impl VersionHistories {
             .map(|(index, item, _)| (index, item))
     }
 
-    /// The branch on which this event lies, current first.
+    /// The branch that contains this event, preferring the current one.
     #[must_use]
     pub fn containing(&self, item: VersionHistoryItem) -> Option<&BranchHistory> {
         core::iter::once(self.current()).chain(&self.histories).find(|history| history.versions.contains(item))
     }
 
-    /// What fills a peer's gap: the branch that leads to what the peer has next, or else the current one, and its
-    /// events. A peer whose own branch has lost gets all of them, because the winner may be the shorter one.
+    /// The branch and the event range that fill a peer's gap. The branch is the one that leads to the peer's next
+    /// event, or else the current one. A peer whose own branch has lost gets all events, because the winning branch may
+    /// be shorter.
     #[must_use]
     pub fn filling(&self, (after, before): Gap) -> (&BranchHistory, Range<EventId>) {
         let branch = before.and_then(|before| self.containing(before)).unwrap_or_else(|| self.current());

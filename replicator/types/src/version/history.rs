@@ -1,4 +1,4 @@
-//! Which cluster wrote which stretch of a branch.
+//! Version histories: which cluster wrote which event range of a branch.
 //!
 //! A [`VersionHistory`] is the run-length encoding of the failover versions of one branch: `3@1 7@12` reads "events 1
 //! to 3 were written under version 1, events 4 to 7 under version 12". Two branches of one run agree up to their lowest
@@ -17,13 +17,13 @@ use crate::{
 /// The last event written under `version`.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct VersionHistoryItem {
-    /// Last event of the stretch, inclusive.
+    /// Last event of the range, inclusive.
     pub event_id: EventId,
-    /// Version that every event of the stretch carries.
+    /// The version of every event in the range.
     pub version: FailoverVersion,
 }
 
-/// The versions of one branch, oldest stretch first.
+/// The versions of one branch, oldest first.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct VersionHistory {
     /// Never empty; strictly increasing in `event_id` and in `version`.
@@ -31,14 +31,14 @@ pub struct VersionHistory {
 }
 
 impl VersionHistory {
-    /// A branch whose first stretch ends at `first`.
+    /// A version history with the single item `first`.
     #[must_use]
     pub fn new(first: VersionHistoryItem) -> Self {
         assert!(first.event_id >= EventId::FIRST, "a branch begins at event 1");
         Self { items: vec![first] }
     }
 
-    /// Accept items that came from a peer or from storage.
+    /// Validates items from a peer or from storage.
     ///
     /// # Errors
     ///
@@ -48,7 +48,7 @@ impl VersionHistory {
         if !begins {
             return Err(MalformedVersionHistory { index: 0 });
         }
-        // An event follows the last one, too.
+        // The id after the last event must not overflow.
         if items.last().is_some_and(|last| last.event_id == EventId(i64::MAX)) {
             return Err(MalformedVersionHistory { index: items.len() - 1 });
         }
@@ -70,7 +70,7 @@ impl VersionHistory {
         self.items.push(item);
     }
 
-    /// The stretches, oldest first.
+    /// The items, oldest first.
     #[must_use]
     pub fn items(&self) -> &[VersionHistoryItem] {
         &self.items
@@ -110,8 +110,8 @@ impl VersionHistory {
     #[must_use]
     pub fn lowest_common_ancestor(&self, other: &Self) -> Option<VersionHistoryItem> {
         let (mut a, mut b) = (self.items.as_slice(), other.items.as_slice());
-        // The branches do not share the higher of two versions, so drop it. Of two stretches of one version they share
-        // the shorter one.
+        // The branches do not share the higher of two versions, so drop it. Of two ranges of the same version, they
+        // share the shorter one.
         while let ([older_a @ .., last_a], [older_b @ .., last_b]) = (a, b) {
             if last_a.version == last_b.version {
                 let (a, b) = (last_a.event_id, last_b.event_id);
@@ -154,7 +154,7 @@ fn follows(earlier: VersionHistoryItem, later: VersionHistoryItem) -> bool {
     earlier.version < later.version && earlier.event_id < later.event_id
 }
 
-/// Reads the notation of tests, here and in `replicator`.
+/// Parses the version history notation of tests, here and in `replicator`.
 #[doc(hidden)]
 pub mod notation {
     use super::*;
@@ -245,7 +245,7 @@ mod tests {
         }
     }
 
-    /// Stretches as (length so far, round); a side (0 trunk, 1 left, 2 right) owns its residue of the versions.
+    /// Event ranges as (last event, version). Each side (0 trunk, 1 left, 2 right) owns its residue of the versions.
     fn stretches(side: i64) -> impl Strategy<Value = std::vec::Vec<(i64, i64)>> {
         prop::collection::vec((1i64..9, 1i64..5), 1..5).prop_map(move |steps| {
             let (mut event, mut version) = (0, if side == 0 { 0 } else { 1000 });

@@ -1,4 +1,4 @@
-//! Who may write, and who wrote: failover versions and the lines of history they mark.
+//! Failover versions and version histories: which cluster may write, and which cluster wrote each event.
 
 mod base;
 pub mod failover;
@@ -14,5 +14,5 @@ pub use feature::{Announced, Feature};
 pub use histories::VersionHistories;
 pub use history::{MalformedVersionHistory, VersionHistory, VersionHistoryItem};
 
-/// Events of a run that are not here: after the first, before the second; open where nothing is known.
+/// A range of missing events of a run, with exclusive bounds. A bound is `None` if it is unknown.
 pub type Gap = (Option<VersionHistoryItem>, Option<VersionHistoryItem>);

@@ -1,5 +1,5 @@
-//! The changes of a namespace's record during a handover. Each is checked against the record as it is when it is
-//! written, because another change may have come first.
+//! The changes to a namespace's record during a handover. Each is validated against the record at the time of the
+//! write, because another change may have come first.
 
 use alloc::format;
 
@@ -14,11 +14,11 @@ use crate::{
     version::{ClusterName, FailoverVersion},
 };
 
-/// Hold writes back until `until`, for `to` to take over. Peers do not get this change: it concerns only this cluster.
+/// Pauses writes until `until`, so that `to` can take over. The change is local to this cluster and is not replicated.
 ///
 /// # Errors
 ///
-/// When the namespace is not active here under `version`, or cannot be moved.
+/// If the namespace is not active here under `version`, or cannot be handed over.
 pub fn stop(
     old: &Namespace,
     to: &ClusterName,
@@ -33,11 +33,11 @@ pub fn stop(
     Ok(Change { namespace, publish: None })
 }
 
-/// Let `to` be the active cluster.
+/// Makes `to` the active cluster.
 ///
 /// # Errors
 ///
-/// When it is too late, writes are no longer held back for `to`, or `to` cannot take over.
+/// If the deadline has passed, writes are not paused for `to`, or `to` cannot take over.
 pub fn switch(
     old: &Namespace,
     to: &ClusterName,
@@ -57,18 +57,18 @@ pub fn switch(
     Ok(moved(old, to, now, federation))
 }
 
-/// Take writes again, if they are held back.
+/// Resumes writes, if they are paused.
 #[must_use]
 pub fn release(old: &Namespace) -> Change {
     let namespace = Namespace { replication_state: ReplicationState::Normal, ..old.clone() };
     Change { namespace, publish: None }
 }
 
-/// Make this cluster active again, because the new side has not confirmed that it is active under `version`.
+/// Makes this cluster active again, because the target has not confirmed that it is active under `version`.
 ///
 /// # Errors
 ///
-/// When there was another failover meanwhile.
+/// If another failover happened in the meantime.
 pub fn take_back(
     old: &Namespace,
     version: FailoverVersion,
@@ -79,8 +79,8 @@ pub fn take_back(
     Ok(moved(old, federation.topology.current(), now, federation))
 }
 
-/// Let the cluster be active that a quorum has chosen, under the version that it gave, since `at`. `None`: it is so, or there
-/// was a later failover.
+/// Applies a failover that the quorum decided: `to` is active under `version`, since `at`. Returns `None` if it is
+/// already applied, or if there was a later failover.
 #[must_use]
 pub fn decided(
     old: &Namespace,
@@ -99,23 +99,24 @@ pub fn decided(
         ..old.clone()
     };
     namespace.remember_failover(at);
-    // Every cluster with a member writes it. The others hear it from the one that takes over.
+    // Every cluster with a quorum member writes this itself. The others receive it from the new active cluster.
     let publish = (to == federation.topology.current()).then_some(NamespaceOperation::Update);
     Some(Change { namespace, publish })
 }
 
-/// Let `partner` have every write before a caller is told of it, or nobody. `None`: it is so.
+/// Sets or clears the synchronous replica, which must have every write before it is acknowledged to the caller. Returns
+/// `None` if nothing changes.
 #[must_use]
 pub fn paired(old: &Namespace, partner: Option<&ClusterName>) -> Option<Change> {
     let namespace = Namespace { partner: partner.cloned(), ..old.clone() };
     (old.partner.as_ref() != partner).then_some(Change { namespace, publish: None })
 }
 
-/// Whether this cluster can hand a namespace over to `to`.
+/// Checks that this cluster can hand a namespace over to `to`.
 ///
 /// # Errors
 ///
-/// When not, and why.
+/// The reason why it cannot.
 pub fn check(namespace: &Namespace, to: &ClusterName, federation: &Federation) -> Result<(), Refusal> {
     let name = &namespace.name;
     if !namespace.is_global {

@@ -1,26 +1,26 @@
-//! A graceful failover: nothing that was acknowledged is lost, and writes wait a moment instead of failing.
+//! Graceful failover: no acknowledged write is lost, and writes are briefly paused instead of failing.
 //!
-//! It is decided in the cluster that is active, and goes through these states, from left to right:
+//! The active cluster (the source) drives the handover through these states, from left to right:
 //!
 //! ```text
-//!   catching up ──► stopping ──► draining ──► switching ──► confirming ──► moved
+//!   catching up ──► pausing ───► draining ──► switching ──► confirming ──► completed
 //!        │              │            │             │             │
 //!        ▼              └────────────┴─────────────┤             ▼
-//!       kept ◄──────────────────────────────── releasing    taking back ──► taken back
+//!    abandoned ◄───────────────────────────── releasing    taking back ──► taken back
 //! ```
 //!
-//! - *Catching up*: all calls are served. Every shard reports when the new side is near. The new side itself says when
-//!   it lacks nothing that third clusters wrote, because this side cannot send it that.
-//! - *Stopping*: the record is being written which says that writes are held back, and until when at most.
-//! - *Draining*: writes wait. Every shard reports when none of its writes is under way and the new side has everything.
-//! - *Switching*: the new failover version is being written. Only the store's answer says which change came first.
-//! - *Confirming*: the new side is asked whether it has heard of the switch. Otherwise no cluster would be active if
-//!   the link broke at this moment.
+//! - *Catching up*: all calls are served. Each shard reports when the target has nearly caught up. The target itself
+//!   reports when it has everything that third clusters wrote, because the source cannot send it that.
+//! - *Pausing*: the pause and its deadline are being written to the namespace record.
+//! - *Draining*: writes are paused. Each shard reports when it has no write in flight and the target has everything.
+//! - *Switching*: the new failover version is being written. Only the store's response shows which change came first.
+//! - *Confirming*: the source asks the target whether it has received the switch. Without this step, no cluster would
+//!   be active if the link broke at this moment.
 //!
-//! Every state ends by itself. All but the last two of the upper row end with the namespace active where it was. The
-//! process that drives the handover may die: then the shards take writes again when the time in the record is over, see
-//! [`super::Pause`]. If the new side does not confirm in time, the old side takes the namespace back, as in a forced
-//! failover: under a higher version, so that the clusters agree when they are connected again.
+//! Every state terminates on its own. All but the last two of the upper row end with the active cluster unchanged. If
+//! the process that drives the handover dies, the shards resume writes at the deadline in the record, see
+//! [`super::Pause`]. If the target does not confirm in time, the source takes the namespace back as in a forced
+//! failover: under a higher version, so that the clusters agree once they reconnect.
 
 pub mod change;
 
@@ -36,25 +36,25 @@ use crate::{
     version::{ClusterName, FailoverVersion},
 };
 
-/// What a handover has to do, and how long it may take.
+/// The parameters and timeouts of a handover.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Terms {
-    /// The cluster that is to take over.
+    /// The target cluster.
     pub to: ClusterName,
     /// The namespace's version when the handover began.
     pub version: FailoverVersion,
-    /// Shards of the active cluster, from 1.
+    /// The number of shards of the active cluster. Shard ids start at 1.
     pub shards: u32,
-    /// How long the new side may take until it is near.
+    /// How long the target may take to nearly catch up.
     pub catch_up: Duration,
-    /// How long writes may wait for it to have everything.
+    /// How long writes may be paused until the target has everything.
     pub max_pause: Duration,
 }
 
-/// One graceful failover.
+/// The state machine of one graceful failover.
 ///
-/// `handle_*` take what happened, `abort` is for operators, `poll_step` returns what has to be done next, and
-/// `poll_timeout` when to call [`Handover::handle_timeout`]. At most one write is under way.
+/// The `handle_*` methods take inputs, `abort` is for operators, `poll_step` returns the next action, and
+/// `poll_timeout` returns when to call [`Handover::handle_timeout`]. At most one write is in flight.
 #[derive(Debug)]
 pub struct Handover {
     terms: Terms,
@@ -62,32 +62,32 @@ pub struct Handover {
     steps: VecDeque<Step>,
 }
 
-/// Something to be done.
+/// An action for the driver.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Step {
-    /// Have every shard report when the new side is near.
+    /// Ask every shard to report when the target has nearly caught up.
     Watch,
-    /// Ask the new side whether it lacks anything that our own streams do not show, until it lacks nothing. Answered by
+    /// Poll the target until it is missing nothing that our own streams do not show. Pass each result to
     /// [`Handover::handle_new_side`].
     AskNewSide,
-    /// Write to the record that writes are held back ([`change::stop`]). Answered by [`Handover::handle_written`].
+    /// Write the pause to the record ([`change::stop`]). Pass the result to [`Handover::handle_written`].
     Stop {
-        /// When the shards take writes again by themselves.
+        /// When the shards resume writes on their own.
         until: Timestamp,
     },
-    /// Write to the record that the new side is active ([`change::switch`]). Answered by [`Handover::handle_written`].
+    /// Make the target active in the record ([`change::switch`]). Pass the result to [`Handover::handle_written`].
     Switch {
-        /// The last moment for that: afterwards the shards are about to take writes again.
+        /// The deadline for the write: after it, the shards are about to resume writes.
         before: Timestamp,
     },
-    /// Ask the new side whether it has heard of this version, until it has. Answered by [`Handover::handle_confirmed`].
+    /// Poll the target until it has received this version, then call [`Handover::handle_confirmed`].
     Confirm {
-        /// The version under which it is active.
+        /// The version under which the target is active.
         version: FailoverVersion,
     },
-    /// Write to the record that writes are taken again ([`change::release`]). Answered by [`Handover::handle_written`].
+    /// Remove the pause from the record ([`change::release`]). Pass the result to [`Handover::handle_written`].
     Release,
-    /// Write to the record that this side is active again ([`change::take_back`]). Answered by
+    /// Make the source active again in the record ([`change::take_back`]). Pass the result to
     /// [`Handover::handle_written`].
     TakeBack {
         /// The version that was not confirmed.
@@ -95,66 +95,66 @@ pub enum Step {
     },
 }
 
-/// How it ended, and for how long writes were held back.
+/// How a handover ended, and how long writes were paused.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Outcome {
-    /// The new side is active and knows it.
+    /// The target is active and has confirmed it.
     Moved {
-        /// Its version.
+        /// The new failover version.
         version: FailoverVersion,
-        /// How long.
+        /// How long writes were paused.
         paused: Duration,
     },
-    /// The namespace is active where it was, under the version that it had.
+    /// The active cluster and the failover version are unchanged.
     Kept {
-        /// Why.
+        /// Why the handover was abandoned.
         why: Kept,
-        /// How long.
+        /// How long writes were paused.
         paused: Duration,
     },
-    /// The new side did not confirm, and the old one is active again.
+    /// The target did not confirm, and the source is active again.
     TakenBack {
-        /// Its version.
+        /// The new failover version.
         version: FailoverVersion,
-        /// How long.
+        /// How long writes were paused.
         paused: Duration,
     },
-    /// There was another failover meanwhile.
+    /// Another failover happened in the meantime.
     Overtaken {
-        /// The version that it has now.
+        /// The namespace's current failover version.
         version: FailoverVersion,
     },
 }
 
-/// Why a namespace was not moved.
+/// Why a handover was abandoned.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Kept {
-    /// An operator aborted it.
+    /// An operator aborted the handover.
     Aborted,
-    /// The new side was not near in time; these shards were behind.
+    /// The target did not catch up in time; these shards were behind.
     Behind(BTreeSet<ShardId>),
-    /// The new side lacked something that this side cannot send, or did not answer.
+    /// The target was missing something that the source cannot send, or did not respond.
     Unready(String),
-    /// The new side did not have everything in time; these shards still had something to send.
+    /// Draining timed out; these shards still had data to send.
     Undrained(BTreeSet<ShardId>),
-    /// A change of the record failed, or came too late.
+    /// A write of the record failed, or came too late.
     Unwritten(String),
 }
 
-/// Where a handover stands, for people.
+/// The progress of a handover, for operators.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Stage {
-    /// The new side is not near yet; these shards are behind.
+    /// The target is catching up; these shards are behind.
     CatchingUp(BTreeSet<ShardId>),
-    /// The new side still lacks something that this side cannot send.
+    /// The target is still missing something that the source cannot send.
     Preparing(String),
-    /// Writes wait; these shards still have something to send.
+    /// Writes are paused; these shards still have data to send.
     Draining(BTreeSet<ShardId>),
-    /// The namespace is moving.
+    /// The active cluster is being switched.
     Switching,
-    /// The namespace stays with the old side, or goes back to it.
+    /// The namespace stays with the source, or returns to it.
     Releasing,
-    /// It is over.
+    /// The handover has ended.
     Over(Outcome),
 }
 
@@ -170,32 +170,32 @@ enum Phase {
     Over(Outcome),
 }
 
-/// The new side does not answer, and this side is to be active again.
+/// The target does not respond, and the source is becoming active again.
 #[derive(Clone, Debug)]
 struct TakingBack {
-    /// Since when writes wait.
+    /// When the pause began.
     since: Timestamp,
-    /// The version under which the new side was to be active.
+    /// The version under which the target was to be active.
     version: FailoverVersion,
-    /// When to write again; `None` while a write is under way.
+    /// When to retry the write; `None` while a write is in flight.
     again: Option<Timestamp>,
-    /// A higher version that the namespace has, perhaps by the write that is under way.
+    /// A higher version that the namespace was seen to have, possibly from the write in flight.
     heard: Option<FailoverVersion>,
 }
 
-/// Writes wait, or are about to.
+/// Writes are paused, or are about to be.
 #[derive(Clone, Debug)]
 struct Stop {
-    /// Since when.
+    /// When the pause began.
     since: Timestamp,
-    /// When the shards go on by themselves.
+    /// When the shards resume writes on their own.
     until: Timestamp,
-    /// Shards that still have something to send.
+    /// Shards that still have data to send.
     left: BTreeSet<ShardId>,
 }
 
 impl Handover {
-    /// Begin.
+    /// Starts a handover.
     #[must_use]
     pub fn new(now: Timestamp, terms: Terms) -> Self {
         let lacks = Some("the new side does not answer".into());
@@ -203,14 +203,14 @@ impl Handover {
         Self { terms, phase, steps: [Step::Watch, Step::AskNewSide].into() }
     }
 
-    /// A shard reports that the new side is near.
+    /// A shard reports that the target has nearly caught up.
     pub fn handle_near(&mut self, now: Timestamp, shard: ShardId) {
         let Phase::CatchingUp { behind, .. } = &mut self.phase else { return };
         behind.remove(&shard);
         self.stop_if_near(now);
     }
 
-    /// The new side says what it lacks that this side cannot send, or that it lacks nothing.
+    /// The target reports that it is ready, or what it is missing that the source cannot send.
     pub fn handle_new_side(&mut self, now: Timestamp, ready: Result<(), String>) {
         let Phase::CatchingUp { lacks, .. } = &mut self.phase else { return };
         *lacks = ready.err();
@@ -227,16 +227,16 @@ impl Handover {
         }
     }
 
-    /// A shard reports that the new side has everything that it wrote before the pause.
+    /// A shard reports that the target has everything that the shard wrote before the pause.
     pub fn handle_drained(&mut self, shard: ShardId) {
-        // A shard may learn of the pause before the write of the record is answered here.
+        // A shard may learn of the pause before the result of the record write arrives here.
         if let Phase::Stopping { stop, .. } | Phase::Draining { stop } = &mut self.phase {
             stop.left.remove(&shard);
         }
         self.switch_if_drained();
     }
 
-    /// A change of the record is durable, with the failover version that the namespace has now; or it failed.
+    /// Handles the result of a record write: the namespace's failover version after a durable write, or an error.
     pub fn handle_written(&mut self, now: Timestamp, written: Result<FailoverVersion, String>) {
         match (&mut self.phase, written) {
             (Phase::Stopping { stop, give_up: None }, Ok(_)) => {
@@ -271,14 +271,14 @@ impl Handover {
         }
     }
 
-    /// The new side knows that it is active.
+    /// The target has confirmed that it is active.
     pub fn handle_confirmed(&mut self, now: Timestamp) {
         if let Phase::Confirming { since, version, .. } = self.phase {
             self.phase = Phase::Over(Outcome::Moved { version, paused: now.since(since) });
         }
     }
 
-    /// The namespace has this failover version now, whoever changed it.
+    /// Handles the namespace's current failover version, regardless of who changed it.
     pub fn handle_version(&mut self, version: FailoverVersion) {
         let known = match &mut self.phase {
             Phase::CatchingUp { .. } | Phase::Stopping { .. } | Phase::Draining { .. } | Phase::Releasing { .. } => {
@@ -286,7 +286,7 @@ impl Handover {
             }
             Phase::Confirming { version, .. } => *version,
             Phase::TakingBack(back) if back.again.is_some() => back.version,
-            // Only the answer to the write says which change came first.
+            // Only the result of the write shows which change came first.
             Phase::TakingBack(back) => {
                 back.heard = Some(version).filter(|version| back.version < *version).max(back.heard);
                 return;
@@ -298,12 +298,12 @@ impl Handover {
         }
     }
 
-    /// Leave the namespace where it is. Answers whether that is still possible.
+    /// Aborts the handover, leaving the active cluster unchanged. Returns whether that is still possible.
     pub fn abort(&mut self) -> bool {
         self.give_up(Kept::Aborted)
     }
 
-    /// Time has passed.
+    /// Handles the expiry of the current timeout.
     pub fn handle_timeout(&mut self, now: Timestamp) {
         if self.poll_timeout().is_none_or(|due| now < due) {
             return;
@@ -326,7 +326,7 @@ impl Handover {
                 self.steps.push_back(Step::TakeBack { version });
             }
             Phase::Releasing { stop, why, .. } if stop.until <= now => {
-                // The shards take writes again by themselves.
+                // The shards resume writes on their own.
                 let outcome = Outcome::Kept { why: why.clone(), paused: stop.until.since(stop.since) };
                 self.phase = Phase::Over(outcome);
             }
@@ -342,12 +342,12 @@ impl Handover {
         }
     }
 
-    /// The next step. All steps are taken after every input.
+    /// Returns the next step. The driver must drain all steps after every input.
     pub fn poll_step(&mut self) -> Option<Step> {
         self.steps.pop_front()
     }
 
-    /// When [`Handover::handle_timeout`] wants to be called.
+    /// Returns when to call [`Handover::handle_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         match &self.phase {
@@ -361,7 +361,7 @@ impl Handover {
         }
     }
 
-    /// Where it stands.
+    /// Returns the current stage.
     #[must_use]
     pub fn stage(&self) -> Stage {
         match &self.phase {
@@ -392,7 +392,7 @@ impl Handover {
             Phase::CatchingUp { .. } => {
                 self.phase = Phase::Over(Outcome::Kept { why, paused: Duration::ZERO });
             }
-            // The write of the record has to be answered first.
+            // The record write in flight must complete first.
             Phase::Stopping { give_up, .. } => _ = give_up.get_or_insert(why),
             Phase::Draining { stop } => {
                 let stop = stop.clone();
@@ -416,13 +416,13 @@ fn all(shards: u32) -> BTreeSet<ShardId> {
     (1..=shards).map(ShardId).collect()
 }
 
-/// For so long after the time for draining, writes are still held back, so that the switch can be written.
+/// How long writes stay paused after the drain timeout, so that the switch can be written.
 const SWITCH_TIME: Duration = Duration::from_secs(5);
-/// In the last part of the pause no switch begins, because it must be durable before the shards take writes again.
+/// No switch starts in this last part of the pause, because it must be durable before the shards resume writes.
 const WRITE_TIME: Duration = Duration::from_secs(3);
-/// How long the new side may take to confirm before the namespace is taken back. That is enough to restart a process.
+/// How long the target may take to confirm before the namespace is taken back. Long enough to restart a process.
 const CONFIRM_TIME: Duration = Duration::from_secs(10);
-/// How long to wait before a failed write is tried again.
+/// The delay before a failed write is retried.
 const RETRY: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! One graceful failover at a time: what happens to it, and the steps that it takes.
+//! Tests of a single graceful failover: its inputs, and the steps that it takes.
 
 use alloc::{
     format,
@@ -8,14 +8,15 @@ use alloc::{
 
 use super::*;
 
-/// `near 1`, `drained 1`, `written 2`, `unwritten`, `confirmed`, `version 5`, `abort`, or seconds that pass: `+3`.
+/// Inputs are `near 1`, `drained 1`, `written 2`, `unwritten`, `confirmed`, `version 5`, `abort`, or elapsed
+/// milliseconds: `+3`.
 struct World {
     handover: Handover,
     now: Timestamp,
 }
 
 impl World {
-    /// From version 1 to `b`, with two shards, 60 seconds to catch up and 10 to drain. It begins at second 0.
+    /// A handover from version 1 to `b`, with two shards, 60 seconds to catch up and 10 to drain. Starts at second 0.
     fn new() -> Self {
         let terms = Terms {
             to: "b".into(),
@@ -27,14 +28,14 @@ impl World {
         Self { handover: Handover::new(Timestamp::ZERO, terms), now: Timestamp::ZERO }
     }
 
-    /// The same, and the new side has reported that it lacks nothing.
+    /// The same, after the target has reported that it is ready.
     fn ready() -> Self {
         let mut world = Self::new();
         world.handover.handle_new_side(world.now, Ok(()));
         world
     }
 
-    /// Let something happen; answers what is to be done now.
+    /// Applies one input and returns the resulting steps.
     fn step(&mut self, word: &str) -> Vec<String> {
         let (what, number) = word.split_once(' ').unwrap_or((word, "0"));
         let (number, handover) = (number.parse::<i64>().unwrap(), &mut self.handover);
@@ -71,7 +72,7 @@ fn show(step: &Step) -> String {
     }
 }
 
-/// `script`: what happens, separated by `,`, each with what is to be done behind `>`. Then how it ended.
+/// `script` lists inputs, separated by `,`, each with its expected steps after `>`. `expected` is the outcome.
 #[track_caller]
 fn check(script: &str, expected: Option<Outcome>) {
     play(World::ready(), script, expected);
@@ -147,7 +148,7 @@ fn what_cannot_be_written_is_given_back() {
     let why = || Kept::Unwritten("the disk is full".to_string());
     check("near 1, near 2 > stop until 15, unwritten > release, written 1", kept(why(), 0));
     check(&format!("{DRAINED}, unwritten > release, written 1"), kept(why(), 30));
-    // The shards take writes again at second 15, whatever the record says.
+    // The shards resume writes at second 15, regardless of the record.
     let script = "unwritten > release, unwritten, +200 > release, unwritten, +14770";
     check(&format!("{DRAINED}, {script}"), kept(why(), 15_000));
 }
@@ -159,8 +160,8 @@ fn a_new_side_that_is_silent_is_not_waited_for() {
     check(&format!("{DRAINED}, {script}"), Some(back));
 }
 
-/// The old side was paused, and begins to take the namespace back before it learns of another failover. The write is
-/// refused, and is not tried again.
+/// The source was paused, and starts to take the namespace back before it learns of another failover. The write is
+/// rejected, and is not retried.
 #[test]
 fn whoever_fails_over_meanwhile_is_right() {
     let overtaken = |version| Some(Outcome::Overtaken { version: FailoverVersion(version) });
@@ -169,8 +170,8 @@ fn whoever_fails_over_meanwhile_is_right() {
     check(&format!("{STOPPED}, abort > release, version 12"), overtaken(12));
     check(&format!("{DRAINED}, version 2, written 2 > confirm 2, version 2, version 12"), overtaken(12));
     check(&format!("{DRAINED}, version 12, unwritten > release, version 12"), overtaken(12));
-    // A namespace that was taken back cannot be handed over any more, whether the old side learns that before the write
-    // fails or after.
+    // A namespace that was taken back cannot be handed over any more, whether the source learns that before or after
+    // the write fails.
     let silent = format!("{DRAINED}, written 2 > confirm 2, +10000 > take back 2");
     check(&format!("{silent}, version 12, unwritten"), overtaken(12));
     check(
@@ -182,7 +183,7 @@ fn whoever_fails_over_meanwhile_is_right() {
     check(&format!("{silent}, version 11, written 11"), Some(back));
 }
 
-/// Whatever happens in whatever order, the handover ends in time, and takes one step at a time.
+/// For any sequence of inputs, the handover ends in time and takes one step at a time.
 #[test]
 fn nothing_that_happens_keeps_it_from_ending() {
     let words = [
@@ -204,7 +205,7 @@ fn nothing_that_happens_keeps_it_from_ending() {
         let mut writing = 0;
         for _ in 0..200 {
             let word = words[usize::try_from(entropy.next_u64() % 10).unwrap()];
-            // The store answers only writes that are under way.
+            // The store responds only to writes that are in flight.
             if word.contains("written") {
                 if writing == 0 {
                     continue;

@@ -35,7 +35,7 @@ impl Example {
         Decision { schedule, state, now, seed: 0, most_starting: MOST_STARTING }.decide(news)
     }
 
-    /// Let everything begin that it wants to begin. Answers at which seconds that was wanted.
+    /// Decides, and starts all planned actions. Returns their nominal times in seconds.
     fn act(&mut self, second: i64, news: Vec<News>) -> Vec<i64> {
         let plan = self.decide(second, news);
         let started = plan.starts.iter().map(|action| News::Started(run(&action.workflow_id))).collect();

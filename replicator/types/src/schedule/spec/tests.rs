@@ -1,4 +1,4 @@
-//! What Temporal's server makes of the same specifications.
+//! The expected results are those of Temporal's server for the same specs.
 
 use std::{borrow::ToOwned, format, string::String, vec::Vec};
 
@@ -77,7 +77,7 @@ fn calendars_are_completed() {
 #[test]
 fn times_of_calendars() {
     times("", "0 0 31 * *", "2026-01-01T00:00:00Z", "2026-01-31T00:00:00Z 2026-03-31T00:00:00Z");
-    // Both the day of the month and that of the week have to fit.
+    // Both the day of the month and the day of the week must match.
     times("", "0 0 13 * FRI", "2026-01-01T00:00:00Z", "2026-02-13T00:00:00Z 2026-03-13T00:00:00Z 2026-11-13T00:00:00Z");
     times("", "0 0 * * * 2027", "2026-01-01T00:00:00Z", "2027-01-01T00:00:00Z 2027-01-02T00:00:00Z");
     times("", "0 0 31 2 *", "2026-01-01T00:00:00Z", "");
@@ -87,7 +87,7 @@ fn times_of_calendars() {
 #[test]
 fn clocks_that_are_set() {
     let zone = "America/New_York";
-    // In autumn an hour comes twice, in spring one is left out.
+    // In autumn an hour is repeated, and in spring one is skipped.
     times(zone, "30 1 * * *", "2026-11-01T00:30:00Z", "2026-11-01T05:30:00Z 2026-11-01T06:30:00Z 2026-11-02T06:30:00Z");
     times(zone, "30 2 * * *", "2026-03-08T00:00:00Z", "2026-03-09T06:30:00Z");
 }
@@ -127,7 +127,7 @@ fn refused(text: &str, expected: &str) {
     assert_eq!(canonical(&spec).unwrap_err(), expected, "{text}");
 }
 
-/// The first times after a moment.
+/// Checks the first times after `after`.
 #[track_caller]
 fn times(zone: &str, text: &str, after: &str, expected: &str) {
     let spec =
