@@ -20,12 +20,12 @@ pub(in crate::workflow) fn json_string(text: &str) -> Payloads {
     Payloads { payloads: [Payload { metadata, data, ..Payload::default() }].into() }
 }
 
-/// A run by its ids; an empty run id is the current run.
+/// A `WorkflowExecution` from its ids. An empty run id means the current run.
 pub(in crate::workflow) fn execution(workflow: &str, run: &str) -> WorkflowExecution {
     WorkflowExecution { workflow_id: workflow.to_string(), run_id: run.to_string() }
 }
 
-/// A type by its name.
+/// The name of a workflow type; empty if it is not set.
 pub(in crate::workflow) fn type_name(workflow_type: Option<&WorkflowType>) -> &str {
     workflow_type.map_or("", |workflow_type| &workflow_type.name)
 }

@@ -1,4 +1,4 @@
-//! Failures that the server itself reports, and how a long one is made short.
+//! Failures that the server itself reports, and truncation of large failures.
 
 use alloc::{boxed::Box, format, string::String};
 
@@ -8,33 +8,34 @@ use proto::temporal::api::{
     failure::v1::{ApplicationFailureInfo, Failure, ServerFailureInfo, TimeoutFailureInfo, failure::FailureInfo},
 };
 
-/// An activity ran out of time.
+/// An activity timed out.
 #[must_use]
 pub fn timeout(kind: TimeoutType) -> Failure {
     timeout_saying(kind, format!("activity {} timeout", kind_name(kind)))
 }
 
-/// An activity ran out of time for all its attempts.
+/// An activity has no time left for a retry before its schedule-to-close timeout.
 #[must_use]
 pub fn out_of_time() -> Failure {
     let message = "Not enough time to schedule next retry before activity ScheduleToClose timeout, giving up retrying";
     timeout_saying(TimeoutType::ScheduleToClose, message.into())
 }
 
-/// A run ran out of time.
+/// A run timed out.
 #[must_use]
 pub fn workflow_timeout() -> Failure {
     timeout_saying(TimeoutType::StartToClose, "workflow timeout".into())
 }
 
-/// The server found fault with something.
+/// A retryable server failure.
 #[must_use]
 pub fn server(message: String) -> Failure {
     let info = ServerFailureInfo { non_retryable: false };
     Failure { message, failure_info: Some(FailureInfo::ServerFailureInfo(info)), ..Failure::default() }
 }
 
-/// `failure` in about `limit` bytes: what decides about retries stays, words are cut, causes go.
+/// Truncate `failure` to about `limit` bytes: keeps the fields that determine retries, cuts the texts and drops the
+/// causes.
 #[must_use]
 pub fn truncated(failure: &Failure, limit: usize) -> Failure {
     if failure.encoded_len() <= limit {
@@ -62,7 +63,7 @@ pub fn truncated(failure: &Failure, limit: usize) -> Failure {
     short
 }
 
-/// `failure`, because of `cause`.
+/// `failure` with `cause` as its cause.
 #[must_use]
 pub fn caused_by(failure: Failure, cause: Option<Failure>) -> Failure {
     Failure { cause: cause.map(Box::new), ..failure }

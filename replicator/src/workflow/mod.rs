@@ -1,4 +1,4 @@
-//! One workflow run: its state, the one function that changes it, and what callers and workers may ask of it.
+//! One workflow run: its state, the one function that changes it, and the requests of callers and workers.
 
 pub mod activities;
 pub mod chains;

@@ -1,4 +1,4 @@
-//! Whether and when something that failed is tried again. Activities and workflows share these pure functions.
+//! Retry policies: whether and when a failed attempt is retried. Activities and workflows share these pure functions.
 
 use alloc::{
     format,
@@ -15,10 +15,10 @@ use proto::temporal::api::{
 use super::transaction::limits::RetryDefaults;
 use crate::time::{Timestamp, duration, proto_duration};
 
-/// What is known when an attempt has failed.
+/// A failed attempt.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt<'a> {
-    /// How it is retried, if it is.
+    /// The retry policy, if any.
     pub policy: Option<&'a RetryPolicy>,
     /// Number of the attempt; the first is 1.
     pub number: i32,
@@ -30,12 +30,12 @@ pub struct Attempt<'a> {
     pub expiration: Option<Timestamp>,
 }
 
-/// What becomes of it.
+/// The retry decision for a failed attempt.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Decision {
-    /// It is tried again after this delay.
+    /// Retry after this delay.
     Again(Duration),
-    /// It is over, for this reason.
+    /// Do not retry, for this reason.
     Over(RetryState),
 }
 
@@ -70,7 +70,7 @@ impl Attempt<'_> {
     }
 }
 
-/// How long to wait after attempt `number`: `initial · coefficient^(number-1)`, at most the maximum. `None` when that
+/// The backoff after attempt `number`: `initial · coefficient^(number-1)`, capped at the maximum. `None` when that
 /// overflows and no maximum is set.
 #[must_use]
 pub fn interval(policy: &RetryPolicy, number: i32) -> Option<Duration> {
@@ -99,7 +99,7 @@ fn power(mut base: f64, exponent: i32) -> f64 {
     product
 }
 
-/// Fill in what a policy leaves open.
+/// Fill in the unset fields of a policy with defaults.
 pub fn fill_in(policy: &mut RetryPolicy, defaults: &RetryDefaults) {
     if policy.maximum_attempts == 0 {
         policy.maximum_attempts = defaults.attempts;
@@ -112,24 +112,24 @@ pub fn fill_in(policy: &mut RetryPolicy, defaults: &RetryDefaults) {
     }
     if duration(policy.maximum_interval.as_ref()).is_zero() {
         let initial = duration(policy.initial_interval.as_ref());
-        // In thousandths, so that a whole factor gives an exact multiple.
+        // In thousandths, so that an integer factor gives an exact multiple.
         let longest = initial.saturating_mul((defaults.maximum_factor * 1000.0) as u32) / 1000;
         policy.maximum_interval = Some(proto_duration(longest));
     }
 }
 
-/// Whether a filled-in policy makes sense.
+/// Validate a filled-in policy.
 ///
 /// # Errors
 ///
-/// What is wrong with it.
+/// Describes what is invalid.
 pub fn check(policy: &RetryPolicy) -> Result<(), String> {
     if policy.maximum_attempts == 1 {
         return Ok(());
     }
     check_duration(policy.initial_interval.as_ref())
         .map_err(|problem| format!("invalid InitialInterval set on retry policy: {problem}"))?;
-    // Written so that what is not a number is refused too.
+    // Negated so that NaN is rejected too.
     if !(policy.backoff_coefficient == 0.0 || policy.backoff_coefficient >= 1.0) {
         return Err("BackoffCoefficient cannot be less than 1 on retry policy.".to_string());
     }
@@ -151,11 +151,11 @@ pub fn check(policy: &RetryPolicy) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a duration field is one.
+/// Validate a duration field.
 ///
 /// # Errors
 ///
-/// What is wrong with it, in the words of Temporal's server.
+/// Describes what is invalid, in the words of Temporal's server.
 pub fn check_duration(field: Option<&prost_types::Duration>) -> Result<(), &'static str> {
     match field {
         Some(field) if field.seconds < 0 || field.nanos < 0 => Err("negative duration"),
@@ -184,7 +184,7 @@ fn timeout_type(failure: &Failure) -> Option<TimeoutType> {
     }
 }
 
-/// The delay that the application asked for.
+/// The retry delay that the application requested.
 fn asked_delay(failure: &Failure) -> Option<Duration> {
     match &failure.failure_info {
         Some(FailureInfo::ApplicationFailureInfo(info)) => {
@@ -194,12 +194,12 @@ fn asked_delay(failure: &Failure) -> Option<Duration> {
     }
 }
 
-/// Longer intervals are as good as never.
+/// Longer intervals count as overflow.
 const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Marks an entry of `non_retryable_error_types` that is about timeouts.
+/// Prefix of an entry of `non_retryable_error_types` that names a timeout type.
 const TIMEOUT_PREFIX: &str = "TemporalTimeout:";
-/// Timeouts by the name they are listed under.
+/// Timeout types by the name under which they are listed.
 const TIMEOUT_NAMES: [(&str, TimeoutType); 4] = [
     ("StartToClose", TimeoutType::StartToClose),
     ("ScheduleToStart", TimeoutType::ScheduleToStart),
@@ -286,7 +286,7 @@ mod tests {
         assert_eq!(super::check(&RetryPolicy { maximum_attempts: 1, initial_interval: seconds(-1), ..base }), Ok(()));
     }
 
-    /// An attempt at 0 s, with an hour to go.
+    /// Check an attempt that fails at 0 s and expires in an hour.
     #[track_caller]
     fn check(rules: &str, number: i32, failure: &Failure, expected: &str) {
         let policy = policy(rules);

@@ -41,18 +41,18 @@ use crate::{
 /// The run's activities.
 #[derive(Clone, Debug, Default)]
 pub struct Activities {
-    /// By scheduled event.
+    /// Pending activities by scheduled event id.
     pub table: Table<EventId, Activity>,
-    /// Scheduled events by the workflow's own name for the activity.
+    /// Scheduled event ids by activity id.
     pub by_id: BTreeMap<String, EventId>,
     /// Queued tasks of activities that closed since the last transaction.
     released: Vec<(EventId, ActivityTaskRef)>,
-    /// Whether an activity was paused, unpaused or closed while it was paused, since the last transaction. Lists show
-    /// which types are paused.
+    /// Whether an activity was paused, unpaused or closed while paused since the last transaction. The visibility
+    /// record shows which activity types are paused.
     pub(in crate::workflow) pauses_changed: bool,
 }
 
-/// Released tasks are bookkeeping, and names follow from the table.
+/// Compares only the table: released tasks are bookkeeping, and `by_id` is derived from the table.
 impl PartialEq for Activities {
     fn eq(&self, other: &Self) -> bool {
         self.table == other.table
@@ -62,9 +62,9 @@ impl PartialEq for Activities {
 /// A pending activity.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Activity {
-    /// Version under which it last changed: scheduled, or an attempt started or ended.
+    /// Failover version of the last change: scheduling, or the start or end of an attempt.
     pub version: FailoverVersion,
-    /// Its scheduled event.
+    /// Id of the scheduled event.
     pub scheduled: EventId,
     /// First event of the batch that holds the scheduled event.
     pub scheduled_batch: EventId,
@@ -76,67 +76,68 @@ pub struct Activity {
     pub scheduled_time: Timestamp,
     /// Current attempt; the first is 1.
     pub attempt: i32,
-    /// The current attempt's start, if a worker has it. No event shows it until the activity closes.
+    /// Set while a worker runs the current attempt. The started event is not written until the activity closes.
     pub started: Option<ActivityStart>,
-    /// Last heartbeat, with the progress that it reported.
+    /// Last heartbeat and its details.
     pub heartbeat: Option<Heartbeat>,
-    /// The event that asked it to stop, if one did.
+    /// The `ActivityTaskCancelRequested` event, if any.
     pub cancel_requested: Option<EventId>,
-    /// Why the last attempt failed.
+    /// Failure of the last attempt.
     pub last_failure: Option<Arc<Failure>>,
-    /// Who had the last attempt.
+    /// Identity of the worker that ran the last attempt.
     pub last_worker_identity: String,
-    /// When the last attempt started. Local.
+    /// When the last attempt started. Not replicated.
     pub last_started_time: Option<Timestamp>,
-    /// How many heartbeats came here. Local.
+    /// Number of heartbeats that this cluster received. Not replicated.
     pub heartbeats: i64,
     /// When the last attempt ended.
     pub last_attempt_complete_time: Option<Timestamp>,
-    /// The task that waits in a queue for this attempt: its dispatch, or its retry timer. Local.
+    /// The queued task for this attempt: its dispatch or its retry timer. Not replicated.
     pub task: Option<ActivityTaskRef>,
     /// Last event of the branch when the activity last changed without an event, here or in the cluster that sent the
-    /// change. On a branch without that event the change did not happen.
+    /// change. The change does not apply to a branch without that event.
     pub changed_at: Option<VersionHistoryItem>,
-    /// What operators did to it.
+    /// Operator changes: pause, reset and updated options.
     pub control: Control,
-    /// Whether its closing event is buffered: it is over, but no event says so yet. Local.
+    /// Whether the closing event is buffered: the activity has ended, but the history does not show it yet. Not
+    /// replicated.
     pub is_closing: bool,
 }
 
-/// A task of an activity in a queue.
+/// Reference to a queued task of an activity.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ActivityTaskRef {
     /// Whether it is the retry timer rather than the dispatch.
     pub is_retry: bool,
-    /// Its attempt.
+    /// The attempt that the task is for.
     pub attempt: i32,
-    /// Version of the activity that it is about. If the activity has another one, the task is stale.
+    /// The activity's version when the task was created. The task is stale if the activity has a different one.
     pub version: FailoverVersion,
-    /// Changes by operators that the activity had seen. The same holds.
+    /// The activity's count of operator changes when the task was created. The task is stale if the count differs.
     pub changes: i32,
-    /// Its place.
+    /// The task's key in its queue.
     pub key: TaskKey,
 }
 
-/// An attempt in a worker's hands.
+/// The start of an attempt that a worker is running.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ActivityStart {
-    /// When; part of the token.
+    /// Start time; part of the task token.
     pub time: Timestamp,
-    /// Names the attempt to take it.
+    /// Id of the request that started the attempt.
     pub request_id: String,
-    /// Who has it.
+    /// Identity of the worker.
     pub identity: String,
-    /// Version under which it was started; part of the token.
+    /// Failover version at the start; part of the task token.
     pub version: FailoverVersion,
 }
 
 /// A heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
-    /// When.
+    /// When the heartbeat was recorded.
     pub time: Timestamp,
-    /// Progress.
+    /// The progress that the worker reported.
     pub details: Option<Payloads>,
 }
 
@@ -154,7 +155,7 @@ impl Activities {
         Ok(())
     }
 
-    /// The deferred start. Peers may know of it already by SyncActivity.
+    /// Apply the deferred started event. Peers may already know of the start through SyncActivity.
     pub(in crate::workflow) fn apply_started(
         &mut self,
         at: At,
@@ -184,7 +185,7 @@ impl Activities {
         Ok(())
     }
 
-    /// It completed, failed, timed out or was cancelled.
+    /// The activity completed, failed, timed out or was cancelled.
     pub(in crate::workflow) fn apply_closed(&mut self, scheduled: i64) -> Result<(), Reason> {
         let scheduled = EventId(scheduled);
         let activity = self.table.remove(&scheduled).ok_or(UNKNOWN)?;
@@ -197,7 +198,7 @@ impl Activities {
         Ok(())
     }
 
-    /// The run was made by a reset: its pending activities are scheduled anew.
+    /// The run was created by a reset: reschedule its pending activities.
     pub(in crate::workflow) fn apply_reset(&mut self, at: At) {
         let all: Vec<EventId> = self.table.keys().copied().collect();
         for scheduled in all {
@@ -210,7 +211,7 @@ impl Activities {
         }
     }
 
-    /// The queued task of an activity is done.
+    /// Clear the reference to an activity's queued task, which is done.
     pub(in crate::workflow) fn forget_task(&mut self, scheduled: EventId, key: TaskKey) -> bool {
         let knows =
             self.table.get(&scheduled).is_some_and(|activity| activity.task.is_some_and(|task| task.key == key));
@@ -220,7 +221,7 @@ impl Activities {
         knows
     }
 
-    /// Queued tasks that belong to another branch.
+    /// Release queued tasks that belong to another branch.
     pub(in crate::workflow) fn release(&mut self, tasks: impl Iterator<Item = (EventId, ActivityTaskRef)>) {
         self.released.extend(tasks);
     }
@@ -230,13 +231,13 @@ impl Activities {
         core::mem::take(&mut self.released)
     }
 
-    /// The pending activity with the workflow's own name.
+    /// The pending activity with this activity id.
     #[must_use]
     pub fn by_id(&self, id: &str) -> Option<&Activity> {
         self.table.get(self.by_id.get(id)?)
     }
 
-    /// Timeouts that are not after `now`, in the order in which they take effect: by time, activity, kind. An activity
+    /// Timeouts that are due at `now`, in the order in which they take effect: by time, activity, type. An activity
     /// whose closing event is buffered has none.
     #[must_use]
     pub fn due(&self, now: Timestamp) -> Vec<(Timestamp, EventId, TimeoutType)> {
@@ -254,8 +255,8 @@ impl Activities {
 }
 
 impl Activity {
-    /// Whether another activity may have its id before its end is written: an earlier command cancelled it, and no worker
-    /// had it. That end comes after all commands.
+    /// Whether another activity may reuse this one's id before its closing event is written: an earlier command
+    /// cancelled it before any worker started it. That closing event is written after all commands.
     pub(in crate::workflow) fn leaves_its_id(&self) -> bool {
         self.started.is_none() && self.cancel_requested.is_some()
     }
@@ -284,7 +285,7 @@ impl Activity {
         }
     }
 
-    /// When each of its timeouts passes.
+    /// The deadline of each of the activity's timeouts.
     pub fn timeouts(&self) -> impl Iterator<Item = (Timestamp, TimeoutType)> {
         let after = |time: Timestamp, timeout: &Option<prost_types::Duration>, kind| {
             let timeout = duration(timeout.as_ref());
@@ -304,7 +305,7 @@ impl Activity {
                     after(start.time, &attributes.start_to_close_timeout, TimeoutType::StartToClose),
                     after(alive, &attributes.heartbeat_timeout, TimeoutType::Heartbeat),
                 ]
-                // An eager attempt starts in the moment in which it is scheduled. Then the end of all attempts counts.
+                // An eager attempt starts when it is scheduled, so deadlines can coincide. Schedule-to-close then wins.
                 .map(|own| own.filter(|(time, _)| close.is_none_or(|(end, _)| *time != end)))
             }
         };
@@ -429,7 +430,7 @@ impl Kind for Activities {
         }
     }
 
-    /// Its start is written with its end.
+    /// The started event is written together with the closing event.
     fn events_to_come(&self) -> usize {
         2 * self.table.len()
     }
@@ -443,7 +444,8 @@ impl Kind for Activities {
 }
 
 impl Item<EventId> for Activity {
-    /// What events and SyncActivity bring to every cluster. Which worker has an attempt is known only where it started.
+    /// Covers what events and SyncActivity replicate to every cluster. Only the cluster where an attempt started knows
+    /// which worker has it.
     fn digest(&self, key: &EventId) -> u64 {
         let digest = Digest::new("activity")
             .event(*key)
@@ -460,7 +462,7 @@ impl Item<EventId> for Activity {
             .maybe(self.last_failure.as_deref(), Digest::message)
             .text(&self.last_worker_identity)
             .maybe(self.last_attempt_complete_time, Digest::time);
-        // Clusters of earlier releases know no changes by operators, and compute the same without them.
+        // Earlier releases do not support operator changes. Without any, the digest must equal theirs.
         match self.control_to_wire() {
             Some(control) => digest.message(&control).finish(),
             None => digest.finish(),

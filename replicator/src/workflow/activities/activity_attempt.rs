@@ -1,4 +1,4 @@
-//! Changes of an activity's attempts that have no events: start, heartbeat, retry.
+//! Changes to an activity's attempts that write no events: start, heartbeat, retry.
 
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -13,20 +13,20 @@ use crate::{
 };
 
 impl Activity {
-    /// When all its attempts must be over, if ever.
+    /// The schedule-to-close deadline, if any.
     #[must_use]
     pub fn expiration(&self) -> Option<Timestamp> {
         let whole = crate::time::duration(self.attributes.schedule_to_close_timeout.as_ref());
         (whole > Duration::ZERO).then(|| self.first_scheduled_time + whole)
     }
 
-    /// Where it waits for workers.
+    /// The name of the activity's task queue.
     #[must_use]
     pub fn task_queue(&self) -> &str {
         self.attributes.task_queue.as_ref().map_or("", |queue| &queue.name)
     }
 
-    /// The progress that was last reported.
+    /// The details of the last heartbeat.
     #[must_use]
     pub fn heartbeat_details(&self) -> Option<&Payloads> {
         self.heartbeat.as_ref()?.details.as_ref()
@@ -34,7 +34,7 @@ impl Activity {
 }
 
 impl Transition<'_> {
-    /// A worker has the current attempt.
+    /// Record that a worker started the current attempt.
     pub(in crate::workflow) fn start_attempt(&mut self, scheduled: EventId, request_id: &str, identity: &str) {
         let (now, version) = (self.now, self.version);
         self.touch_activity(scheduled, |activity| {
@@ -46,18 +46,18 @@ impl Transition<'_> {
         });
     }
 
-    /// The current attempt sent a heartbeat.
+    /// Record a heartbeat of the current attempt.
     pub(in crate::workflow) fn record_heartbeat(&mut self, scheduled: EventId, details: Option<Payloads>) {
         let now = self.now;
         self.touch_activity(scheduled, |activity| {
-            // Peers order heartbeats by their times, and a clock may go back.
+            // Peers order heartbeats by time, and the clock may go backwards.
             let time = activity.heartbeat.as_ref().map_or(now, |last| last.time.max(now));
             activity.heartbeat = Some(Heartbeat { time, details });
             activity.heartbeats += 1;
         });
     }
 
-    /// The current attempt failed, and there is another after `delay`.
+    /// The current attempt failed: schedule the next one after `delay`.
     pub(in crate::workflow) fn retry_attempt(&mut self, scheduled: EventId, failure: &Failure, delay: Duration) {
         let now = self.now;
         self.touch_activity(scheduled, |activity| {
@@ -73,8 +73,8 @@ impl Transition<'_> {
         self.follow_rules(scheduled);
     }
 
-    /// Change an activity without an event, so that peers get the change by SyncActivity. A heartbeat counts as a
-    /// change: it came under this version.
+    /// Change an activity without an event; the change is replicated by SyncActivity. A heartbeat counts as a change,
+    /// because it was received under this version.
     pub(in crate::workflow) fn touch_activity(&mut self, scheduled: EventId, change: impl FnOnce(&mut Activity)) {
         let activity = self.run.state.activities.table.get_mut(&scheduled).expect("a pending activity");
         change(activity);
@@ -83,8 +83,8 @@ impl Transition<'_> {
         self.run.changes.changed = true;
     }
 
-    /// A request to cancel gives an activity the version of this cluster. If that is a new one, peers get the attempt
-    /// as it is here. The cluster that was active before may have another.
+    /// A cancellation request gives an activity this cluster's version. If that version is newer, replicate the attempt
+    /// as it is here: the previously active cluster may have a different one.
     pub(in crate::workflow) fn adopt_activity(&mut self, scheduled: EventId) {
         if self.run.state.activities.table.get(&scheduled).is_some_and(|activity| activity.version < self.version) {
             self.touch_activity(scheduled, |_| {});
@@ -92,5 +92,5 @@ impl Transition<'_> {
     }
 }
 
-/// Bytes of a failure that are kept for the next attempt.
+/// Maximum size in bytes of the failure that is kept for the next attempt.
 const KEPT_FAILURE: usize = 4096;

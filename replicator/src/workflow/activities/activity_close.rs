@@ -1,4 +1,4 @@
-//! An activity closes: the deferred event of its start is written, and its end right after.
+//! Closing an activity: writes the deferred started event, directly followed by the closing event.
 
 use proto::temporal::api::history::v1::ActivityTaskStartedEventAttributes;
 
@@ -9,8 +9,8 @@ use crate::{
 };
 
 impl Transition<'_> {
-    /// The activity closes with the event `closing`, whose `started_event_id` is filled in here. If no worker has the
-    /// attempt, `identity` counts as the worker that started it, if it is given.
+    /// Close the activity with the event `closing`, whose `started_event_id` is filled in here. If the attempt has not
+    /// started and `identity` is given, `identity` counts as the worker that started it.
     pub(in crate::workflow) fn end_activity(
         &mut self,
         scheduled: EventId,

@@ -1,6 +1,6 @@
-//! What operators do to pending activities: pause them, begin their attempts anew, change their options.
+//! Operator commands on pending activities: pause, unpause, reset and update options.
 //!
-//! No event tells of it. Clusters tell each other as they do of attempts, and the state with more changes is newer.
+//! These write no events. They are replicated like attempts, and the state with more changes is the newer one.
 
 use alloc::{boxed::Box, sync::Arc};
 use core::time::Duration;
@@ -21,30 +21,30 @@ use crate::{
     workflow::transaction::draft::Transition,
 };
 
-/// How an activity begins anew.
+/// How an activity restarts after a reset or an unpause.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::workflow) struct Anew {
-    /// It may begin after this.
+    /// Delay before the next attempt may start.
     pub(in crate::workflow) delay: Duration,
-    /// Whether the next attempt gets no progress of earlier ones.
+    /// Whether to clear the heartbeat details of earlier attempts.
     pub(in crate::workflow) forgets_progress: bool,
 }
 
 impl Activity {
-    /// The number of the current attempt, as callers see it. Tokens have one that never comes again.
+    /// The number of the current attempt as callers see it. Task tokens carry a different number, which never repeats.
     #[must_use]
     pub fn attempt_number(&self) -> i32 {
         self.attempt - self.control.passed
     }
 
-    /// Whether a worker may take an attempt.
+    /// Whether a worker may start an attempt.
     #[must_use]
     pub fn waits_for_worker(&self) -> bool {
         let is_paused = self.control.pause.is_some() && !planted(Defect::PausedIsOffered);
         self.started.is_none() && !self.is_closing && !is_paused
     }
 
-    /// What its scheduled event says.
+    /// The original attributes of the scheduled event.
     pub(in crate::workflow) fn as_scheduled(&self) -> ActivityTaskScheduledEventAttributes {
         let mut attributes = self.attributes.as_ref().clone();
         if let Some(given) = &self.control.given {
@@ -53,7 +53,7 @@ impl Activity {
         attributes
     }
 
-    /// Give it other options than it has, or those of its scheduled event.
+    /// Replace the activity's options. `None` restores those of the scheduled event.
     fn change_options(&mut self, options: Option<&ActivityOptions>) {
         let scheduled = self.as_scheduled();
         let given = options_of(&scheduled);
@@ -65,7 +65,7 @@ impl Activity {
         self.attributes = Arc::new(attributes);
     }
 
-    /// What other clusters and the store keep of the changes.
+    /// The operator changes in their replicated and stored form.
     pub(in crate::workflow) fn control_to_wire(&self) -> Option<wire::ActivityControl> {
         let control = &self.control;
         (control.changes > 0).then(|| wire::ActivityControl {
@@ -81,7 +81,7 @@ impl Activity {
         })
     }
 
-    /// Take over changes from the store or another cluster.
+    /// Adopt operator changes from the store or from another cluster.
     pub(in crate::workflow) fn set_control(&mut self, control: wire::ActivityControl) {
         if control.changes == 0 && self.control.changes == 0 {
             return;
@@ -95,7 +95,7 @@ impl Activity {
         });
     }
 
-    /// The attempt that counts as the first is the one that a worker has, or else the next.
+    /// Reset the attempt count. The running attempt, or else the next one, becomes the first.
     fn begin_anew(&mut self, now: Timestamp, is_told: bool, anew: Anew) {
         if self.started.is_some() {
             self.control.reset = Some(Reset { is_told, forgets_progress: anew.forgets_progress, is_deferred: false });
@@ -106,7 +106,7 @@ impl Activity {
         self.control.passed = self.attempt - 1;
     }
 
-    /// The next attempt does not wait for the end of its backoff. While the activity is paused, it keeps waiting.
+    /// Skip the remaining backoff of the next attempt. A paused activity keeps waiting.
     fn make_ready(&mut self, now: Timestamp, anew: Anew) {
         self.heartbeat = self.heartbeat.take().filter(|_| !anew.forgets_progress);
         if self.control.pause.is_none() {
@@ -115,7 +115,7 @@ impl Activity {
         }
     }
 
-    /// The attempt that a worker had is over, and the next one waits.
+    /// Complete a pending reset: the running attempt has ended and the next one is scheduled.
     pub(in crate::workflow) fn end_reset(&mut self) {
         let Some(reset) = self.control.reset.take() else { return };
         self.control.changes += 1;
@@ -127,12 +127,12 @@ impl Activity {
 }
 
 impl Transition<'_> {
-    /// No attempt starts until the activity is unpaused. One that a worker has goes on.
+    /// Pause the activity: no attempt starts until it is unpaused. A running attempt continues.
     pub(in crate::workflow) fn pause_activity(&mut self, scheduled: EventId, pause: Pause) {
         self.control_activity(scheduled, |activity| activity.control.pause = Some(Box::new(pause)));
     }
 
-    /// Attempts may start again. `is_anew`: the next one is the first.
+    /// Unpause the activity. With `resets_attempts`, the attempt count is reset too.
     pub(in crate::workflow) fn unpause_activity(&mut self, scheduled: EventId, is_anew: bool, anew: Anew) {
         let now = self.now;
         self.control_activity(scheduled, |activity| {
@@ -145,7 +145,7 @@ impl Transition<'_> {
         });
     }
 
-    /// The attempts of the activity begin anew.
+    /// Reset the activity's attempts.
     pub(in crate::workflow) fn reset_activity(
         &mut self,
         scheduled: EventId,
@@ -170,7 +170,7 @@ impl Transition<'_> {
         });
     }
 
-    /// The activity has these options from now on; `None`: those of its scheduled event.
+    /// Update the activity's options. `None` restores those of its scheduled event.
     pub(in crate::workflow) fn change_activity_options(
         &mut self,
         scheduled: EventId,
@@ -188,7 +188,7 @@ impl Transition<'_> {
     }
 }
 
-/// What can be changed of an activity after it was scheduled.
+/// The options that can be changed after an activity was scheduled.
 pub(in crate::workflow) fn options_of(attributes: &ActivityTaskScheduledEventAttributes) -> ActivityOptions {
     ActivityOptions {
         task_queue: attributes.task_queue.clone(),

@@ -1,4 +1,4 @@
-//! The state that pausing, resetting and updating an activity leave behind. `activity_control.rs` changes it.
+//! The state that results from pausing, resetting and updating an activity. `activity_control.rs` changes it.
 
 use alloc::{boxed::Box, string::String};
 
@@ -6,38 +6,38 @@ use proto::{meridian::replication::v1 as wire, temporal::api::activity::v1::Acti
 
 use crate::time::Timestamp;
 
-/// What operators did to an activity.
+/// Operator changes to an activity.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Control {
-    /// How often they changed it.
+    /// Number of changes so far.
     pub changes: i32,
     /// Set while no attempt may start.
     pub pause: Option<Box<Pause>>,
-    /// Attempts before those that count.
+    /// Attempts made before the last reset, which do not count.
     pub passed: i32,
-    /// Set when the attempts began anew while a worker had one.
+    /// Set when the activity was reset while an attempt was running.
     pub reset: Option<Reset>,
-    /// The options that its scheduled event gave it, if it has others now.
+    /// The options of the scheduled event, if they have been updated since.
     pub given: Option<Box<ActivityOptions>>,
 }
 
-/// Why an activity or a run is paused.
+/// Details of the pause of an activity or a run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Pause {
-    /// Since when.
+    /// When the pause began.
     pub time: Timestamp,
-    /// Who did it.
+    /// Identity of the caller that paused.
     pub identity: String,
-    /// Why.
+    /// The reason given.
     pub reason: String,
-    /// The request, so that it counts once.
+    /// Id of the pause request, for deduplication.
     pub request_id: String,
-    /// The workflow rule that did it; empty: an operator.
+    /// The workflow rule that caused the pause; empty if an operator did.
     pub rule_id: String,
 }
 
 impl Pause {
-    /// What other clusters and the store keep.
+    /// The replicated and stored form.
     #[must_use]
     pub fn to_wire(&self) -> wire::ActivityPause {
         wire::ActivityPause {
@@ -49,7 +49,7 @@ impl Pause {
         }
     }
 
-    /// The same, read back.
+    /// The inverse of `to_wire`.
     #[must_use]
     pub fn from_wire(pause: wire::ActivityPause) -> Self {
         Self {
@@ -62,14 +62,14 @@ impl Pause {
     }
 }
 
-/// What becomes of the attempt that a worker has, when the attempts begin anew.
+/// How a reset affects the running attempt.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Reset {
-    /// Whether its heartbeats are answered so.
+    /// Whether heartbeat responses report the reset to the worker.
     pub is_told: bool,
-    /// Whether the next attempt does not get its progress.
+    /// Whether its heartbeat details are cleared for the next attempt.
     pub forgets_progress: bool,
-    /// Whether it keeps its number, and the next attempt is the first: so it is in a standalone activity. Otherwise it
-    /// counts as the first.
+    /// Whether the running attempt keeps its number and the next one is the first, as in a standalone activity.
+    /// Otherwise the running attempt counts as the first.
     pub is_deferred: bool,
 }

@@ -1,4 +1,4 @@
-//! Activities: their state, their attempts, what operators do to them, and how attempts are replicated.
+//! Activities: their state, their attempts, operator commands, and the replication of attempts.
 
 pub mod activity;
 pub(crate) mod activity_attempt;

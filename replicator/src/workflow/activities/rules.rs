@@ -1,4 +1,5 @@
-//! Workflow rules pause activities before an attempt starts. The frontend has turned their texts into tests.
+//! Workflow rules pause activities before an attempt starts. The frontend has already parsed their queries into
+//! predicates.
 
 use core::cmp::Ordering;
 
@@ -16,8 +17,8 @@ use crate::{
 };
 
 impl Transition<'_> {
-    /// Pause an activity that waits for its next attempt, if a rule says so. Answers whether one does.
-    /// While a peer does not know pauses, the activity only stays in its queue.
+    /// Pause an activity that is waiting for its next attempt if a rule matches. Returns whether one does. While a peer
+    /// does not support activity pauses, the activity only stays in its queue.
     pub(in crate::workflow) fn follow_rules(&mut self, scheduled: EventId) -> bool {
         let Some(pause) = self.pause_by_rule(scheduled) else { return false };
         if self.lacks(Feature::ActivityControl).is_none() {
@@ -58,7 +59,7 @@ fn holds(test: &Test, state: &MutableState, activity: &Activity) -> bool {
         _ => is(found.cmp(&test.text)),
     };
     let own = match test.fact() {
-        // A fact of a later release has a relation.
+        // A fact from a later release also decodes as unspecified, but has a relation.
         Fact::Unspecified => test.relation == 0,
         Fact::WorkflowId => text(state.run.workflow.workflow.as_str()),
         Fact::WorkflowType => text(state.execution.start.workflow_type()),

@@ -1,4 +1,4 @@
-//! How clusters send each other the attempts of activities, which have no events.
+//! Replication of activity attempts, which have no events (SyncActivity).
 
 use alloc::{string::ToString, sync::Arc};
 use core::cmp::Ordering;
@@ -17,19 +17,21 @@ use crate::{
     workflow::MutableState,
 };
 
-/// Give an activity the state that it has in another cluster. Its scheduled event must be on our branch; the caller
-/// compared the branches. `changed_at` is the last event that the other cluster had. Answers whether anything changed.
-/// Nothing does when the activity has closed, or when its state here is as new or newer.
+/// Apply another cluster's state of an activity. Its scheduled event must be on our branch; the caller has compared the
+/// branches. `changed_at` is the last event that the other cluster had. Returns whether anything changed. Nothing
+/// changes if the activity has closed, or if its local state is at least as new.
 pub fn apply(state: &mut MutableState, sync: &SyncActivityTaskAttributes, changed_at: VersionHistoryItem) -> bool {
     let scheduled = EventId(sync.scheduled_event_id);
     let is_open = state.is_open();
     let Some(known) = state.activities.table.get(&scheduled).filter(|_| is_open) else { return false };
     let mut theirs = Attempt::received(sync, known);
-    // A request to cancel raises the version. It may have been fetched before the attempt that it is about came.
+    // A cancellation request raises the version. Its event may have been fetched before the attempt that it targets
+    // arrived.
     if known.cancel_requested.is_some() && known.changed_at.is_none() {
         theirs.version = theirs.version.max(known.version);
     }
-    // What changed here before that request has its version only in name. It gives way to what came with the request.
+    // A local change from before that request has the request's version only nominally. The state that came with the
+    // request supersedes it.
     let follows = |request| known.changed_at.is_some_and(|at| at.event_id < request) && request <= changed_at.event_id;
     let prevails = known.version <= theirs.version && known.cancel_requested.is_some_and(follows);
     if theirs.age(known).is_lt() && !prevails || theirs.matches(known) {
@@ -52,13 +54,13 @@ pub fn apply(state: &mut MutableState, sync: &SyncActivityTaskAttributes, change
     true
 }
 
-/// A pending activity, as it is sent to other clusters; `None` when it has closed, because then events say the rest.
+/// The SyncActivity message for a pending activity. `None` once it has closed, because events then carry the rest.
 #[must_use]
 pub fn message(state: &MutableState, scheduled: EventId) -> Option<SyncActivityTaskAttributes> {
     let activity = state.activities.table.get(&scheduled)?;
     let retry = activity.attributes.retry_policy.as_ref();
     let started = activity.started.as_ref();
-    // The branch up to the change. If another branch wins, a change on this one did not happen.
+    // The branch up to the change. If another branch wins, a change on this one is void.
     let mut lineage = state.histories.current().clone();
     if let Some(changed_at) = activity.changed_at.filter(|item| lineage.versions.contains(*item)) {
         lineage.versions = lineage.versions.truncated(changed_at);
@@ -107,13 +109,13 @@ impl Attempt {
     fn received(sync: &SyncActivityTaskAttributes, known: &Activity) -> Self {
         let time = |field: &Option<prost_types::Timestamp>| field.as_ref().map(Timestamp::from);
         let scheduled_time = time(&sync.scheduled_time).unwrap_or(known.scheduled_time);
-        // Older releases do not send the version of the start. Then it is that of the change.
+        // Older releases do not send the start version. Fall back to the version of the change.
         let start_version = if sync.start_version > 0 { sync.start_version } else { sync.version };
         let attempt = sync.attempt.max(1);
         let started = (sync.started_event_id != 0).then(|| {
             let (time, version) = (time(&sync.started_time).unwrap_or(scheduled_time), FailoverVersion(start_version));
-            // Peers do not send the request that started an attempt. So it is known only for an attempt that started
-            // here. A worker that repeats the request of an earlier start must not get this attempt.
+            // Peers do not send the id of the request that started an attempt, so it is known only for an attempt that
+            // started here. A worker that retries the request of an earlier start must not get this attempt.
             let is_same =
                 |start: &&ActivityStart| (known.attempt, start.time, start.version) == (attempt, time, version);
             let request_id = known.started.as_ref().filter(is_same).map(|start| start.request_id.clone());
@@ -132,8 +134,8 @@ impl Attempt {
         }
     }
 
-    /// Whether this is older or newer than what is known. A later version is newer, then one with more changes by
-    /// operators, then a later attempt, then one that has started, then a later heartbeat.
+    /// Compare with the local state; `Greater` means newer. The order is by version, then number of operator changes,
+    /// then attempt, then whether it has started, then heartbeat time.
     fn age(&self, known: &Activity) -> Ordering {
         let heartbeat = |heartbeat: &Option<Heartbeat>| heartbeat.as_ref().map(|heartbeat| heartbeat.time);
         let theirs =

@@ -1,4 +1,4 @@
-//! Signal another workflow, or ask it to cancel itself.
+//! Signal another workflow, or request its cancellation.
 
 #![allow(deprecated, reason = "workers may still send `namespace` and `control`")]
 
@@ -111,7 +111,7 @@ impl Completion<'_, '_> {
         Ok(())
     }
 
-    /// Whether an earlier command of this completion starts a child of that id.
+    /// Whether an earlier command of this completion starts a child with this workflow id.
     fn started_in_this_task(&self, workflow: &str) -> bool {
         self.transition.run.state.ties.table.iter().any(|(_, tie)| match &tie.what {
             What::Child(child) => {
@@ -123,7 +123,7 @@ impl Completion<'_, '_> {
     }
 }
 
-/// `about`: the other fields, as the text of a refusal lists them.
+/// Validate the target's ids. `about` lists the other fields for the error message.
 fn check_target(cause: Cause, command: &str, to: &WorkflowExecution, about: &str) -> Result<(), Refusal> {
     if to.workflow_id.is_empty() {
         return Err(Refusal::new(cause, format!("WorkflowId is not set on {command}. {about}")));

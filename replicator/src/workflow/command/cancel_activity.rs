@@ -1,4 +1,4 @@
-//! Ask an activity to stop. One that no worker has is closed at once.
+//! Request cancellation of an activity. An activity that no worker has started is closed immediately.
 
 use alloc::format;
 
@@ -28,7 +28,8 @@ impl Completion<'_, '_> {
             return Err(Refusal::new(BAD, "ScheduledEventId is not set on RequestCancelActivityTaskCommand."));
         }
         let activity = self.transition.run.state.activities.table.get(&scheduled);
-        // The workflow cannot know of a buffered end. So it may still ask, even a second time.
+        // The workflow cannot have seen a buffered closing event, so it may still request cancellation, even a second
+        // time.
         let Some(activity) = activity.filter(|activity| activity.is_closing || activity.cancel_requested.is_none())
         else {
             let detail = format!(

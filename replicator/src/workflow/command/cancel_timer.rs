@@ -1,4 +1,4 @@
-//! Cancel a timer. One that fired without the workflow seeing it counts as not fired.
+//! Cancel a timer. A timer that fired before the workflow saw it counts as not fired.
 
 use alloc::format;
 

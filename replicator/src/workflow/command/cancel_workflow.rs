@@ -1,4 +1,4 @@
-//! The workflow was asked to cancel itself, and did.
+//! Close the workflow as cancelled, after a cancellation request.
 
 use proto::temporal::api::{
     command::v1::CancelWorkflowExecutionCommandAttributes, enums::v1::WorkflowTaskFailedCause as Cause,

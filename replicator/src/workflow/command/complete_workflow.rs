@@ -1,4 +1,4 @@
-//! The workflow succeeded. If it has a schedule, another run follows.
+//! Complete the workflow. If it has a cron schedule, another run follows.
 
 use proto::temporal::api::{
     command::v1::CompleteWorkflowExecutionCommandAttributes, enums::v1::WorkflowTaskFailedCause as Cause,

@@ -1,6 +1,6 @@
-//! The workflow goes on in another run, with a history of its own.
+//! Continue-as-new: the workflow continues in a new run with its own history.
 //!
-//! The new run is started with what the command says. Only what spans a chain of runs is carried over.
+//! The new run starts with the command's attributes. Only what spans a chain of runs is carried over.
 
 use alloc::{format, string::String};
 
@@ -94,8 +94,7 @@ impl Completion<'_, '_> {
             ContinueAsNewInitiator::Unspecified => ContinueAsNewInitiator::Workflow,
             initiator => initiator,
         };
-        // Runs that do nothing but continue as new must not keep the cluster busy. The time for which this run itself
-        // had to wait does not count.
+        // Throttle runs that do nothing but continue as new. This run's own start backoff does not count as run time.
         let rest = succession::SHORTEST_RUN.saturating_sub(self.transition.now.since(state.execution_time()));
         let backoff = duration(command.backoff_start_interval.as_ref()).max(rest);
         let removed = self.transition.now + self.transition.namespace.retention;

@@ -1,4 +1,4 @@
-//! The workflow failed. If it has a retry policy that says so, or a schedule, another run follows.
+//! Fail the workflow. Another run follows if the retry policy allows it or the workflow has a cron schedule.
 
 use proto::temporal::api::{
     command::v1::FailWorkflowExecutionCommandAttributes,

@@ -1,7 +1,7 @@
-//! What a workflow decided: the commands that its worker sends with a completion, a file per command.
+//! The commands that a worker sends with a workflow task completion, one file per command.
 //!
-//! Commands are carried out in order. The first one that is refused fails the workflow task, and the caller undoes the
-//! whole completion.
+//! Commands are executed in order. The first one that is rejected fails the workflow task, and the caller rolls back
+//! the whole completion.
 
 mod call_external;
 mod cancel_activity;
@@ -40,32 +40,32 @@ use crate::{
     version::{ClusterName, Feature},
 };
 
-/// A completion whose commands are being carried out.
+/// A workflow task completion whose commands are being executed.
 pub(super) struct Completion<'s, 'd> {
-    /// The run that decided.
+    /// The run that issued the commands.
     pub(super) transition: &'s mut Transition<'d>,
-    /// The event of the completion.
+    /// The `WorkflowTaskCompleted` event.
     pub(super) event: EventId,
-    /// The worker.
+    /// Identity of the worker.
     pub(super) identity: &'s str,
-    /// Buffered events that commands of this completion caused.
+    /// Number of buffered events that commands of this completion caused.
     pub(super) caused: usize,
-    /// The run that is to follow, if a command closed this one so.
+    /// The next run, if a command closed this one with a successor.
     pub(super) successor: Option<Successor>,
-    /// What it says about updates, as far as it is not carried out yet.
+    /// The completion's update protocol messages that have not been processed yet.
     pub(super) messages: Vec<&'s Message>,
-    /// Answers to those who wait for updates.
+    /// Replies to callers that are waiting for updates.
     pub(super) replies: Vec<(RequestId, Reply)>,
 }
 
-/// A command that cannot be carried out.
+/// Why a command cannot be executed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Refusal {
-    /// Why, for machines.
+    /// The machine-readable cause.
     pub(super) cause: Cause,
-    /// Why, for people; empty when the cause says it all.
+    /// Human-readable detail; empty when the cause is enough.
     pub(super) detail: String,
-    /// Whether the run is terminated, because the next attempt could only do the same.
+    /// Whether the run is terminated, because the next attempt could only fail the same way.
     pub(super) terminates: bool,
 }
 
@@ -74,14 +74,14 @@ impl Refusal {
         Self { cause, detail: detail.into(), terminates: false }
     }
 
-    /// The text that is written to the history and that the worker gets.
+    /// The text that is written to the history and returned to the worker.
     pub(super) fn message(&self) -> String {
         let cause = self.cause;
         if self.detail.is_empty() { format!("{cause:?}") } else { format!("{cause:?}: {}", self.detail) }
     }
 }
 
-/// Refuse lists that make no sense: with an unknown command, or with anything after the run was closed.
+/// Reject invalid command sequences: an unknown command, or any command after one that closes the run.
 pub(super) fn check_sequence(commands: &[Command]) -> Result<(), Failure> {
     let mut kinds = Vec::with_capacity(commands.len());
     for command in commands {
@@ -105,11 +105,11 @@ pub(super) fn check_sequence(commands: &[Command]) -> Result<(), Failure> {
 }
 
 impl<'d> Completion<'_, 'd> {
-    /// Carry out a command.
+    /// Execute a command.
     pub(super) fn execute(&mut self, command: &Command) -> Result<(), Refusal> {
         let before = self.transition.run.changes.events.len();
         self.route(command)?;
-        // The batch has been open since the completion was written, so the command's events are the last of it.
+        // The batch has been open since the completed event was written, so the command's events are at its end.
         for event in &mut self.transition.run.changes.events[before..] {
             event.event_group_markers.clone_from(&command.event_group_markers);
         }
@@ -188,7 +188,7 @@ impl<'d> Completion<'_, 'd> {
         }
     }
 
-    /// Refuse to write what a cluster of the namespace does not know.
+    /// Reject the command if a cluster of the namespace does not support `feature`.
     fn require(&self, feature: Feature, cause: Cause) -> Result<(), Refusal> {
         match self.transition.lacks(feature) {
             None => Ok(()),
@@ -199,7 +199,7 @@ impl<'d> Completion<'_, 'd> {
         }
     }
 
-    /// The namespace that a command is about: that of the workflow, unless it names another one.
+    /// The namespace that a command targets: the workflow's own, unless the command names another.
     fn target(&self, cause: Cause, name: &str) -> Result<&'d Namespace, Refusal> {
         let own = self.transition.namespace;
         if name.is_empty() || name == own.name {
@@ -214,7 +214,7 @@ impl<'d> Completion<'_, 'd> {
         let Some(target) = self.transition.namespaces.values().find(is_meant) else {
             return refuse(format!("Namespace {name} is not found."));
         };
-        // Each has to reach the other, whichever cluster either moves to.
+        // Each namespace must be able to reach the other, whichever cluster either one fails over to.
         let has_all = |of: &Namespace, other: &Namespace| other.members().all(|cluster| of.is_on(cluster));
         if !has_all(own, target) || !has_all(target, own) {
             let list = |of: &Namespace| of.members().map(ClusterName::as_str).collect::<Vec<_>>().join(", ");
@@ -230,8 +230,8 @@ impl<'d> Completion<'_, 'd> {
         Ok(target)
     }
 
-    /// Refuse when so many ties of a sort are pending that there may be no more. `of`: what they are called, and the
-    /// cause of the refusal.
+    /// Reject the command if the pending externals of one kind have reached their limit. `of`: their name for the
+    /// message, and the failure cause.
     fn check_pending(&self, is_meant: fn(&What) -> bool, most: usize, of: (&str, Cause)) -> Result<(), Refusal> {
         if most == 0 || self.transition.run.state.ties.table.len() < most {
             return Ok(());
@@ -244,8 +244,8 @@ impl<'d> Completion<'_, 'd> {
         Err(Refusal::new(of.1, detail))
     }
 
-    /// A closing command must know of everything that happened. It does not know of buffered events, unless earlier
-    /// commands of the same completion caused them.
+    /// A closing command requires that the workflow has seen every event. It has not seen buffered events, unless
+    /// earlier commands of the same completion caused them.
     fn require_nothing_unseen(&self) -> Result<(), Refusal> {
         if self.transition.run.state.local.buffered.len() == self.caused {
             Ok(())
@@ -255,7 +255,7 @@ impl<'d> Completion<'_, 'd> {
     }
 }
 
-/// The cause of a workflow task that fails over a command of this kind.
+/// The failure cause of a workflow task with a bad command of this kind.
 fn cause(kind: CommandType) -> Cause {
     match kind {
         CommandType::Unspecified => Cause::Unspecified,
@@ -291,7 +291,7 @@ fn closes(kind: CommandType) -> bool {
     )
 }
 
-/// Refuse a name that is too long: this field of that command.
+/// Reject a name that is too long. `command` and `field` are for the message.
 fn check_length(cause: Cause, (command, field): (&str, &str), name: &str) -> Result<(), Refusal> {
     if name.len() <= LONGEST_NAME {
         return Ok(());
@@ -301,7 +301,7 @@ fn check_length(cause: Cause, (command, field): (&str, &str), name: &str) -> Res
     Err(Refusal::new(cause, detail))
 }
 
-/// What is wrong with the name of a task queue, which may be empty.
+/// Validate a task queue name, which may be empty.
 fn check_queue(name: &str) -> Result<(), &'static str> {
     if name.len() > LONGEST_NAME {
         Err("taskQueue length exceeds limit")
@@ -312,8 +312,8 @@ fn check_queue(name: &str) -> Result<(), &'static str> {
     }
 }
 
-/// Refuse search attributes that the namespace does not have, or that take other values. Returns them as they go into an
-/// event. `command` is the cause if they are too large.
+/// Reject search attributes that the namespace does not define, or whose values have the wrong type. Returns them in
+/// the form for an event. `command` is the cause to use if they are too large.
 fn check_search_attributes(
     command: Cause,
     namespace: &Namespace,
@@ -332,12 +332,12 @@ fn bad_search_attributes(command: Cause, problem: Problem) -> Refusal {
     }
 }
 
-/// Terminate the run because of a message that has more than `most` bytes.
+/// Reject a message of more than `limit` bytes, and terminate the run.
 fn check_size(cause: Cause, what: &str, message: Option<&impl prost::Message>, most: usize) -> Result<(), Refusal> {
     check_bytes(cause, what, message.map_or(0, prost::Message::encoded_len), most)
 }
 
-/// The same, when the size is known.
+/// Like `check_size`, for a size that is already known.
 fn check_bytes(cause: Cause, what: &str, bytes: usize, most: usize) -> Result<(), Refusal> {
     if bytes <= most {
         return Ok(());
@@ -345,7 +345,7 @@ fn check_bytes(cause: Cause, what: &str, bytes: usize, most: usize) -> Result<()
     Err(Refusal { terminates: true, ..Refusal::new(cause, format!("{what} exceeds size limit.")) })
 }
 
-/// Bytes of an id, type or name.
+/// Maximum length in bytes of an id, type or name.
 const LONGEST_NAME: usize = 1000;
 
 #[cfg(test)]

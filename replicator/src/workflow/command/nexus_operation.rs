@@ -1,4 +1,4 @@
-//! Schedule a Nexus operation, or ask one to stop.
+//! Schedule a Nexus operation, or request its cancellation.
 
 use alloc::{
     collections::BTreeMap,
@@ -61,7 +61,7 @@ impl Completion<'_, '_> {
         Ok(())
     }
 
-    /// The operation may have ended without the workflow seeing it. Then nobody is asked.
+    /// The operation may have ended without the workflow having seen it. In that case no cancellation is sent.
     pub(super) fn cancel_operation(&mut self, scheduled: EventId, meta: EventMeta) -> Result<(), Refusal> {
         let refuse = |what: &str| {
             let detail = format!("{what} operation with scheduled event ID of {scheduled}");
@@ -82,8 +82,8 @@ impl Completion<'_, '_> {
     }
 }
 
-/// The event for a command, without its ids: headers are in lower case, and no timeout is longer than the one that
-/// contains it. Or what is wrong, beginning with the name of the field.
+/// The scheduled event for a command, without its ids. Header names are lowercased, and each timeout is capped by the
+/// one that contains it. An error message begins with the name of the invalid field.
 pub(in crate::workflow) fn normalized(
     command: &ScheduleNexusOperationCommandAttributes,
     run_timeout: Duration,
@@ -130,5 +130,5 @@ fn header(given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, 
 const RESERVED: [&str; 6] =
     ["request-timeout", "xdc-redirection-api", "xdc-redirection", "caller-name", "caller-type", "call-initiation"];
 
-/// Bytes of all names and values.
+/// Maximum total size in bytes of all header names and values.
 const LARGEST_HEADER: usize = 8192;

@@ -1,7 +1,7 @@
-//! What a worker says about updates.
+//! Update protocol messages from a worker.
 //!
-//! It does so in messages beside its commands. A command may name a message, and the message then takes effect in the
-//! command's place. The others do after all commands.
+//! A worker sends them alongside its commands. A message that a command references takes effect at that command's
+//! position. The others take effect after all commands.
 
 use alloc::format;
 
@@ -40,13 +40,13 @@ impl Completion<'_, '_> {
         self.receive(message)
     }
 
-    /// Carry out the messages that no command named.
+    /// Process the messages that no command referenced.
     pub(in crate::workflow) fn receive_rest(&mut self) -> Result<(), Refusal> {
         core::mem::take(&mut self.messages).into_iter().try_for_each(|message| self.receive(message))
     }
 
     fn receive(&mut self, message: &Message) -> Result<(), Refusal> {
-        // A command has closed the run, and nothing more is written to it.
+        // A command has closed the run, so nothing more is written to it.
         if !self.transition.run.state.is_open() {
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl Completion<'_, '_> {
         } else if let Ok(completed) = body.to_msg::<Response>() {
             self.complete_update(id, completed)
         } else {
-            // As the real server names it: `temporal.api.update.v1.Request` is `*update.Request`.
+            // Name the type as Temporal's server does: `temporal.api.update.v1.Request` is `*update.Request`.
             let mut parts = body.type_url.rsplit(['.', '/']);
             let (name, _version, package) = (parts.next(), parts.next(), parts.next());
             let (name, package) = (name.unwrap_or_default(), package.unwrap_or_default());
@@ -77,10 +77,10 @@ impl Completion<'_, '_> {
         }
         let run = &mut *self.transition.run;
         let accepted_request = match run.state.updates.get(id).map(|update| &update.progress) {
-            // The event that admitted it has the request.
+            // The admitted event already holds the request.
             Some(Progress::Admitted { .. }) => None,
             Some(Progress::Accepted | Progress::Completed { .. }) => return Err(self.wrong_state(id, "Acceptance")),
-            // If the update was forgotten here, the worker still knows what it asks for.
+            // If the in-memory update was lost, the worker still has its request.
             None => match run.updates.get(id).cloned().or(message.accepted_request) {
                 Some(request) => Some(request),
                 None => return Err(unknown(id)),
@@ -95,7 +95,7 @@ impl Completion<'_, '_> {
             accepted_request,
         };
         self.transition.record(Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(attributes));
-        // Its callers are told after the last message, which may bring the outcome.
+        // The update's callers are notified after the last message, which may carry the outcome.
         Ok(())
     }
 
@@ -134,7 +134,8 @@ impl Completion<'_, '_> {
 }
 
 impl Completion<'_, '_> {
-    /// A message that does not fit how far the update has come. What this completion did is provisional.
+    /// The refusal for a message that is invalid in the update's current state. State changes made by this completion
+    /// are provisional.
     fn wrong_state(&self, id: &str, message: &str) -> Refusal {
         let update = self.transition.run.state.updates.get(id);
         let state = match update.map(|update| &update.progress) {

@@ -1,4 +1,4 @@
-//! Record a marker: whatever the worker wants to find again in the history.
+//! Record a marker: arbitrary data that the worker stores in the history.
 
 use prost::Message;
 use proto::temporal::api::{

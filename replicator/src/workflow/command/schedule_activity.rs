@@ -51,7 +51,7 @@ impl Completion<'_, '_> {
     }
 }
 
-/// The attributes of the event, if the command makes sense by itself. `run` is the run's timeout, zero for none.
+/// Validate the command in isolation and return the event's attributes. `run` is the run timeout, zero for none.
 fn scheduled(
     command: &ScheduleActivityTaskCommandAttributes,
     run: Duration,
@@ -76,7 +76,7 @@ fn scheduled(
     normalized(attributes, run, limits).map_err(|detail| Refusal::new(BAD, detail))
 }
 
-/// The same with what the server fills in, or why they make no sense.
+/// Validate the attributes and fill in the server's defaults.
 pub(in crate::workflow) fn normalized(
     mut attributes: ActivityTaskScheduledEventAttributes,
     run: Duration,
@@ -127,8 +127,8 @@ pub(in crate::workflow) fn normalized(
     })
 }
 
-/// The schedule-to-close, schedule-to-start, start-to-close and heartbeat timeouts that apply, zero for none. `None`
-/// when nothing would ever end an attempt.
+/// The effective schedule-to-close, schedule-to-start, start-to-close and heartbeat timeouts, zero for none. `None` if
+/// no timeout would ever end an attempt.
 fn effective(asked: [Duration; 4], run: Duration) -> Option<[Duration; 4]> {
     let [schedule_to_close, schedule_to_start, start_to_close, heartbeat] = asked;
     if schedule_to_close.is_zero() && start_to_close.is_zero() {
@@ -144,7 +144,7 @@ fn effective(asked: [Duration; 4], run: Duration) -> Option<[Duration; 4]> {
     ])
 }
 
-/// `time`, at most `limit`. Zero stands for no limit.
+/// `time`, capped at `limit`. Zero means unlimited.
 fn within(time: Duration, limit: Duration) -> Duration {
     match (time.is_zero(), limit.is_zero()) {
         (true, _) => limit,

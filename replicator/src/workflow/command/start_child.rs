@@ -110,7 +110,7 @@ impl Completion<'_, '_> {
 }
 
 impl Completion<'_, '_> {
-    /// Whether the command makes sense by itself.
+    /// Validate the command in isolation.
     fn check_child(
         &self,
         command: &StartChildWorkflowExecutionCommandAttributes,

@@ -17,15 +17,15 @@ pub trait KindState: Sized {
 /// How runs of one kind are named and recognised.
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
-    /// What their workflow ids begin with.
+    /// The prefix of their workflow ids.
     pub(super) prefix: &'static str,
     /// The kind's name in messages.
     pub(super) plural: &'static str,
-    /// What tells them from a workflow that got such an id from an earlier release.
+    /// Distinguishes them from a workflow that was given such an id under an earlier release.
     pub(super) marker: Marker,
 }
 
-/// What only the server gives a run.
+/// A property that only the server gives a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Marker {
     /// This workflow type.

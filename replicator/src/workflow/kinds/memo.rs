@@ -43,7 +43,7 @@ pub(super) fn payload(message: &impl Message) -> Payload {
 }
 
 impl Transition<'_> {
-    /// Record the event that sets these entries of the memo. Others stay.
+    /// Record the event that sets these memo entries. Other entries are unchanged.
     pub(super) fn upsert_memo(&mut self, fields: Payloads) {
         let upserted_memo = Some(Memo { fields });
         let modified = WorkflowPropertiesModifiedEventAttributes { upserted_memo, ..Default::default() };

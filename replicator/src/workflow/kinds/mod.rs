@@ -1,9 +1,9 @@
-//! The kinds of execution, a folder for each that is not a workflow.
+//! The kinds of execution, with a folder for each kind other than workflows.
 //!
-//! All are stored and replicated as runs. A kind is known by the prefix of the run's workflow id and by how the run began.
-//! Each has a type for its state ([`KindState`], in its `state.rs`), and only that file knows how the memo encodes it.
-//! Code in which kinds differ matches on [`ExecutionKind`] without a wildcard, so the compiler names each place that a
-//! new kind has to decide.
+//! All are stored and replicated as runs. A kind is recognised by the prefix of the run's workflow id and by how the
+//! run was started. Each has a type for its state ([`KindState`], in its `state.rs`), and only that file knows how the
+//! memo encodes it. Code that differs by kind matches on [`ExecutionKind`] without a wildcard, so the compiler lists
+//! every place that must handle a new kind.
 
 pub(crate) mod batch_jobs;
 mod definition;
@@ -20,14 +20,14 @@ pub use schedules::state::SchedulerState;
 use self::{standalone_activities::state::ActivityState, standalone_operations::state::OperationState};
 use super::MutableState;
 
-/// What a run is.
+/// The kind of execution that a run is.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ExecutionKind {
-    /// Workers decide it.
+    /// Driven by workers.
     Workflow,
-    /// The core decides it, in the transaction that has the news.
+    /// Driven by the core, in the transaction that records its input.
     Schedule,
-    /// A worker inside the server carries it out.
+    /// Executed by a worker inside the server.
     BatchJob,
     /// One activity without a workflow.
     StandaloneActivity,
@@ -56,13 +56,13 @@ impl ExecutionKind {
         Self::RESERVED.into_iter().find(|kind| id.starts_with(kind.prefix())).unwrap_or(Self::Workflow)
     }
 
-    /// What its workflow ids begin with. Callers know the rest as the id of the schedule, the job, and so on.
+    /// The prefix of the kind's workflow ids. Callers know the remainder as the id of the schedule, the job, and so on.
     #[must_use]
     pub fn prefix(self) -> &'static str {
         self.definition().map_or("", |definition| definition.prefix)
     }
 
-    /// Its name in messages.
+    /// The kind's name in messages.
     #[must_use]
     pub fn plural(self) -> &'static str {
         self.definition().map_or("workflows", |definition| definition.plural)
@@ -70,7 +70,7 @@ impl ExecutionKind {
 }
 
 impl MutableState {
-    /// What the run is. A workflow that got a reserved id from an earlier release stays a workflow.
+    /// The run's kind. A workflow that was given a reserved id under an earlier release stays a workflow.
     #[must_use]
     pub fn kind(&self) -> ExecutionKind {
         let kind = ExecutionKind::of_id(self.run.workflow.workflow.as_str());
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!((activity.is_activity(), activity.kind_state::<ActivityState>()), (true, None));
         assert_eq!(activity.activity_state(), ActivityState::default());
 
-        // Only its request is damaged.
+        // Only the job's request is damaged.
         let batch = run(ExecutionKind::BatchJob, batch::TYPE, damaged(job().encode()));
         assert_eq!((batch.kind_state::<BatchJobState>(), batch.batch_progress()), (None, Some(job().progress)));
         let shown = BatchJobState::decode_or_default(&batch.execution.memo);
@@ -196,7 +196,7 @@ mod tests {
         job
     }
 
-    /// A run that was just started with the id `a` after the prefix of a kind.
+    /// A newly started run whose id is the kind's prefix followed by `a`.
     fn run(kind: ExecutionKind, workflow_type: &str, fields: Payloads) -> MutableState {
         let mut entropy = Entropy::new(1);
         let namespace = NamespaceId::from_bytes([1; 16]);

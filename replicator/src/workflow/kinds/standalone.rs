@@ -1,4 +1,4 @@
-//! What requests to standalone activities and to standalone Nexus operations have in common.
+//! Request handling shared by standalone activities and standalone Nexus operations.
 
 use alloc::{boxed::Box, format, string::ToString};
 
@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// Start a run without a workflow, or use the one that is there. `begin` gives a new one its work.
+/// Start a run without a workflow, or use the existing one. `begin` schedules the work of a new run.
 pub(super) fn start_run(
     draft: &mut Draft<'_>,
     request: &StartWorkflowExecutionRequest,
@@ -45,7 +45,7 @@ pub(super) fn start_run(
     Ok(Response::Started(Box::new(StartWorkflowExecutionResponse { run_id, started, ..Default::default() })))
 }
 
-/// Whether a request to cancel or terminate repeats the earlier one. A second, different request is refused.
+/// Whether a cancel or terminate request is a retry of the earlier one. A second, different request is rejected.
 pub(super) fn is_repeated(earlier: Option<Order>, request_id: &str, refusal: &str) -> Result<bool, Failure> {
     match earlier {
         None => Ok(false),

@@ -1,4 +1,4 @@
-//! Signals, as far as a repeated one must be recognised.
+//! The signal state that is needed for deduplication.
 
 use alloc::string::String;
 
@@ -23,10 +23,10 @@ use crate::{
 /// The run's signals.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Signals {
-    /// How many the run has received.
+    /// Number of signals that the run has received.
     pub count: i64,
-    /// Request ids of signals that had one; the same id is the same signal. Peers know it, too, because the event has
-    /// it. Each with its event, which is [`EventId::NONE`] in rows of earlier releases.
+    /// Request ids of the signals that had one; the same id means the same signal. The event carries the id, so peers
+    /// know it too. Maps to the signal's event, which is [`EventId::NONE`] in rows of earlier releases.
     pub requests: Table<String, EventId>,
 }
 

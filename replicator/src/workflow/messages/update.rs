@@ -1,8 +1,8 @@
-//! Updates of which the run's events tell.
+//! Updates that are recorded in the run's history.
 //!
-//! An update that a caller sent has no event until its worker accepts it. Before that it is only in memory
-//! (`updates_in_memory.rs`). One that came from a losing branch or from the base of a reset has: it was accepted there,
-//! so it must not be lost.
+//! An update from a caller has no event until the worker accepts it. Until then it is only in memory
+//! (`updates_in_memory.rs`). An update reapplied from a losing branch or from the base run of a reset does have one: it
+//! was accepted there, so it must not be lost.
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String};
 
@@ -38,34 +38,34 @@ use crate::{
 /// The run's updates.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Updates {
-    /// By the update's own id.
+    /// Updates by update id.
     pub table: Table<String, Update>,
-    /// Ids of those that are not completed, by the event that admitted or accepted them.
+    /// Ids of the updates that have not completed, by the event that admitted or accepted them.
     pub open: BTreeMap<EventId, String>,
 }
 
 /// An update.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Update {
-    /// The last event about it.
+    /// The update's latest event.
     pub event: EventId,
-    /// How far it has come.
+    /// The update's stage.
     pub progress: Progress,
 }
 
-/// How far an update has come.
+/// The stage of an update.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Progress {
-    /// The workflow still has to decide about it.
+    /// The workflow has yet to accept or reject the update.
     Admitted {
-        /// What it asks for.
+        /// The update request.
         request: Box<Request>,
-        /// Whether a worker has rejected it. No event says so, and it is local.
+        /// Whether a worker has rejected it. A rejection has no event and is not replicated.
         is_rejected: bool,
     },
-    /// The workflow works on it.
+    /// The workflow is executing the update.
     Accepted,
-    /// It has an outcome, which is in its last event.
+    /// The update has an outcome, which is in its last event.
     Completed {
         /// First event of the batch that holds that event.
         batch: EventId,
@@ -73,7 +73,7 @@ pub enum Progress {
 }
 
 impl Update {
-    /// Whether it has an outcome.
+    /// Whether the update has an outcome.
     #[must_use]
     pub fn is_completed(&self) -> bool {
         matches!(self.progress, Progress::Completed { .. })
@@ -131,14 +131,14 @@ impl Updates {
         self.table.insert(id, Update { event, progress });
     }
 
-    /// An update that counts: its id is taken. One that a worker rejected does not.
+    /// The update with this id, unless a worker rejected it: a rejected update frees its id.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<&Update> {
         let is_rejected = |update: &Update| matches!(update.progress, Progress::Admitted { is_rejected: true, .. });
         self.table.get(&String::from(id)).filter(|update| !is_rejected(update))
     }
 
-    /// Those that the workflow still has to decide about, in the order in which they were admitted.
+    /// Updates that the workflow has yet to accept or reject, in order of admission.
     pub fn admitted(&self) -> impl Iterator<Item = &Request> {
         self.open.values().filter_map(|id| match &self.get(id)?.progress {
             Progress::Admitted { request, .. } => Some(&**request),
@@ -146,7 +146,7 @@ impl Updates {
         })
     }
 
-    /// A worker rejected an admitted one.
+    /// Mark an admitted update as rejected by a worker.
     pub(in crate::workflow) fn reject(&mut self, id: &str) {
         if let Some(Update { progress: Progress::Admitted { is_rejected, .. }, .. }) = self.table.get_mut(&id.into()) {
             *is_rejected = true;

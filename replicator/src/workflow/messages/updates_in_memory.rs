@@ -1,6 +1,7 @@
-//! Updates of a run that are only in memory: those of which no event tells yet, and the callers who wait for any.
+//! The in-memory update state of a run: updates without an event yet, and the callers waiting for any update.
 //!
-//! When this is lost, the callers are told to try again. They do so under the same id, so nothing counts twice.
+//! If this state is lost, the callers get a retryable error. They retry with the same update id, so no update is
+//! applied twice.
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
@@ -11,49 +12,49 @@ use crate::{
     io::{RequestId, UpdateStage},
 };
 
-/// What of a run's updates is only in memory.
+/// The in-memory part of a run's updates.
 #[derive(Clone, Debug, Default)]
 pub struct UpdatesInMemory {
-    /// Sent by callers, and neither accepted nor rejected, in the order in which they came.
+    /// Updates from callers that are neither accepted nor rejected, in order of arrival.
     pub admitted: Vec<Request>,
-    /// Those that a worker has and did not answer yet, whether or not an event tells of them. By id, with the started
-    /// event of the workflow task that took them there.
+    /// Updates delivered to a worker that has not responded yet, whether or not they have an event. Maps the update id
+    /// to the started event of the workflow task that delivered it.
     pub sent: BTreeMap<String, EventId>,
-    /// Who waits.
+    /// The waiting callers.
     pub callers: Vec<Caller>,
-    /// Whether the workflow tried to close, and could not because it had not seen everything. It will try again, so
-    /// nothing new begins.
+    /// Whether the workflow tried to close and failed because of unhandled events. It will try again, so no new update
+    /// is admitted.
     pub is_closing: bool,
 }
 
 /// A caller that waits for an update.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// The request to be answered.
+    /// The request to reply to.
     pub request: RequestId,
     /// Id of the update.
     pub update: String,
-    /// How far the update has to come.
+    /// The stage that the caller waits for.
     pub stage: UpdateStage,
-    /// What the same request started, if it was to start the workflow as well.
+    /// For update-with-start, the result of the start.
     pub start: Option<Box<StartWorkflowExecutionResponse>>,
 }
 
 impl UpdatesInMemory {
-    /// An update of which no event tells.
+    /// The update with this id, if it has no event.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<&Request> {
         self.admitted.iter().find(|request| id_of(request) == id)
     }
 
-    /// The update is accepted or rejected. Answers what it asks for, if no event tells of it.
+    /// Remove an update that was accepted or rejected. Returns its request if it has no event.
     pub(in crate::workflow) fn take(&mut self, id: &str) -> Option<Request> {
         self.sent.remove(id);
         let index = self.admitted.iter().position(|request| id_of(request) == id)?;
         Some(self.admitted.remove(index))
     }
 
-    /// Those who wait for an update that has come so far. They wait no longer.
+    /// Remove and return the callers whose wait ends when the update reaches `stage`.
     pub(in crate::workflow) fn take_callers(&mut self, id: &str, stage: UpdateStage) -> Vec<Caller> {
         let is_done = |caller: &Caller| caller.update == id && caller.stage <= stage;
         let (done, rest) = core::mem::take(&mut self.callers).into_iter().partition(is_done);

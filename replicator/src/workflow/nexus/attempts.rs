@@ -1,4 +1,4 @@
-//! When a request that failed is repeated. No event tells of attempts, so a promoted cluster counts from the beginning.
+//! Retry backoff for failed outbound requests. Attempts have no events, so a promoted cluster restarts the count.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -8,9 +8,9 @@ use proto::meridian::nexus::v1::Attempts;
 use super::news::shallow;
 use crate::{entropy::Entropy, io::Delivery, time::Timestamp, workflow::failure::truncated};
 
-/// Note what came of a request.
+/// Record the result of an attempt.
 pub(super) fn note(attempts: &mut Attempts, delivery: &Delivery, now: Timestamp, entropy: &mut Entropy) {
-    // Up to a quarter more, so that what failed together is not repeated together.
+    // Up to 25% jitter, so that requests that failed together are not retried together.
     let mut after = |rest: Duration| Some((now + rest + rest * (entropy.next_u64() % 256) as u32 / 1024).into());
     let (failure, next) = match delivery {
         Delivery::Blocked(reason, rest) => {
@@ -30,14 +30,14 @@ pub(super) fn note(attempts: &mut Attempts, delivery: &Delivery, now: Timestamp,
     };
 }
 
-/// From when on the request is to be sent.
+/// The earliest time at which to send the request.
 pub(super) fn due(attempts: Option<&Attempts>) -> Timestamp {
     attempts.and_then(|attempts| attempts.next).map_or(Timestamp::ZERO, Timestamp::from)
 }
 
-/// The first rest, which doubles up to the longest.
+/// The first backoff, which doubles up to the maximum.
 const FIRST: Duration = Duration::from_millis(800);
 const LONGEST: Duration = Duration::from_secs(48 * 60);
 
-/// Bytes that are kept of the last failure.
+/// Maximum size in bytes of the last failure that is kept.
 const LARGEST_FAILURE: usize = 4096;

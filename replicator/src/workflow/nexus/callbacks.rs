@@ -1,7 +1,7 @@
-//! Who is told how a workflow or an update ends. The callbacks of a workflow pass from run to run, and become due when
-//! the last one closes. Those of an update stay with its run (`update_callbacks.rs`).
+//! Completion callbacks of workflows and updates. A workflow's callbacks are carried from run to run, and become due
+//! when the last run closes. An update's callbacks stay with its run (`update_callbacks.rs`).
 //!
-//! No event tells of a delivery. So peers learn in the place of an activity's state which callbacks are delivered.
+//! A delivery has no event, so peers learn which callbacks were delivered from a SyncActivity task.
 
 use alloc::{boxed::Box, format, string::ToString, vec::Vec};
 
@@ -48,7 +48,7 @@ use crate::{
 /// The run's callbacks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Callbacks {
-    /// Numbered from 0, in the order in which they came.
+    /// Numbered from 0, in order of registration.
     pub table: Table<u32, Box<Callback>>,
 }
 
@@ -56,7 +56,7 @@ fn state(callback: &Callback) -> CallbackState {
     callback.progress.as_ref().map_or(CallbackState::Standby, CallbackProgress::state)
 }
 
-/// The update that it waits for; `None`: the workflow.
+/// The update that the callback waits for; `None` for a callback of the workflow.
 pub(super) fn update_of(callback: &Callback) -> Option<&str> {
     callback.update.as_ref().map(|update| update.update_id.as_str())
 }
@@ -66,7 +66,7 @@ fn is_over(state: CallbackState) -> bool {
 }
 
 impl Callbacks {
-    /// Those that wait for the end of the workflow.
+    /// The callbacks that wait for the workflow to close.
     #[must_use]
     pub fn waiting(&self) -> Vec<common::Callback> {
         let waiting = self.table.iter().filter(|(_, callback)| state(callback) == CallbackState::Standby);
@@ -74,13 +74,13 @@ impl Callbacks {
         waiting.filter_map(|(_, callback)| callback.callback.clone()).collect()
     }
 
-    /// Those that are to be delivered.
+    /// The callbacks that are due for delivery.
     pub fn due(&self) -> impl Iterator<Item = (u32, &Callback)> {
         let due = self.table.iter().filter(|(_, callback)| state(callback) == CallbackState::Scheduled);
         due.map(|(number, callback)| (*number, &**callback))
     }
 
-    /// Whether one is due and has not failed often. The run is not removed then.
+    /// Whether a due callback has failed only a few times. If so, the run is not removed.
     #[must_use]
     pub fn are_fresh(&self) -> bool {
         let attempts = |callback: &Callback| Some(callback.progress.as_ref()?.attempts.as_ref()?.count);
@@ -92,12 +92,12 @@ impl Callbacks {
         self.table.iter().filter(|(_, callback)| update_of(callback) == update).map(|(number, _)| *number).collect()
     }
 
-    /// What a callback that is due says.
+    /// The outcome that a due callback delivers.
     pub(super) fn outcome(&self, due: &Callback) -> Option<&Outcome> {
         self.table.get(self.numbers(update_of(due)).first()?)?.outcome.as_ref()
     }
 
-    /// An event brings callbacks of an update, or of the workflow. One that is there already counts once.
+    /// Register an event's callbacks for an update or for the workflow. Duplicates are ignored.
     pub(in crate::workflow) fn register(
         &mut self,
         at: At,
@@ -124,7 +124,8 @@ impl Callbacks {
         self.table.iter().any(|(_, known)| update_of(known) == update && known.callback.as_ref() == Some(callback))
     }
 
-    /// An update, or the workflow, is over. Callbacks that were due before stay as they are.
+    /// Schedule the callbacks of an update, or of the workflow, which has ended. Callbacks that were already due are
+    /// unchanged.
     pub(in crate::workflow) fn schedule(&mut self, update: Option<&str>, end: Timestamp, outcome: Outcome) {
         let numbers = self.numbers(update);
         let waits = |number: &u32| self.table.get(number).is_some_and(|it| state(it) == CallbackState::Standby);
@@ -139,7 +140,7 @@ impl Callbacks {
         }
     }
 
-    /// A callback has come so far.
+    /// Record a callback's progress.
     pub(super) fn advance(&mut self, number: u32, progress: CallbackProgress) {
         let callback = self.table.get_mut(&number).expect("the caller has just found it in the table");
         callback.progress = Some(progress);
@@ -150,10 +151,11 @@ impl Callbacks {
         }
     }
 
-    /// A peer says how far the callbacks are there. Answers whether that ended any.
+    /// Apply a peer's callback progress. Returns whether that finished any callback.
     pub fn follow(&mut self, theirs: &[CallbackProgress]) -> bool {
         let ended = |number: u32| Some((number, theirs.get(number as usize).filter(|theirs| is_over(theirs.state()))?));
-        // One that still waits here is of an update that a worker has rejected there: no event says so.
+        // A callback that is still waiting here may belong to an update that a worker rejected there, which no event
+        // records.
         let open = self
             .table
             .iter()
@@ -167,7 +169,7 @@ impl Callbacks {
 }
 
 impl MutableState {
-    /// [`Callbacks::waiting`], with those whose events are buffered.
+    /// [`Callbacks::waiting`], plus the callbacks in buffered events.
     pub(in crate::workflow) fn waiting_callbacks(&self) -> Vec<common::Callback> {
         let mut all = self.callbacks.waiting();
         for event in &self.local.buffered {
@@ -178,7 +180,7 @@ impl MutableState {
         all
     }
 
-    /// How many callbacks count towards the run's limit: those that events have brought, buffered ones too.
+    /// The number of callbacks that count towards the run's limit: those from events, including buffered events.
     pub(in crate::workflow) fn callback_count(&self) -> usize {
         let buffered = self.local.buffered.iter().map(|event| match &event.attributes {
             Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a)) => {
@@ -189,7 +191,7 @@ impl MutableState {
         self.callbacks.table.len() + buffered.sum::<usize>()
     }
 
-    /// What tells a peer, or all of them, which callbacks are over; `None` if none is.
+    /// The replication task that tells one peer, or all, which callbacks have finished; `None` if none has.
     #[must_use]
     pub fn news_of_callbacks(&self, now: Timestamp, to: Option<ClusterId>) -> Option<ReplicationTask> {
         let all = || self.callbacks.table.iter().map(|(_, callback)| callback);
@@ -208,7 +210,7 @@ impl MutableState {
         Some(ReplicationTask::SyncActivity { written: now, scheduled: EventId::FIRST, attributes, to })
     }
 
-    /// What callbacks say of a run that this event has closed.
+    /// The outcome that callbacks report for a run closed by this event.
     pub(in crate::workflow) fn outcome(&self, closed: &Attributes) -> Outcome {
         let is_canceled = matches!(closed, Attributes::WorkflowExecutionCanceledEventAttributes(_));
         let failed = |failure: Failure| Outcome { result: None, failure: Some(failure), is_canceled };
@@ -245,7 +247,8 @@ impl MutableState {
 }
 
 impl Draft<'_> {
-    /// Refuse `more` callbacks for a run that `has` so many, if there is no room or a cluster does not know callbacks.
+    /// Reject `more` callbacks for a run that already `has` some, if they exceed the limit or a cluster does not
+    /// support callbacks.
     pub(in crate::workflow) fn require_room_for_callbacks(&self, has: usize, more: usize) -> Result<(), io::Failure> {
         let most = self.limits.callbacks;
         let text = || format!("cannot attach more than {most} callbacks to an execution ({has} are attached already)");
@@ -259,7 +262,7 @@ impl Draft<'_> {
 }
 
 impl Transition<'_> {
-    /// The run has won over another one that had these callbacks. Answers whether it lacked any.
+    /// Adopt the callbacks of a run that this run has superseded. Returns whether any were added.
     pub fn take_over_callbacks(&mut self, mut callbacks: Vec<common::Callback>) -> bool {
         let own = self.run.state.waiting_callbacks();
         callbacks.retain(|callback| !own.contains(callback));
@@ -323,5 +326,5 @@ impl Item<u32> for Box<Callback> {
     }
 }
 
-/// A callback gets so many attempts before its run is removed.
+/// Number of delivery attempts that a callback gets before its run may be removed.
 const FRESH: i32 = 10;

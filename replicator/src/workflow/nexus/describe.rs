@@ -1,4 +1,4 @@
-//! What operators see of operations and callbacks.
+//! Descriptions of operations and callbacks for operators.
 
 use alloc::{string::String, vec::Vec};
 
@@ -57,7 +57,7 @@ impl Operation {
         use CancellationState::{BackingOff, Blocked, Scheduled, Unspecified};
         let mut attempts = asked.attempts.clone().unwrap_or_default();
         let state = match asked.state() {
-            // It is sent once the operation has started.
+            // The cancellation is sent once the operation has started.
             Scheduled if self.token().is_none() => Unspecified,
             Scheduled => stage(&mut attempts, now, [Scheduled, BackingOff, Blocked]),
             over => over,
@@ -74,7 +74,7 @@ impl Operation {
     }
 }
 
-/// In which of three states a request is that has no answer yet. A time of the next attempt that has passed is dropped.
+/// Which of three states a request without a response is in. Clears the next attempt time if it has passed.
 fn stage<S>(attempts: &mut Attempts, now: Timestamp, [scheduled, backing_off, blocked]: [S; 3]) -> S {
     if due(Some(attempts)) <= now {
         (attempts.next, attempts.blocked) = (None, String::new());

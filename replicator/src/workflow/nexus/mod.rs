@@ -1,6 +1,7 @@
-//! Both ends of a Nexus operation. The caller has it among its `operations`, and hears of it by events (`news`). A
-//! workflow that works on one has `callbacks`. The active cluster sends what either wants (`outbound`), and repeats what
-//! fails (`attempts`). An operation may also be a run of its own (`kinds/standalone_operations`).
+//! Both ends of a Nexus operation. The caller tracks it in `operations`, and its progress is recorded as events
+//! (`news.rs`). A workflow that handles an operation has `callbacks`. The active cluster sends the requests of both
+//! (`outbound`) and retries failed ones (`attempts`). An operation may also be a run of its own
+//! (`kinds/standalone_operations`).
 
 mod attempts;
 mod callbacks;

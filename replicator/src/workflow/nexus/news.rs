@@ -1,4 +1,4 @@
-//! The events by which a run hears of its operations. Each does nothing if the operation is past that.
+//! The events that record the progress of a run's operations. Each is a no-op if the operation is past that stage.
 
 #![allow(deprecated, reason = "SDKs still read `operation_id`")]
 
@@ -31,7 +31,7 @@ use crate::{
 };
 
 impl Transition<'_> {
-    /// The handler works on an operation, and says since when.
+    /// Record that the handler started an operation, at the time that it reports.
     pub(in crate::workflow) fn start_operation(
         &mut self,
         scheduled: EventId,
@@ -47,13 +47,13 @@ impl Transition<'_> {
             operation_id: token.clone(),
             operation_token: token,
         };
-        // The handler's clock is not trusted beyond what is possible.
+        // The handler's clock is not trusted: clamp its time to the possible range.
         let since = since.max(operation.scheduled_time).min(self.now);
         let meta = EventMeta { links, ..EventMeta::default() };
         self.receive_at(since, Attributes::NexusOperationStartedEventAttributes(started), meta);
     }
 
-    /// An operation is over.
+    /// Record the outcome of an operation.
     pub(in crate::workflow) fn end_operation(&mut self, scheduled: EventId, outcome: Outcome, links: Vec<Link>) {
         let Some(operation) = self.run.state.operations.get(scheduled) else { return };
         let (scheduled_event_id, request_id) = (scheduled.0, operation.scheduled.request_id.clone());
@@ -65,7 +65,7 @@ impl Transition<'_> {
                 Attributes::NexusOperationCompletedEventAttributes(completed)
             }
             Some(mut cause) if is_canceled => {
-                // SDKs know a cancellation by this.
+                // SDKs recognise a cancellation by this failure info.
                 if !matches!(cause.failure_info, Some(FailureInfo::CanceledFailureInfo(_))) {
                     cause.failure_info = Some(FailureInfo::CanceledFailureInfo(CanceledFailureInfo::default()));
                 }
@@ -83,7 +83,7 @@ impl Transition<'_> {
         self.hear(attributes, links);
     }
 
-    /// The handler has taken the request to cancel an operation, or has refused it.
+    /// Record that the handler accepted or rejected the request to cancel an operation.
     pub(super) fn answer_cancel(&mut self, scheduled: EventId, refusal: Option<Failure>) {
         let Some(asked) = self.run.state.operations.get(scheduled).and_then(Operation::cancelling) else { return };
         let (scheduled_event_id, requested_event_id) = (scheduled.0, asked.event_id);
@@ -107,7 +107,7 @@ impl Transition<'_> {
         self.hear(attributes, Vec::new());
     }
 
-    /// End the operations whose time is over. Answers whether there were any.
+    /// Time out the operations whose deadline has passed. Returns whether there were any.
     pub(in crate::workflow) fn time_out_operations(&mut self) -> bool {
         let due = self.run.state.operations.table.due(self.now);
         for &(_, scheduled) in &due {
@@ -125,8 +125,8 @@ impl Transition<'_> {
         !due.is_empty()
     }
 
-    /// A losing branch or the base of a reset has this event. If it starts or ends an operation that waits for that here,
-    /// this run gets it, too. Answers whether it did.
+    /// Reapply an event from a losing branch or from the base run of a reset, if it starts or closes an operation that
+    /// is waiting for that here. Returns whether it was reapplied.
     pub fn hear_again(&mut self, event: &HistoryEvent) -> bool {
         let Some(attributes) = event.attributes.as_ref().filter(|_| self.run.state.execution.is_running()) else {
             return false;
@@ -137,7 +137,7 @@ impl Transition<'_> {
                 operations.of_request(scheduled, request).is_some_and(|operation| operation.token().is_none())
             }
             Some((scheduled, OperationNews::Closed(request))) => operations.of_request(scheduled, request).is_some(),
-            // A handler may be asked to cancel twice.
+            // Not reapplied: a handler may be asked to cancel twice.
             Some((_, OperationNews::CancelAnswered)) | None => false,
         };
         if is_awaited {
@@ -158,7 +158,7 @@ impl Transition<'_> {
     }
 }
 
-/// An outcome in about so many bytes. A result that is larger becomes a failure.
+/// Limit an outcome to about `limit` bytes. A larger result becomes a failure.
 fn fitting(outcome: Outcome, most: usize) -> Outcome {
     match &outcome.failure {
         Some(failure) => Outcome { failure: Some(truncated(failure, most)), ..outcome },
@@ -171,7 +171,7 @@ fn fitting(outcome: Outcome, most: usize) -> Outcome {
     }
 }
 
-/// What a workflow gets when an operation fails for this reason.
+/// The failure that a workflow gets when an operation fails with this cause.
 fn of_operation(scheduled: EventId, operation: &Operation, cause: Failure) -> Failure {
     let token = operation.token().unwrap_or_default();
     let info = NexusOperationFailureInfo {
@@ -186,8 +186,8 @@ fn of_operation(scheduled: EventId, operation: &Operation, cause: Failure) -> Fa
     caused_by(failure("nexus operation completed unsuccessfully", info), Some(shallow(cause)))
 }
 
-/// A failure without its deepest causes. Workflows can pass one on to each other, and each adds to it, but readers of
-/// histories refuse what is nested too deeply.
+/// Drop the deepest causes of a failure. Workflows can pass a failure on to each other, each wrapping it, but history
+/// readers reject messages that are nested too deeply.
 pub(super) fn shallow(mut failure: Failure) -> Failure {
     if let Some(last) = (0..MOST_CAUSES).try_fold(&mut failure, |failure, _| failure.cause.as_deref_mut()) {
         last.cause = None;

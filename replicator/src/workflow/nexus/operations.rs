@@ -1,4 +1,4 @@
-//! Nexus operations that a run has scheduled and that are not over.
+//! The pending Nexus operations of a run.
 
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 
@@ -35,30 +35,30 @@ use crate::{
 /// The run's operations.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Operations {
-    /// By the event that scheduled them.
+    /// Operations by scheduled event id.
     pub table: Table<EventId, Operation>,
 }
 
 /// A pending operation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operation {
-    /// Version of the event that scheduled it.
+    /// Version of the scheduled event.
     pub version: FailoverVersion,
-    /// When that was.
+    /// Time of the scheduled event.
     pub scheduled_time: Timestamp,
-    /// What it says. The input is dropped once the operation has started.
+    /// Attributes of the scheduled event. The input is dropped once the operation has started.
     pub scheduled: Arc<NexusOperationScheduledEventAttributes>,
-    /// Of its start. Local.
+    /// Attempts of the start request. Not replicated.
     pub attempts: Box<Attempts>,
-    /// Set once its handler works on it.
+    /// Set once the handler has started the operation.
     pub start: Option<Start>,
-    /// Set once the workflow wants it to stop.
+    /// Set once the workflow has requested cancellation.
     pub cancellation: Option<Box<Cancellation>>,
-    /// Local.
+    /// The effect of buffered events. Not replicated.
     buffered: Buffered,
 }
 
-/// What buffered events say of an operation.
+/// The effect of buffered events on an operation.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Buffered {
     token: Option<String>,
@@ -67,24 +67,24 @@ struct Buffered {
 }
 
 impl Operation {
-    /// What its handler calls it, if it has started.
+    /// The handler's token for the operation, if it has started.
     #[must_use]
     pub fn token(&self) -> Option<&str> {
         self.start.as_ref().map(|start| start.token.as_str()).or(self.buffered.token.as_deref())
     }
 
-    /// The request to cancel it, if its handler has yet to answer that.
+    /// The cancellation request, if the handler has not responded to it yet.
     pub(super) fn cancelling(&self) -> Option<&Cancellation> {
         let is_open = |cancellation: &&Cancellation| cancellation.state() == CancellationState::Scheduled;
         self.cancellation.as_deref().filter(is_open).filter(|_| !self.buffered.is_cancel_answered)
     }
 
-    /// When the time for all of it is over.
+    /// The schedule-to-close deadline.
     pub(in crate::workflow) fn expiration(&self) -> Option<Timestamp> {
         after(self.scheduled_time, self.scheduled.schedule_to_close_timeout)
     }
 
-    /// Its next timeout.
+    /// The operation's next timeout.
     pub(super) fn timeout(&self) -> Option<(Timestamp, TimeoutType)> {
         let of_stage = match self.start.as_ref().and_then(|start| start.time) {
             Some(started) => (after(started.into(), self.scheduled.start_to_close_timeout), TimeoutType::StartToClose),
@@ -103,7 +103,7 @@ fn after(time: Timestamp, timeout: Option<prost_types::Duration>) -> Option<Time
 }
 
 impl Operations {
-    /// All but those whose end is buffered.
+    /// All operations except those whose closing event is buffered.
     pub fn open(&self) -> impl Iterator<Item = (EventId, &Operation)> {
         self.table
             .iter()
@@ -111,13 +111,14 @@ impl Operations {
             .map(|(event, operation)| (*event, operation))
     }
 
-    /// One of them.
+    /// The operation with this scheduled event, unless its closing event is buffered.
     #[must_use]
     pub fn get(&self, scheduled: EventId) -> Option<&Operation> {
         self.table.get(&scheduled).filter(|operation| !operation.buffered.is_closed)
     }
 
-    /// The same, if it has this request id. Another branch or run may have scheduled another one with that event.
+    /// Like `get`, but only if the request id matches. Another branch or run may have scheduled a different operation
+    /// with the same event id.
     #[must_use]
     pub fn of_request(&self, scheduled: EventId, request_id: &str) -> Option<&Operation> {
         self.get(scheduled).filter(|operation| operation.scheduled.request_id == request_id)
@@ -236,7 +237,7 @@ impl Kind for Operations {
         }
     }
 
-    /// Each can start, answer a cancel request and close.
+    /// Each operation can add a started event, a cancel response and a closing event.
     fn events_to_come(&self) -> usize {
         3 * self.table.len()
     }

@@ -1,4 +1,4 @@
-//! What a run wants to send to Nexus handlers and to the receivers of callbacks, and what it makes of the answers.
+//! The requests that a run has to send to Nexus handlers and callback receivers, and how it handles the responses.
 
 use alloc::{
     string::{String, ToString},
@@ -33,20 +33,20 @@ use crate::{
     },
 };
 
-/// A request that a run wants to be sent.
+/// An outbound request that a run needs to have sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted<'a> {
-    /// What it is for.
+    /// What the request is for.
     pub purpose: Purpose,
-    /// The version of the event that led to it.
+    /// The version of the event that caused the request.
     pub version: FailoverVersion,
-    /// From when on.
+    /// The earliest time at which to send it.
     pub due: Timestamp,
     /// The name of the endpoint, or the origin of the URL.
     pub destination: &'a str,
 }
 
-/// All requests that a run wants to be sent.
+/// All pending outbound requests of a run.
 pub fn wanted(state: &MutableState) -> impl Iterator<Item = Wanted<'_>> {
     let operations = state.operations.open().filter_map(|(scheduled, operation)| {
         let (purpose, attempts) = match operation.token() {
@@ -72,7 +72,7 @@ fn receiver(callback: &Callback) -> Option<&callback::Nexus> {
     }
 }
 
-/// A request that is [`wanted`].
+/// Build a request that [`wanted`] lists.
 #[must_use]
 pub fn request(state: &MutableState, namespace: &Namespace, purpose: Purpose, now: Timestamp) -> Outbound {
     let pending = |scheduled| state.operations.get(scheduled).expect("it is wanted");
@@ -86,7 +86,7 @@ pub fn request(state: &MutableState, namespace: &Namespace, purpose: Purpose, no
             let reference = Reference {
                 namespace_id: namespace.id.to_string(),
                 workflow_id: state.run.workflow.workflow.to_string(),
-                // The same after a reset, so that the handler sees the same request.
+                // Unchanged by a reset, so that the handler sees the same request.
                 run_id: state.lineage.writer(state.run.run, scheduled).to_string(),
                 event_id: scheduled.0,
                 version: pending.version.0,
@@ -136,7 +136,7 @@ fn event(event: EventId, kind: EventType) -> workflow_event::Reference {
     workflow_event::Reference::EventRef(workflow_event::EventReference { event_id: event.0, event_type: kind.into() })
 }
 
-/// A link to an event of a workflow, or to a run that is none.
+/// A link to an event of a workflow, or to a standalone activity or operation.
 fn link(state: &MutableState, namespace: &Namespace, reference: workflow_event::Reference) -> Link {
     let (namespace, run_id) = (namespace.name.clone(), state.run.run.to_string());
     let id = String::from(state.public_id());
@@ -160,7 +160,7 @@ fn link(state: &MutableState, namespace: &Namespace, reference: workflow_event::
     Link { variant: Some(variant) }
 }
 
-/// A request is over.
+/// Handle the result of a request.
 pub fn conclude(draft: &mut Draft<'_>, id: &OutboundId, delivery: Delivery) {
     let run = id.run.run;
     if draft.require_active_for(run).is_err() {

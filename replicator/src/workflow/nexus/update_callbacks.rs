@@ -1,5 +1,5 @@
-//! Callbacks of updates. They come with the event that admits or accepts the update, or with one that attaches them
-//! later. They are due when the update completes, or fails with its run.
+//! Completion callbacks of updates. They are registered by the event that admits or accepts the update, or by a later
+//! one that attaches them. They become due when the update completes, or fails with its run.
 
 use alloc::{collections::BTreeSet, string::String};
 
@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl MutableState {
-    /// What an event that was applied means for the callbacks of updates.
+    /// Apply an event's effect on the callbacks of updates.
     pub(in crate::workflow) fn apply_to_update_callbacks(&mut self, at: At, attributes: &Attributes) {
         match attributes {
             Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(a) => self.register(at, a.request.as_ref()),
@@ -58,12 +58,12 @@ impl MutableState {
 }
 
 impl Callbacks {
-    /// An update has failed without an event that says so.
+    /// Schedule the callbacks of an update that failed without an event.
     pub(in crate::workflow) fn fail_update(&mut self, id: &str, now: Timestamp, failure: Failure) {
         self.schedule(Some(id), now, failed(failure));
     }
 
-    /// All updates that are not over have failed.
+    /// Schedule the callbacks of all unfinished updates with this failure.
     pub(in crate::workflow) fn fail_updates(&mut self, now: Timestamp, failure: &Failure) {
         let waiting = self.table.iter().filter(|(_, callback)| callback.progress.is_none());
         let updates: BTreeSet<String> =

@@ -1,4 +1,4 @@
-//! Only so many events may wait for a workflow task.
+//! The limit on buffered events.
 
 use proto::temporal::api::enums::v1::WorkflowTaskFailedCause;
 
@@ -7,8 +7,8 @@ use crate::{
     workflow::{identity::SERVER, transaction::draft::Draft, workflow_tasks::task_failure},
 };
 
-/// Fail the started workflow task when too many events wait for it, or too large ones. They are written, and the next
-/// task shows them.
+/// Fail the started workflow task when the buffered events are too many or too large. They are flushed to the history,
+/// and the next task delivers them.
 pub(crate) fn enforce_limit(draft: &mut Draft<'_>, run: RunId) {
     let Some(mut transition) = draft.transition(run) else { return };
     if transition.buffer_is_full() {

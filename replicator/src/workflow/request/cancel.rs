@@ -1,4 +1,4 @@
-//! Ask an open run to cancel itself. To ask again, or to ask a closed run, is no error.
+//! Request cancellation of an open run. A repeated request, or one for a closed run, is not an error.
 
 use proto::temporal::api::{
     history::v1::WorkflowExecutionCancelRequestedEventAttributes,
@@ -28,7 +28,7 @@ pub(super) fn handle(
     self::cancel(draft, run, attributes, meta)
 }
 
-/// Ask a run to cancel itself, unless it was asked before or is over.
+/// Request cancellation of a run, unless it was already requested or the run is closed.
 pub(super) fn cancel(
     draft: &mut Draft<'_>,
     run: RunId,
@@ -41,7 +41,7 @@ pub(super) fn cancel(
     }
     transition.receive(Attributes::WorkflowExecutionCancelRequestedEventAttributes(attributes), meta);
     if !transition.is_buffering() {
-        // A run whose first workflow task is still delayed begins now.
+        // A run whose first workflow task is still delayed starts immediately.
         transition.schedule_workflow_task_now();
     }
     Ok(Response::Done)

@@ -1,4 +1,4 @@
-//! An activity ended because it was asked to.
+//! A worker reports that an activity was cancelled, as requested.
 
 use proto::temporal::api::{common::v1::Payloads, history::v1::ActivityTaskCanceledEventAttributes};
 

@@ -1,4 +1,4 @@
-//! A handler says how a Nexus operation ended.
+//! A handler reports the outcome of a Nexus operation.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -25,7 +25,7 @@ pub(super) fn handle(
         let state = &draft.runs[run].state;
         state.execution.is_running() && state.operations.of_request(scheduled, &named.request_id).is_some()
     };
-    // After a reset, the new run goes on with the operation.
+    // After a reset, the new run continues the operation.
     let Some(run) = draft.resolve(None).filter(waits) else {
         return Err(match may_still_come(draft, request, named, completion) {
             true => Failure::WorkflowNotReady("the operation has not reached this cluster since a failover".into()),
@@ -34,14 +34,15 @@ pub(super) fn handle(
     };
     let mut transition = draft.transition(run).expect("the run is loaded");
     failover::on_version_change(&mut transition);
-    // The handler may be quicker than the answer to the start.
+    // The completion may arrive before the response to the start request.
     let since = completion.start_time.map_or(transition.now, Timestamp::from);
     transition.start_operation(scheduled, completion.operation_token.clone(), completion.links.clone(), since);
     transition.end_operation(scheduled, completion.outcome.clone().unwrap_or_default(), Vec::new());
     Ok(Response::Done)
 }
 
-/// Whether the operation was scheduled in another cluster, and may become pending here when that one is heard.
+/// Whether the operation was scheduled in another cluster and may become pending here once that cluster's events
+/// arrive.
 fn may_still_come(draft: &Draft<'_>, request: &Request, named: &Reference, completion: &Completion) -> bool {
     let scheduled = VersionHistoryItem { event_id: EventId(named.event_id), version: FailoverVersion(named.version) };
     let state = request.run.and_then(|run| draft.runs.get(&run)).map(|run| &run.state);
@@ -52,5 +53,5 @@ fn may_still_come(draft: &Draft<'_>, request: &Request, named: &Reference, compl
     has_moved && !is_known && is_recent && !planted(Defect::EarlyCompletionIsRefused)
 }
 
-/// For so long after its end, a handler is asked to call again.
+/// How long after the operation's close the handler is still asked to retry.
 const PATIENCE: Duration = Duration::from_secs(3 * 86_400);

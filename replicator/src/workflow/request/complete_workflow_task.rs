@@ -53,7 +53,7 @@ pub(super) fn handle(
         task_failure::time_out(&mut draft.transition(run).expect("the run is loaded"), TimeoutType::StartToClose);
         return Err(find::no_task());
     }
-    // Only commands and messages can be refused once the completion is written.
+    // Once the completed event is written, only commands and messages can still be rejected.
     let may_be_refused = !completion.commands.is_empty() || !completion.messages.is_empty();
     let before =
         draft.runs.get_mut(&run).filter(|_| may_be_refused).map(|run| Savepoint::of(run, &completion.messages));
@@ -102,7 +102,7 @@ fn complete(
     work.receive_rest()?;
     let Completion { successor, mut replies, .. } = work;
 
-    // Those who wait for updates of a run that is over are told that.
+    // If the run has closed, callers waiting for its updates are notified of that instead.
     if !is_heartbeat(completion) && transition.run.state.is_open() {
         updates::reject_ignored(transition.run, transition.now, &mut replies);
     }
@@ -116,12 +116,12 @@ fn complete(
     Ok(Response::WorkflowTaskCompleted { reset_to, next: next.map(Box::new), activities })
 }
 
-/// Whether the worker only asks for more time.
+/// Whether the completion is a heartbeat: the worker only asks for more time.
 fn is_heartbeat(completion: &RespondWorkflowTaskCompletedRequest) -> bool {
     completion.force_create_new_workflow_task && completion.commands.is_empty() && completion.messages.is_empty()
 }
 
-/// Write the events that were buffered behind the task, and schedule the next task if there is a reason for one.
+/// Flush the events that were buffered during the task, and schedule the next task if one is needed.
 fn follow(
     transition: &mut Transition<'_>,
     completion: &RespondWorkflowTaskCompletedRequest,
@@ -137,7 +137,8 @@ fn follow(
     if transition.run.state.workflow_task.pending.is_none() || !completion.return_new_workflow_task {
         return None;
     }
-    // A worker that asks for more time is in the middle of something. Otherwise the run may move on to another version.
+    // A worker that forces a new task is in the middle of its work and keeps the run. Otherwise the run may move to
+    // another worker version.
     let worker = worker(completion);
     let stays = completion.force_create_new_workflow_task
         || transition.version_for(&transition.run.state.affinity_of_task()) == worker;
@@ -145,12 +146,12 @@ fn follow(
         return None;
     }
     start_workflow_task::start(transition, INLINE, &completion.identity);
-    // The worker has the run in memory, whether or not it asked for its sticky queue.
+    // The worker has the run cached, whether or not it asked for its sticky queue.
     Some(start_workflow_task::started(transition.run, true))
 }
 
-/// A completion that was refused fails its task. A transient attempt is left to time out instead, so that a worker which
-/// repeats its mistake neither fills the history nor spins.
+/// A rejected completion fails its task. A transient attempt is left to time out instead, so that a worker that repeats
+/// its mistake neither fills the history nor spins.
 fn refuse(
     transition: &mut Transition<'_>,
     task: &WorkflowTask,
@@ -173,7 +174,7 @@ fn refuse(
     Failure::InvalidArgument(message)
 }
 
-/// A task without events is written to the history, because something comes of it.
+/// Write the events of a task that has none yet, because its outcome has to be recorded.
 pub(in crate::workflow) fn record_transient(transition: &mut Transition<'_>, task: &WorkflowTask) {
     if !task.is_transient() {
         return;
@@ -211,7 +212,7 @@ fn completed(
     }
 }
 
-/// The queue of the worker, if it keeps the run in its cache.
+/// The worker's sticky queue, if it keeps the run in its cache.
 fn sticky(completion: &RespondWorkflowTaskCompletedRequest) -> Option<Sticky> {
     let attributes = completion.sticky_attributes.as_ref()?;
     let queue = attributes.worker_task_queue.as_ref().filter(|queue| !queue.name.is_empty())?;
@@ -231,7 +232,7 @@ fn is_versioned(completion: &RespondWorkflowTaskCompletedRequest) -> bool {
     completion.versioning_behavior() != VersioningBehavior::Unspecified
 }
 
-/// Refuse fields that make no sense or are not built.
+/// Reject fields that are invalid or unsupported.
 fn check_fields(completion: &RespondWorkflowTaskCompletedRequest) -> Result<(), Failure> {
     if is_versioned(completion) && Version::of_worker(completion.deployment_options.as_ref()).is_none() {
         return Err(Failure::InvalidArgument("versioning_behavior needs deployment_options in versioned mode".into()));
@@ -246,5 +247,5 @@ fn check_fields(completion: &RespondWorkflowTaskCompletedRequest) -> Result<(), 
     }
 }
 
-/// For so long a worker may keep a task alive with heartbeats.
+/// Maximum time for which a worker may keep a task alive with heartbeats.
 const LONGEST_HEARTBEAT: Duration = Duration::from_secs(30 * 60);

@@ -1,7 +1,7 @@
-//! Delete a run. For callers it is gone at once; a task removes what is stored of it.
+//! Delete a run. For callers it is gone immediately; a task removes its stored data.
 //!
-//! When a whole namespace is removed, every cluster deletes what it has, one run after the other. The active one ends open runs first, so that
-//! workflows of other namespaces hear of it.
+//! When a whole namespace is removed, every cluster deletes the runs that it has, one by one. The active cluster
+//! terminates open runs first, so that workflows in other namespaces are notified.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -18,12 +18,12 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request) -> Result<Respons
     let stays = draft.namespace.is_removed();
     let mut transition = draft.transition(run).expect("the run is loaded");
     if transition.run.state.execution.is_running() {
-        // So callers that wait for its end, and peers, learn that it closed before it is gone.
+        // Terminate first, so that waiting callers and peers learn that the run closed before it is gone.
         let order =
             terminate::Order { reason: DELETED.into(), details: None, identity: SERVER.into(), links: Vec::new() };
         terminate::terminate(&mut transition, order);
     }
-    // In a removed namespace the run goes with the next request, once others have heard of its end.
+    // In a removed namespace the run is deleted by the next request, once others have been notified of its close.
     if !stays {
         transition.run.state.local.is_deleted = true;
         transition.run.changes.changed = true;
@@ -31,7 +31,7 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request) -> Result<Respons
     Ok(Response::Done)
 }
 
-/// The run that this request removes without telling anybody, because its namespace was removed everywhere.
+/// The run that this request deletes without notifying anybody, because its namespace was removed in every cluster.
 pub(crate) fn quietly_deleted(draft: &Draft<'_>, request: &Request) -> Option<RunId> {
     let is_asked = draft.namespace.is_removed() && request.call == Call::Delete;
     let run = draft.resolve(request.run).filter(|_| is_asked)?;
@@ -49,8 +49,8 @@ pub(crate) fn quietly_deleted(draft: &Draft<'_>, request: &Request) -> Option<Ru
     is_over.then_some(run)
 }
 
-/// How long a run of a removed namespace stays for workflows that cannot be told of its end.
+/// How long a run of a removed namespace is kept for workflows that cannot be notified of its close.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Why an open run was terminated.
+/// The termination reason of an open run that is deleted.
 const DELETED: &str = "Delete workflow execution";

@@ -1,4 +1,4 @@
-//! What has lost of a run, for operators.
+//! Reports for operators on the parts of a run that lost a conflict.
 
 use alloc::boxed::Box;
 
@@ -12,7 +12,7 @@ use crate::{
 pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
     let id = find::run(draft, request)?;
     let state = &draft.runs[&id].state;
-    // It is not certain that a zombie has lost, but it is not the current run.
+    // A zombie has not necessarily lost, but it is not the current run.
     let current = draft.current.filter(|_| state.execution.is_zombie());
     let current = current.and_then(|current| Some((current, draft.runs.get(&current)?)));
     let instead = current.map(|(run, current)| {
@@ -27,12 +27,12 @@ pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, F
     })))
 }
 
-/// What became of each input: as this cluster decided it, or as the workflow's current run shows it.
+/// The outcome of each input: as this cluster decided it, or as the workflow's current run shows it.
 pub(super) fn fates(draft: &Draft<'_>, request: &Request, inputs: &[Input]) -> Result<Response, Failure> {
     let id = find::run(draft, request)?;
     let local = &draft.runs[&id].state.local;
     let decided = &local.fates;
-    // Events that it alone had when it turned out to be closed elsewhere are applied to no run.
+    // Events that only this cluster had when the run turned out to be closed remotely are not reapplied to any run.
     let is_outlived = local.gave_way.is_some_and(|winner| winner.run == id);
     let discarded = Some(Outcome { fate: Fate::Over, into: None }).filter(|_| is_outlived);
     let current = draft.current.and_then(|current| Some((current, &draft.runs.get(&current)?.state)));

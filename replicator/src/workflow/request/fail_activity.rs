@@ -1,4 +1,4 @@
-//! An attempt of an activity failed: it is tried again, or the activity is over.
+//! An activity attempt failed: retry it, or close the activity.
 
 use proto::temporal::api::{
     common::v1::Payloads, enums::v1::RetryState, failure::v1::Failure as FailureMessage,
@@ -17,11 +17,11 @@ use crate::{
     },
 };
 
-/// What the worker says.
+/// The worker's failure report.
 pub(super) struct Report<'a> {
     /// Why the attempt failed.
     pub(super) failure: Option<&'a FailureMessage>,
-    /// Progress it had made, for the next one.
+    /// The last heartbeat details, for the next attempt.
     pub(super) last_heartbeat: Option<&'a Payloads>,
 }
 
@@ -58,12 +58,12 @@ pub(super) fn handle(
     Ok(Response::Done)
 }
 
-/// Whether there is another attempt. One that was asked to stop is not tried again.
+/// Decide whether to retry. An activity whose cancellation was requested is not retried.
 pub(in crate::workflow) fn decide(activity: &Activity, failure: &FailureMessage, now: Timestamp) -> Decision {
     if activity.cancel_requested.is_some() {
         return Decision::Over(RetryState::CancelRequested);
     }
-    // An operator wants its attempts to begin anew, however this one ends.
+    // An operator has reset the attempts, so retry however this one ends.
     let has_time = activity.expiration().is_none_or(|end| now < end);
     if has_time && activity.control.reset.is_some_and(|reset| reset.is_deferred) {
         return Decision::Again(core::time::Duration::ZERO);

@@ -1,4 +1,4 @@
-//! A worker could not complete a workflow task.
+//! A worker reports that a workflow task failed.
 
 use alloc::vec::Vec;
 

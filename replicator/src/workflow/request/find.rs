@@ -1,4 +1,4 @@
-//! Which run, task or activity a request is about, and the errors when there is none.
+//! Resolves the run, task or activity that a request targets, and builds the not-found errors.
 
 use alloc::{
     format,
@@ -21,13 +21,14 @@ pub(in crate::workflow) fn run(draft: &Draft<'_>, request: &Request) -> Result<R
     draft.resolve(request.run).ok_or_else(|| missing(request))
 }
 
-/// The same, if it is open.
+/// Like `run`, but the run must be open.
 pub(in crate::workflow) fn open_run(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
     let run = run(draft, request)?;
     if draft.runs[&run].state.execution.is_running() { Ok(run) } else { Err(completed()) }
 }
 
-/// The current run, if it belongs to the chain that `first_run` began; for requests that name a chain instead of a run.
+/// The current run, if it belongs to the chain that `first_run` started; for requests that name a chain instead of a
+/// run.
 pub(super) fn run_of_chain(draft: &Draft<'_>, request: &Request, first_run: &str) -> Result<RunId, Failure> {
     if first_run.is_empty() {
         return run(draft, request);
@@ -39,7 +40,7 @@ pub(super) fn run_of_chain(draft: &Draft<'_>, request: &Request, first_run: &str
     Err(Failure::NotFound("workflow execution not found".into()))
 }
 
-/// The started workflow task that a worker's token claims.
+/// The started workflow task that a worker's token identifies.
 pub(super) fn started_task<'a>(state: &'a MutableState, claim: &TaskClaim) -> Result<&'a WorkflowTask, Failure> {
     let task = state.workflow_task.pending.as_ref().filter(|task| {
         let started =
@@ -49,7 +50,7 @@ pub(super) fn started_task<'a>(state: &'a MutableState, claim: &TaskClaim) -> Re
     task.filter(|_| state.execution.is_running()).ok_or_else(no_task)
 }
 
-/// The pending activity that a caller names. A token names the attempt for which it was given.
+/// The pending activity that a caller names. A token is valid only for the attempt for which it was issued.
 pub(super) fn activity(transition: &Transition<'_>, claim: &ActivityClaim) -> Result<EventId, Failure> {
     match claim {
         ActivityClaim::Task { scheduled, attempt, version, started_time } => {
@@ -73,14 +74,14 @@ pub(super) fn activity(transition: &Transition<'_>, claim: &ActivityClaim) -> Re
     }
 }
 
-/// The same, but a standalone one that no worker has is not found by its id.
+/// Like `activity`, but a standalone activity that has not started is not found by its id.
 pub(super) fn started_activity(transition: &Transition<'_>, claim: &ActivityClaim) -> Result<EventId, Failure> {
     let scheduled = activity(transition, claim)?;
     let waits = transition.activity(scheduled).is_some_and(|activity| activity.started.is_none());
     if waits && transition.run.state.is_activity() { Err(no_activity()) } else { Ok(scheduled) }
 }
 
-/// There is no such run.
+/// The error for a run that does not exist.
 pub(in crate::workflow) fn missing(request: &Request) -> Failure {
     let workflow = &request.workflow.workflow;
     Failure::NotFound(match request.run {
@@ -89,17 +90,17 @@ pub(in crate::workflow) fn missing(request: &Request) -> Failure {
     })
 }
 
-/// The run is over.
+/// The error for a run that has closed.
 pub(super) fn completed() -> Failure {
     Failure::NotFound("workflow execution already completed".into())
 }
 
-/// There is no such workflow task, or not any more.
+/// The error for a workflow task that does not exist or has ended.
 pub(super) fn no_task() -> Failure {
     Failure::NotFound("Workflow task not found.".into())
 }
 
-/// There is no such activity, or not any more.
+/// The error for an activity that does not exist or has closed.
 pub(super) fn no_activity() -> Failure {
     let text = "invalid activityID or activity already timed out or invoking workflow is completed";
     Failure::NotFound(String::from(text))

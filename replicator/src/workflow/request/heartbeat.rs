@@ -1,4 +1,4 @@
-//! A heartbeat of an activity.
+//! Record an activity heartbeat.
 
 use proto::temporal::api::common::v1::Payloads;
 

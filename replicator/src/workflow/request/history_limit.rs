@@ -1,4 +1,4 @@
-//! The limit of a run's history.
+//! Enforces the limits on a run's history.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -14,15 +14,16 @@ use crate::{
     },
 };
 
-/// A run that may be about to grow too large, as it is before a change that may have to be undone.
+/// A snapshot of a run that is close to its limits, taken before a change that may have to be rolled back.
 pub(crate) struct Guarded {
     run: RunId,
     before: Box<Run>,
-    /// Replies that the draft had.
+    /// Number of replies that the draft had.
     replies: usize,
 }
 
-/// Before a change: remember what to restore if the change is too much. `None` when the run is far from its limits.
+/// Before a change: take a snapshot to restore if the change exceeds a limit. `None` when the run is far from its
+/// limits.
 pub(crate) fn guard(draft: &Draft<'_>, id: RunId, commands: usize) -> Option<Guarded> {
     // A schedule bounds its own history: it continues as new.
     let run = draft.runs.get(&id).filter(|run| run.state.execution.is_running() && !run.state.is_schedule())?;
@@ -35,8 +36,8 @@ pub(crate) fn guard(draft: &Draft<'_>, id: RunId, commands: usize) -> Option<Gua
     may_exceed.then(|| Guarded { run: id, before: run.clone(), replies: draft.replies.len() })
 }
 
-/// After a change: if the run has too much history, undo the change and terminate the run. A run that the change closed
-/// stays so, because it grows no more.
+/// After a change: if the history exceeds a limit, roll the change back and terminate the run. A run that the change
+/// closed stays closed, because it cannot grow further.
 pub(crate) fn enforce(draft: &mut Draft<'_>, guarded: Guarded) -> Result<(), Failure> {
     let Guarded { run: id, before, replies } = guarded;
     let limits = draft.limits;
@@ -64,9 +65,9 @@ pub(crate) fn enforce(draft: &mut Draft<'_>, guarded: Guarded) -> Result<(), Fai
     Err(Failure::InvalidArgument(reason.into()))
 }
 
-/// The run's events, as the limit counts them. If the change, whose first event may be `first`, ended with events from
-/// outside the workflow, these do not count until a workflow task is scheduled for them. So there may be one event more
-/// than the limit says, as in Temporal.
+/// The run's event count for the limit. `first` is the first event id that the change could have written. If the change
+/// ended with events from outside the workflow, these do not count until a workflow task is scheduled for them. The
+/// history may therefore exceed the limit by one event, as in Temporal.
 fn count(run: &Run, first: EventId) -> i64 {
     let (state, changes) = (&run.state, &run.changes);
     let last = state.next_event_id().previous().0;
@@ -96,6 +97,6 @@ fn reason(measure: Measure) -> &'static str {
     }
 }
 
-/// More events than any change writes beside those that are counted above. If one does write more, the run is
-/// terminated with its next change.
+/// An upper bound on the events that any change writes besides those counted above. If a change does write more, the
+/// run is terminated at its next change.
 const ALWAYS: usize = 16;

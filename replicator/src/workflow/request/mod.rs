@@ -1,8 +1,9 @@
-//! What callers and workers ask of one workflow: a file per request.
+//! The requests of callers and workers on one workflow, one file per request.
 //!
-//! A handler checks first and changes after. Three refusals do change the run, because the change is the answer: a bad
-//! completion fails its workflow task, a late one times it out, and a task that lost its updates is forgotten. Every change is complete in itself,
-//! and is written when the draft closes, whether or not the request was refused.
+//! A handler validates first and mutates afterwards. Three rejections do change the run, because the change is the
+//! result: a bad completion fails its workflow task, a late one times it out, and a task that lost its updates is
+//! discarded. Every change is self-contained, and is written when the draft closes, whether or not the request was
+//! rejected.
 
 mod buffered;
 mod cancel;
@@ -67,24 +68,24 @@ use crate::{
     io::{Call, Failure, Request, RequestId, Response},
 };
 
-/// The outcome of a request that was not refused.
+/// The outcome of a request that was not rejected.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Handled {
-    /// It is answered.
+    /// The response is ready.
     Answered(Response),
-    /// The answer comes later, through the replies of a draft.
+    /// The response comes later, through the replies of a draft.
     Later,
-    /// This has to be read first. The request itself changed nothing.
+    /// This has to be loaded first. The request itself changed nothing.
     Needs(Need),
-    /// What the draft did so far has to be written first.
+    /// The draft's changes so far have to be written first.
     AfterWrite,
 }
 
-/// Answer a request, or change what it asks for.
+/// Handle a request: return what it reads, or make the change that it asks for.
 ///
 /// # Errors
 ///
-/// The refusal. See the module for whether anything changed.
+/// Returns the rejection. See the module documentation for whether anything changed.
 pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Handled, Failure> {
     match &request.call {
         Call::Query { question, deadline } => {
@@ -92,7 +93,7 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
             return Ok(answer.map_or(Handled::Later, Handled::Answered));
         }
         Call::PollUpdate(poll) => return update::poll(draft, id, request, poll),
-        // Who reads the events of the run next finds whole batches.
+        // Wait for the write, so that whoever reads the run's events next finds complete batches.
         Call::View if is_being_written(draft, request) => return Ok(Handled::AfterWrite),
         Call::View => return view::handle(draft, request).map(Handled::Answered),
         Call::Divergence => return divergence::handle(draft, request).map(Handled::Answered),
@@ -108,7 +109,7 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
         Call::DescribeOperation => {
             return standalone_operations::requests::describe(draft, request).map(Handled::Answered);
         }
-        // Nothing begins or goes on in a removed namespace.
+        // Nothing starts or continues in a removed namespace.
         call if draft.namespace.is_removed() && *call != Call::Delete => return Err(find::missing(request)),
         _ => draft.require_active()?,
     }
@@ -129,13 +130,13 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
     outgrown.map_or(answer, Err)
 }
 
-/// Whether the draft has written to the run that a request is about. The last batch may get more events.
+/// Whether the draft has added events to the run that a request targets. The last batch may still grow.
 fn is_being_written(draft: &Draft<'_>, request: &Request) -> bool {
     let run = draft.resolve(request.run).and_then(|run| draft.runs.get(&run));
     run.is_some_and(|run| !run.changes.events.is_empty())
 }
 
-/// Answer those who wait for something that a run will not do any more.
+/// Reply to the callers that are waiting for something that the run will never do.
 pub(crate) fn release_callers(draft: &mut Draft<'_>, run: RunId) {
     queries::release_queries(draft, run);
     updates::tell_of_updates(draft, run);

@@ -1,4 +1,4 @@
-//! Operators pause activities, begin their attempts anew and change their options.
+//! Operator requests that pause, unpause and reset activities and update their options.
 
 use alloc::{boxed::Box, format, string::String, vec::Vec};
 use core::time::Duration;
@@ -32,7 +32,7 @@ use crate::{
     },
 };
 
-/// The activities that a request is about.
+/// The activities that a request targets.
 #[derive(Clone, Copy)]
 enum Which<'a> {
     Id(&'a str),
@@ -51,7 +51,7 @@ impl Which<'_> {
     }
 }
 
-/// The pending activities that are meant. There must be one, unless all are.
+/// The selected pending activities. At least one must match, unless all are selected.
 fn find<'d>(
     draft: &'d mut Draft<'_>,
     request: &Request,
@@ -140,7 +140,7 @@ pub(super) fn reset(
     Ok(Response::Done)
 }
 
-/// Activities that begin together are spread over the time that the caller gives.
+/// Restart options with a random delay of up to `jitter`, to spread out activities that restart together.
 fn anew(transition: &mut Transition<'_>, jitter: Option<&prost_types::Duration>, forgets_progress: bool) -> Anew {
     let most = u64::try_from(duration(jitter).as_nanos()).unwrap_or(u64::MAX);
     let delay = if most == 0 { 0 } else { transition.entropy.next_u64() % most };
@@ -172,7 +172,7 @@ pub(super) fn change_options(
     }
     let (mut transition, meant) = find(draft, request, which)?;
     let run_timeout = transition.run.state.execution.start.run_timeout();
-    // All are checked before one is changed.
+    // Validate all activities before changing any.
     let mut changes = Vec::new();
     for scheduled in meant {
         let options = match (&wanted.activity_options, paths) {
@@ -193,7 +193,7 @@ pub(super) fn change_options(
     Ok(Response::ActivityOptions(Box::new(last)))
 }
 
-/// The attributes with the options at these paths replaced.
+/// The attributes with the options at these field mask paths replaced.
 fn merged(
     attributes: &ActivityTaskScheduledEventAttributes,
     asked: &ActivityOptions,

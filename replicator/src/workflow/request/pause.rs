@@ -1,4 +1,4 @@
-//! Pause a run, and let it go on.
+//! Pause and unpause a run.
 
 use proto::temporal::api::{
     enums::v1::WorkflowTaskFailedCause,
@@ -30,7 +30,7 @@ pub(super) fn pause(
     draft.require_known(Feature::WorkflowPause)?;
     let mut transition = draft.transition(run).expect("the run is loaded");
     if let Some(pause) = transition.run.state.pause() {
-        // The caller asks again.
+        // The request is a retry.
         if !wanted.request_id.is_empty() && pause.request_id == wanted.request_id {
             return Ok(Response::Done);
         }
@@ -43,7 +43,7 @@ pub(super) fn pause(
         request_id: wanted.request_id.clone(),
     };
     transition.receive(Attributes::WorkflowExecutionPausedEventAttributes(attributes), EventMeta::default());
-    // Lists show it at once, even if the event has to wait.
+    // Visibility shows the pause immediately, even if the event is buffered.
     transition.run.changes.visibility = true;
     Ok(Response::Done)
 }
@@ -65,14 +65,14 @@ pub(super) fn unpause(
     };
     transition.receive(Attributes::WorkflowExecutionUnpausedEventAttributes(attributes), EventMeta::default());
     if transition.run.state.execution.backoff_pending && transition.cancel_requested() {
-        // That request could not end the delay while the run was paused.
+        // The cancellation request could not end the start delay while the run was paused.
         transition.schedule_workflow_task_now();
     }
     transition.run.changes.visibility = true;
     Ok(Response::Done)
 }
 
-/// Refuse an update while its run is paused.
+/// Reject an update while its run is paused.
 pub(super) fn check_update(state: &MutableState) -> Result<(), Failure> {
     match state.pause() {
         Some(_) => Err(Failure::FailedPrecondition("Workflow is paused. Cannot update the workflow.".into())),
@@ -80,7 +80,7 @@ pub(super) fn check_update(state: &MutableState) -> Result<(), Failure> {
     }
 }
 
-/// A workflow task that waits for a worker fails. One that a worker has goes on.
+/// Fail a workflow task that has not started. A started one continues.
 fn withdraw_task(transition: &mut Transition<'_>) {
     let waits =
         transition.run.state.workflow_task.pending.as_ref().filter(|task| task.is_recorded && task.started.is_none());

@@ -1,8 +1,7 @@
-//! Queries that wait for a workflow task.
+//! Buffered queries: queries that wait for a workflow task.
 //!
-//! They wait in memory, also for a first task that is delayed. The next task that starts takes them along, and its
-//! completion brings the answers. When no task follows a completion, the remaining callers are told to ask a worker
-//! directly.
+//! They wait in memory, even for a delayed first task. The next task that starts carries them, and its completion
+//! returns the results. When no task follows a completion, the remaining callers are told to query a worker directly.
 
 use alloc::{
     boxed::Box,
@@ -26,13 +25,13 @@ use crate::{
     },
 };
 
-/// Let a query wait for the next workflow task.
+/// Buffer a query for the next workflow task.
 pub(super) fn buffer(transition: &mut Transition<'_>, request: RequestId, query: WorkflowQuery) {
     let id = transition.entropy.uuid().to_string();
     transition.run.queries.insert(id, BufferedQuery { request, query, sent_with: None });
 }
 
-/// The task that was just started takes all queries along.
+/// Attach all buffered queries to the task that has just started.
 pub(super) fn send(run: &mut Run) {
     let started = started_event(run);
     for query in run.queries.values_mut() {
@@ -40,17 +39,17 @@ pub(super) fn send(run: &mut Run) {
     }
 }
 
-/// The queries that the started task took along.
+/// The queries that the started task carries.
 pub(super) fn sent(run: &Run) -> BTreeMap<String, WorkflowQuery> {
     let started = started_event(run);
     let carried = run.queries.iter().filter(|(_, query)| query.sent_with.is_some() && query.sent_with == started);
     carried.map(|(id, query)| (id.clone(), query.query.clone())).collect()
 }
 
-/// Take the answers that came with a completion. Queries without an answer wait on.
+/// Reply with the results that came with a completion. Queries without a result keep waiting.
 pub(super) fn answer(run: &mut Run, results: &QueryResults, replies: &mut alloc::vec::Vec<(RequestId, Reply)>) {
     for (id, result) in results {
-        // A query may be answered after its caller has gone.
+        // A result may arrive after its caller has gone.
         if let Some(query) = run.queries.remove(id) {
             replies.push((query.request, reply(result)));
         }
@@ -75,7 +74,7 @@ pub(super) fn release_queries(draft: &mut Draft<'_>, run: RunId) {
     }));
 }
 
-/// Refuse when no worker can answer for this run, now or soon.
+/// Reject the query when no worker can answer it for this run, now or soon.
 pub(super) fn check_ready(state: &MutableState) -> Result<(), Failure> {
     let not_ready = |text: &str| Err(Failure::WorkflowNotReady(text.into()));
     let has_completed = state.workflow_task.last_completed_started > EventId::NONE;
@@ -92,7 +91,7 @@ pub(super) fn check_ready(state: &MutableState) -> Result<(), Failure> {
     }
 }
 
-/// A query for a worker, without a workflow task.
+/// A query to send directly to a worker, without a workflow task.
 pub(super) fn direct(state: &MutableState) -> DirectQuery {
     DirectQuery {
         view: view::view(state),
@@ -118,5 +117,5 @@ fn reply(result: &WorkflowQueryResult) -> Reply {
     Err(Failure::QueryFailed { message: result.error_message.clone(), failure: result.failure.clone().map(Box::new) })
 }
 
-/// From this attempt on, a workflow task is expected to go on failing.
+/// From this attempt on, a workflow task is expected to keep failing.
 pub(super) const FAILING_ATTEMPT: i32 = 3;

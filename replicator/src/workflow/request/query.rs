@@ -1,4 +1,4 @@
-//! Ask the workflow a query.
+//! Query a workflow.
 
 use alloc::boxed::Box;
 
@@ -53,7 +53,7 @@ pub(super) fn handle(
     Ok(None)
 }
 
-/// Whether the first workflow task is still delayed, and ready in time to bring an answer.
+/// Whether the first workflow task is still delayed, but due before the query's deadline.
 fn begins_by(state: &MutableState, deadline: Timestamp) -> bool {
     state.execution.is_running() && state.execution.backoff_pending && state.execution_time() <= deadline
 }
@@ -69,5 +69,5 @@ fn is_rejected(condition: QueryRejectCondition, state: &MutableState) -> bool {
     }
 }
 
-/// Queries of one run that may wait.
+/// Maximum number of buffered queries per run.
 const MOST_QUERIES: usize = 1;

@@ -1,4 +1,4 @@
-//! Reset a workflow: begin again in the middle of one of its runs, as a new run.
+//! Reset a workflow: start a new run from a point in the history of one of its runs.
 
 use alloc::{format, string::ToString, vec::Vec};
 
@@ -35,7 +35,7 @@ pub(super) fn handle(
     for given in &overrides {
         draft.check_override(Some(given), draft.runs[&base].state.execution.start.task_queue())?;
     }
-    // If the last run was deleted, there is no current run, and the new one becomes it.
+    // If the last run was deleted there is no current run, and the new run becomes current.
     let is_asked_again = |run: &RunId| draft.runs[run].state.reset_request_id == wanted.request_id;
     if !wanted.request_id.is_empty()
         && let Some(current) = draft.resolve(None).filter(is_asked_again)
@@ -67,8 +67,8 @@ pub(super) fn handle(
     Ok(Handled::Answered(answer(id)))
 }
 
-/// What the caller does not want in the new run. Requests to cancel are never applied to it: whoever resets a workflow
-/// wants it to run.
+/// The kinds of event that the caller excludes from reapplication. Cancellation requests are never reapplied: a reset
+/// is meant to make the workflow run.
 #[derive(Clone, Copy, Debug)]
 struct Excluded {
     signals: bool,
@@ -77,7 +77,7 @@ struct Excluded {
 }
 
 impl Excluded {
-    /// Whether the new run gets this.
+    /// Whether this event is reapplied to the new run.
     fn leaves(self, event: &HistoryEvent) -> bool {
         event.attributes.as_ref().is_some_and(|attributes| match event::brings_update(attributes) {
             Some(_) => !self.updates,
@@ -106,7 +106,7 @@ fn excluded(wanted: &ResetWorkflowExecutionRequest) -> Result<Excluded, Failure>
     Ok(excluded)
 }
 
-/// Refuse operations that could not be carried out after the reset. Answers the overrides that they set.
+/// Reject post-reset operations that could not be executed. Returns the versioning overrides that they set.
 fn check_operations(operations: &[PostResetOperation]) -> Result<Vec<VersioningOverride>, Failure> {
     let mut overrides = Vec::new();
     for operation in operations {
@@ -126,7 +126,7 @@ fn check_operations(operations: &[PostResetOperation]) -> Result<Vec<VersioningO
     Ok(overrides)
 }
 
-/// What the caller wants of the new run before a worker gets it.
+/// Execute a post-reset operation on the new run, before a worker gets it.
 fn operate(draft: &mut Draft<'_>, run: RunId, operation: &PostResetOperation, identity: &str) -> Result<(), Failure> {
     match &operation.variant {
         Some(Variant::SignalWorkflow(wanted)) => {

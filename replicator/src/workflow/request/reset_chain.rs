@@ -1,4 +1,4 @@
-//! The histories whose signals and updates a reset brings along: those of the base run and of the runs that followed it.
+//! The histories whose signals and updates a reset reapplies: those of the base run and of the runs that followed it.
 
 use alloc::{format, vec::Vec};
 
@@ -14,20 +14,20 @@ use crate::{
     },
 };
 
-/// Stretches of runs, all of which were read. The first one is the base run's current branch.
+/// Event ranges of runs, all of them loaded. The first is the base run's current branch.
 pub(super) type Chain = Vec<(RunId, Stretch)>;
 
-/// Why there is no chain.
+/// Why the chain cannot be built.
 pub(super) enum Obstacle {
-    /// This has to be read first.
+    /// This has to be loaded first.
     Needs(Need),
-    /// What the draft did so far has to be written first.
+    /// The draft's changes so far have to be written first.
     Unwritten,
-    /// The reset is refused.
+    /// The reset is rejected.
     Refused(Failure),
 }
 
-/// The base run and, if their inputs are wanted, the runs that followed it.
+/// The base run and, if their inputs are to be reapplied, the runs that followed it.
 pub(super) fn chain(draft: &Draft<'_>, base: RunId, follows: bool) -> Result<Chain, Obstacle> {
     let mut chain = Chain::new();
     let mut next = Some(base);
@@ -44,8 +44,8 @@ pub(super) fn chain(draft: &Draft<'_>, base: RunId, follows: bool) -> Result<Cha
     Ok(chain)
 }
 
-/// The way to the current run, if the workflow went on from a losing branch of a run of the chain: that branch from its
-/// fork on, then the runs behind it.
+/// The path to the current run, if the workflow continued from a losing branch of a run in the chain: that branch from
+/// its fork on, then the runs that followed it.
 fn detour(draft: &Draft<'_>, chain: &Chain) -> Result<Chain, Obstacle> {
     let states = || chain.iter().map(|(id, _)| &draft.runs[id].state);
     let Some(forked) = states().find(|state| state.histories.all().len() > 1) else { return Ok(Chain::new()) };
@@ -60,7 +60,7 @@ fn detour(draft: &Draft<'_>, chain: &Chain) -> Result<Chain, Obstacle> {
         let start = &run.state.execution.start;
         later = RunId::parse(&start.attributes.continued_execution_run_id).ok();
         if let Some(before) = later.and_then(in_chain) {
-            // A run closes in the transaction that begins the next one, so both have the same version.
+            // A run closes in the transaction that starts the next one, so both have the same version.
             let Some(branch) = lost_branch(before, start.version) else { break };
             way.push((before.run.run, branch));
             way.reverse();
@@ -70,7 +70,7 @@ fn detour(draft: &Draft<'_>, chain: &Chain) -> Result<Chain, Obstacle> {
     Ok(Chain::new())
 }
 
-/// What a losing branch that ended under a version has and the current one has not.
+/// The events that a losing branch ending at `version` has and the current branch does not.
 fn lost_branch(state: &MutableState, version: FailoverVersion) -> Option<Stretch> {
     let current = &state.histories.current().versions;
     let ends_so = state.histories.all().iter().filter(|history| history.versions.last().version == version);
@@ -80,7 +80,7 @@ fn lost_branch(state: &MutableState, version: FailoverVersion) -> Option<Stretch
     (first < end).then(|| Stretch { branch: lost.branch.clone(), first, end })
 }
 
-/// A run, unless it was removed after its retention. A deleted run is gone, too, though it may still be stored.
+/// A run, unless it was removed after its retention. A deleted run also counts as gone, though it may still be stored.
 fn kept<'a>(draft: &'a Draft<'_>, id: RunId) -> Result<Option<&'a Run>, Obstacle> {
     match draft.runs.get(&id) {
         Some(run) => Ok((!run.state.local.is_deleted).then_some(run)),
@@ -102,7 +102,7 @@ fn add(draft: &Draft<'_>, chain: &mut Chain, id: RunId, stretch: Stretch) -> Res
     Ok(())
 }
 
-/// Refuse a chain that has no room for another run.
+/// Reject a chain that is already at its maximum length.
 fn check_length(chain: &Chain) -> Result<(), Obstacle> {
     if chain.len() < LONGEST_CHAIN {
         return Ok(());
@@ -112,5 +112,5 @@ fn check_length(chain: &Chain) -> Result<(), Obstacle> {
     ))))
 }
 
-/// The most runs whose histories are read and held for one reset.
+/// Maximum number of runs whose histories are loaded and held for one reset.
 const LONGEST_CHAIN: usize = 200;

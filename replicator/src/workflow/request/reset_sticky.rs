@@ -1,4 +1,4 @@
-//! Forget the worker that has the run in its cache.
+//! Clear the run's sticky task queue.
 
 use super::find;
 use crate::{

@@ -1,7 +1,7 @@
-//! A run as it was before a completion that may be refused half-way.
+//! A snapshot of a run before a completion that may be rejected halfway.
 //!
-//! A run remembers all its signals and updates, so a copy of these for each completion would be quadratic. They are left
-//! out: until a completion can no longer be refused, it changes no signal, and only the updates that its messages name.
+//! A run keeps all its signals and updates, so copying them for each completion would be quadratic. They are left out:
+//! while a completion can still be rejected, it changes no signal, and only the updates that its messages name.
 
 use alloc::{boxed::Box, string::String, vec::Vec};
 use core::mem::{swap, take};

@@ -27,7 +27,7 @@ pub(super) fn handle(
     self::signal(draft, run, signal, None)
 }
 
-/// Signal a run, perhaps for another workflow.
+/// Signal a run, possibly on behalf of another workflow.
 pub(super) fn signal(
     draft: &mut Draft<'_>,
     run: RunId,
@@ -44,7 +44,7 @@ pub(super) fn signal(
         links: &signal.links,
         sender,
     };
-    // The caller may have missed the answer to the very signal that ended the run.
+    // The caller may have missed the response to the very signal that ended the run.
     if signal.is_known(&transition) {
         return Ok(Response::Signaled { run });
     }
@@ -56,12 +56,12 @@ pub(super) fn signal(
     Ok(Response::Signaled { run })
 }
 
-/// What a signal says.
+/// The contents of a signal.
 pub(in crate::workflow) struct Signal<'a> {
     pub(in crate::workflow) name: &'a str,
     pub(in crate::workflow) input: Option<&'a Payloads>,
     pub(in crate::workflow) identity: &'a str,
-    /// The same id is the same signal, in every cluster, because the event has it. Empty when the caller gave none.
+    /// Deduplicates the signal in every cluster, because the event carries it. Empty when the caller gave none.
     pub(in crate::workflow) request_id: &'a str,
     pub(in crate::workflow) header: Option<&'a Header>,
     pub(in crate::workflow) links: &'a [Link],
@@ -77,7 +77,7 @@ impl Signal<'_> {
             && transition.signal_request_known(self.request_id)
     }
 
-    /// The run receives the signal.
+    /// Record the signal in the run.
     pub(in crate::workflow) fn receive(&self, transition: &mut Transition<'_>) {
         let attributes = WorkflowExecutionSignaledEventAttributes {
             signal_name: self.name.into(),
@@ -93,7 +93,7 @@ impl Signal<'_> {
     }
 }
 
-/// Refuse when the run has received as many signals as a run may.
+/// Reject a signal when the run has reached its signal limit.
 pub(in crate::workflow) fn check_count(transition: &Transition<'_>) -> Result<(), Failure> {
     let state = &transition.run.state;
     let buffered = state
@@ -103,7 +103,7 @@ pub(in crate::workflow) fn check_count(transition: &Transition<'_>) -> Result<()
         .filter(|event| matches!(event.attributes, Some(Attributes::WorkflowExecutionSignaledEventAttributes(_))));
     let (count, most) =
         (usize::try_from(state.signals.count).unwrap_or(0) + buffered.count(), transition.limits.signals);
-    // The signals of a schedule are the server's own.
+    // A schedule's signals are sent by the server itself.
     if most == 0 || count < most || state.is_schedule() {
         return Ok(());
     }

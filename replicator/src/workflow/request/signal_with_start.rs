@@ -38,7 +38,7 @@ pub(super) fn handle(
     }
     draft.check_override(start.versioning_override.as_ref(), start::queue(start))?;
     let (run, started) = match start::plan(draft, start, WorkflowIdConflictPolicy::UseExisting)? {
-        // A run that this very request started has its signal already.
+        // A run that this same request started already has its signal.
         Plan::Repeated(run) => return Ok(answer(draft, run, false, &request.request_id)),
         Plan::Use(run) => {
             let transition = draft.transition(run).expect("the run is loaded");
@@ -57,14 +57,14 @@ pub(super) fn handle(
         if started {
             transition.schedule_workflow_task();
         } else if !transition.is_buffering() {
-            // A run whose first workflow task is still delayed begins now.
+            // A run whose first workflow task is still delayed starts immediately.
             transition.schedule_workflow_task_now();
         }
     }
     Ok(answer(draft, run, started, &request.request_id))
 }
 
-/// The start within a request.
+/// The start part of a request.
 fn as_start(request: &SignalWithStartWorkflowExecutionRequest) -> StartWorkflowExecutionRequest {
     StartWorkflowExecutionRequest {
         namespace: request.namespace.clone(),
@@ -93,7 +93,7 @@ fn as_start(request: &SignalWithStartWorkflowExecutionRequest) -> StartWorkflowE
     }
 }
 
-/// The signal within a request.
+/// The signal part of a request.
 fn as_signal(request: &SignalWithStartWorkflowExecutionRequest) -> Signal<'_> {
     Signal {
         name: &request.signal_name,

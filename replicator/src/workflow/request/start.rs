@@ -50,22 +50,22 @@ use crate::{
 /// How a start deals with the workflow's current run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::workflow) enum Plan {
-    /// The same request started this run before.
+    /// The request is a retry of the one that started this run.
     Repeated(RunId),
-    /// This run is open, and is used.
+    /// This run is open and is used instead of a new one.
     Use(RunId),
-    /// Nothing is in the way.
+    /// No run prevents a new one.
     Create,
-    /// This run is open and gives way.
+    /// This run is open, and is terminated in favour of a new one.
     Replace(RunId),
 }
 
 /// The run that starts a child.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::workflow) struct Parent<'a> {
-    /// The run, and the event with which it began to start the child.
+    /// The parent run, and its event that initiated the child.
     pub(super) run: &'a Sender,
-    /// What it wants.
+    /// The parent's request.
     pub(super) wanted: &'a StartChild,
 }
 
@@ -83,7 +83,7 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &StartWorkflowExecutionRequ
     }
 }
 
-/// The first workflow task, for a caller that is a worker, too. It gets the same task if it asks again.
+/// The first workflow task for an eager start, whose caller is also a worker. A retry gets the same task.
 fn eager_task(
     draft: &mut Draft<'_>,
     run: RunId,
@@ -103,7 +103,7 @@ fn eager_task(
     Some(started_task(transition.run, false))
 }
 
-/// Start a run, perhaps as a child.
+/// Start a run, possibly as a child.
 pub(super) fn start(
     draft: &mut Draft<'_>,
     request: &StartWorkflowExecutionRequest,
@@ -143,11 +143,11 @@ pub(super) fn start(
     }
 }
 
-/// Whether a start makes sense by itself, whatever runs there are.
+/// Validate a start request in isolation, regardless of existing runs.
 ///
 /// # Errors
 ///
-/// What is wrong with it.
+/// Describes what is invalid.
 pub fn check(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
     unsupported::check_start_fields(request)?;
     if let Some(given) = &request.versioning_override {
@@ -178,7 +178,7 @@ pub fn check(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
     policies(request, WorkflowIdConflictPolicy::Fail).map(drop)
 }
 
-/// The same start with the types of its search attributes, if its namespace has all of them.
+/// The request with the types of its search attributes filled in. Fails unless the namespace defines all of them.
 pub(in crate::workflow) fn with_types<'r>(
     namespace: &Namespace,
     request: &'r StartWorkflowExecutionRequest,
@@ -204,7 +204,8 @@ pub(in crate::workflow) fn plan(
     if !request.request_id.is_empty() && state.execution.start.request_id == request.request_id {
         return Ok(Plan::Repeated(current));
     }
-    // A schedule names a workflow after the time for which it starts it. So it is the same if who asked for it got lost.
+    // A schedule derives the workflow id from the scheduled time, so this is a retry even if the run's request id was
+    // lost.
     let scheduled_by = schedule::of_request(&request.request_id);
     if scheduled_by.is_some()
         && state.execution.start.request_id.is_empty()
@@ -288,7 +289,7 @@ fn create_as(draft: &mut Draft<'_>, run: RunId, request: &StartWorkflowExecution
             wanted == Version::of_worker(request.eager_worker_deployment_options.as_ref());
     }
     let meta = EventMeta { user_metadata: request.user_metadata.clone(), links: request.links.clone() };
-    // A request without an id is not the same as any other.
+    // A request without an id gets a unique one, so that it never matches another request.
     let request_id =
         if request.request_id.is_empty() { draft.entropy.uuid().to_string() } else { request.request_id.clone() };
     draft.create_run(run, request_id, attributes, meta);
@@ -352,19 +353,19 @@ fn started(
     }
 }
 
-/// The timeouts of a run that apply, zero for none.
+/// The effective timeouts of a run, zero for none.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::workflow) struct Timeouts {
-    /// Of the chain of runs.
+    /// Timeout of the whole chain of runs.
     pub(in crate::workflow) execution: Duration,
-    /// Of the run.
+    /// Timeout of the run.
     pub(in crate::workflow) run: Duration,
-    /// Of a workflow task; never zero.
+    /// Timeout of a workflow task; never zero.
     pub(in crate::workflow) task: Duration,
 }
 
 impl Timeouts {
-    /// The timeouts that apply when these were asked for: none is longer than the one that contains it.
+    /// The effective timeouts for the requested ones: each is capped by the one that contains it.
     pub(in crate::workflow) fn effective(
         execution: Duration,
         run: Duration,
@@ -377,7 +378,7 @@ impl Timeouts {
     }
 }
 
-/// `time`, at most `limit` if there is one.
+/// `time`, capped at `limit` unless that is zero.
 fn within(time: Duration, limit: Duration) -> Duration {
     if limit.is_zero() { time } else { time.min(limit) }
 }
@@ -430,7 +431,7 @@ fn started_now(draft: &Draft<'_>, run: RunId, started: bool) -> Response {
     Response::Started(Box::new(answer(draft, run, started)))
 }
 
-/// What the caller gets whose request stands for a run that was there.
+/// The response to a request that was attached to an existing run.
 fn attached_now(draft: &Draft<'_>, run: RunId, request_id: &str) -> Response {
     let event_type = EventType::WorkflowExecutionOptionsUpdated.into();
     let reference = link::workflow_event::RequestIdReference { request_id: request_id.into(), event_type };
@@ -439,7 +440,7 @@ fn attached_now(draft: &Draft<'_>, run: RunId, request_id: &str) -> Response {
     Response::Started(Box::new(StartWorkflowExecutionResponse { link, ..answer(draft, run, false) }))
 }
 
-/// What the caller of a start gets.
+/// The response to a start request.
 pub(super) fn answer(draft: &Draft<'_>, run: RunId, started: bool) -> StartWorkflowExecutionResponse {
     let state = &draft.runs[&run].state;
     StartWorkflowExecutionResponse {
@@ -471,7 +472,7 @@ fn reference_to_start() -> link::workflow_event::Reference {
     })
 }
 
-/// The longest timeout of a workflow task.
+/// Maximum workflow task timeout.
 const LONGEST_TASK_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
@@ -488,7 +489,7 @@ mod tests {
         check([0, 0, 500], [0, 0, 120]);
     }
 
-    /// Seconds of execution, run and task, asked for and granted.
+    /// Execution, run and task timeouts in seconds: requested and effective.
     #[track_caller]
     fn check(asked: [u64; 3], granted: [u64; 3]) {
         let [execution, run, task] = asked.map(Duration::from_secs);

@@ -1,4 +1,4 @@
-//! A worker takes an activity. No event shows that until the activity closes.
+//! A worker starts an activity attempt. The started event is not written until the activity closes.
 
 use alloc::{boxed::Box, string::ToString, vec::Vec};
 
@@ -35,11 +35,11 @@ pub(super) fn handle(
     let mut transition = draft.transition(run).expect("the run is loaded");
     let is_paused = transition.run.state.is_paused();
     let activity = transition.activity(scheduled).filter(|activity| {
-        // One that is paused waits for no worker.
+        // A paused activity cannot be started.
         activity.attempt == attempt && (activity.started.is_some() || !is_paused && activity.waits_for_worker())
     });
     match &activity.ok_or_else(find::no_activity)?.started {
-        // The worker asks again, because it did not get the first answer.
+        // The worker is retrying because it did not get the first response.
         Some(start) if start.request_id == request_id => {}
         Some(_) => return Err(Failure::NotFound("Activity task already started.".into())),
         None => {
@@ -55,7 +55,8 @@ pub(super) fn handle(
     Ok(Response::ActivityTask(Box::new(started(&transition, scheduled))))
 }
 
-/// Start the activities that a worker has just scheduled and wants for itself. That saves a poll and a write for each.
+/// Eagerly start the activities that a worker has just scheduled and requests for itself. Saves a poll and a write for
+/// each.
 pub(super) fn eagerly(
     transition: &mut Transition<'_>,
     completion: &RespondWorkflowTaskCompletedRequest,
@@ -81,7 +82,8 @@ pub(super) fn eagerly(
     tasks
 }
 
-/// Whether matching could give it to that worker at once. Only matching keeps to the rates that operators set.
+/// Whether matching could dispatch the activity to that worker immediately. Only matching enforces the rate limits that
+/// operators set.
 fn may_skip_the_queue(transition: &Transition<'_>, activity: &Activity, worker: Option<&Version>) -> bool {
     let (state, kind, queue) = (&transition.run.state, TaskQueueType::Activity, activity.task_queue());
     let has_rate = transition.routing.config(kind, queue).is_some_and(|config| {
@@ -97,7 +99,7 @@ fn may_skip_the_queue(transition: &Transition<'_>, activity: &Activity, worker: 
     transition.limits.eager_activities && waits && !has_rate && version.as_ref() == worker
 }
 
-/// What the worker gets of the attempt.
+/// The activity task that the worker receives.
 fn started(transition: &Transition<'_>, scheduled: EventId) -> StartedActivity {
     let state = &transition.run.state;
     let activity = transition.activity(scheduled).expect("a pending activity");

@@ -1,4 +1,4 @@
-//! A worker takes a workflow task.
+//! A worker starts a workflow task.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -41,11 +41,11 @@ pub(super) fn handle(
     #[allow(deprecated, reason = "build-id rules and sets still use it")]
     let worker = Version::of_poller(poll.deployment_options.as_ref(), poll.worker_version_capabilities.as_ref());
     match &task.started {
-        // The worker asks again, because it did not get the first answer.
+        // The worker is retrying because it did not get the first response.
         Some(start) if start.request_id == request_id => {}
         Some(_) => return Err(Failure::NotFound("Workflow task already started.".into())),
         None if task.scheduled != scheduled => return Err(find::no_task()),
-        // It was scheduled for updates that are lost. Their callers send them again.
+        // The task was scheduled for updates that have been lost. Their callers will resend them.
         None if speculative::is_pending(transition.run) && !carries(transition.run) => {
             speculative::forget(&mut transition);
             return Err(find::no_task());
@@ -64,18 +64,18 @@ pub(super) fn handle(
     Ok(Response::WorkflowTask(Box::new(started(transition.run, sticky))))
 }
 
-/// Whether a workflow task has anything to take along.
+/// Whether a workflow task would carry any update or query.
 fn carries(run: &Run) -> bool {
     updates::has_undecided_updates(run) || !run.queries.is_empty()
 }
 
-/// The pending workflow task starts.
+/// Start the pending workflow task.
 pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &str, identity: &str) {
     let state = &transition.run.state;
     let task = state.workflow_task.pending.as_ref().expect("a workflow task is pending");
     assert!(task.started.is_none(), "a workflow task starts once");
-    // Events were written after it was scheduled, or its version is older than the namespace's: schedule it anew, with
-    // an event.
+    // If events were written after the task was scheduled, or its version is older than the namespace's, reschedule it
+    // with an event.
     let is_stale = task.scheduled != state.next_event_id() || task.version < transition.version;
     if task.is_transient() && is_stale {
         let is_speculative = task.is_speculative();
@@ -106,7 +106,7 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
         } else {
             transition.run.changes.changed = true;
         }
-        // The worker gets whole batches up to here, and the task's own events beside them.
+        // The worker gets complete batches up to here, and the task's own events separately.
         transition.run.changes.finish_batch();
     } else {
         let attributes = WorkflowTaskStartedEventAttributes {
@@ -125,7 +125,7 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
     updates::send(transition.run);
 }
 
-/// What the worker gets of its task. `sticky`: it has the run cached.
+/// The workflow task that the worker receives. `sticky`: the worker has the run cached.
 pub(super) fn started(run: &Run, sticky: bool) -> StartedWorkflowTask {
     let state = &run.state;
     let task = state.workflow_task.pending.as_ref().expect("a workflow task is pending");
@@ -144,7 +144,7 @@ pub(super) fn started(run: &Run, sticky: bool) -> StartedWorkflowTask {
     }
 }
 
-/// What the token of a started task claims.
+/// The contents of a started task's token.
 pub(super) fn claim(task: &WorkflowTask) -> TaskClaim {
     let start = task.started.as_ref().expect("the workflow task is started");
     TaskClaim {
@@ -169,5 +169,5 @@ fn reasons_to_continue_as_new(state: &MutableState, limits: &RunLimits) -> Vec<i
     reasons.into_iter().filter(|(applies, _)| *applies).map(|(_, reason)| reason.into()).collect()
 }
 
-/// The request id of a task that starts together with the completion of the last one, as in Temporal's server.
+/// The request id of a task that starts together with the completion of the previous one, as in Temporal's server.
 pub(super) const INLINE: &str = "request-from-RespondWorkflowTaskCompleted";

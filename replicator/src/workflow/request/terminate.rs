@@ -1,4 +1,4 @@
-//! Close an open run at once, whatever it is doing.
+//! Terminate an open run immediately, whatever its state.
 
 use alloc::{string::String, vec::Vec};
 
@@ -49,7 +49,7 @@ pub(crate) struct Order {
     pub(crate) links: Vec<Link>,
 }
 
-/// Close the run. A started workflow task fails first, so that the events buffered behind it are part of the history.
+/// Terminate the run. A started workflow task fails first, so that the events buffered during it reach the history.
 pub(crate) fn terminate(transition: &mut Transition<'_>, order: Order) {
     let standalone = |Order { identity, reason, .. }| proto::meridian::activity::v1::Order {
         identity,
@@ -71,7 +71,7 @@ pub(crate) fn terminate(transition: &mut Transition<'_>, order: Order) {
     transition.record_with(Attributes::WorkflowExecutionTerminatedEventAttributes(attributes), meta);
 }
 
-/// Before the server closes a run: end its started workflow task and write the events buffered behind it.
+/// Before the server closes a run: end its started workflow task and flush the buffered events.
 pub(crate) fn make_way(transition: &mut Transition<'_>) {
     task_failure::end_started(transition, WorkflowTaskFailedCause::ForceCloseCommand, None, SERVER);
     transition.flush_buffered();

@@ -1,5 +1,4 @@
-//! Fields that callers may fill in and that are not built. They are refused by name, but for the few that are listed as having
-//! no effect.
+//! Request fields that are not implemented. They are rejected by name, except for the few that are listed as ignored.
 
 use alloc::format;
 
@@ -12,11 +11,11 @@ use crate::io::Failure;
 /// How a field of a message is handled.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Handling {
-    /// It does what the API says.
+    /// The field behaves as the API specifies.
     Built,
-    /// A request that has it is refused.
+    /// A request that sets the field is rejected.
     Refused,
-    /// It may be filled in and has no effect, for this reason.
+    /// The field may be set but has no effect, for this reason.
     Ignored(&'static str),
 }
 
@@ -85,7 +84,7 @@ pub const SIGNAL_WITH_START_FIELDS: [(&str, Handling); 26] = [
     ("time_skipping_config", Refused),
 ];
 
-/// Refuse a start that fills in what is not built.
+/// Reject a start request that sets an unsupported field.
 ///
 /// # Errors
 ///
@@ -94,7 +93,7 @@ pub fn check_start_fields(request: &StartWorkflowExecutionRequest) -> Result<(),
     refuse_filled(&[("time_skipping_config", request.time_skipping_config.is_some())])
 }
 
-/// Refuse a signal-with-start that fills in what is not built.
+/// Reject a signal-with-start request that sets an unsupported field.
 ///
 /// # Errors
 ///
@@ -170,7 +169,7 @@ mod tests {
         table.iter().map(|(name, _)| name.to_string()).collect()
     }
 
-    /// The names of a message's fields, as its debug form shows them; an empty message has nothing nested.
+    /// The names of a message's fields, taken from its debug output; an empty message has no nested fields.
     fn fields(message: &impl core::fmt::Debug) -> BTreeSet<String> {
         let text = format!("{message:?}");
         let inner = text.split_once(" { ").unwrap().1.trim_end_matches(" }");

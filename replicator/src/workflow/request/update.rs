@@ -1,4 +1,4 @@
-//! Update an open run, or learn how far an update has come.
+//! Update an open run, or poll the status of an update.
 
 use alloc::{boxed::Box, format, vec::Vec};
 
@@ -50,7 +50,8 @@ pub(super) fn handle(
     wait(draft, id, run, wanted, None)
 }
 
-/// A caller asks for an update that the run knows. Its callbacks join those of the update, unless that is over.
+/// Handle a request for an update that the run already knows. Its callbacks are added to the update's, unless the
+/// update has completed.
 pub(super) fn repeat(draft: &mut Draft<'_>, run: RunId, asked: &Asked) -> Result<(), Failure> {
     let (entry, id) = (&draft.runs[&run], id_of(asked));
     let is_open = entry.state.execution.is_running() && entry.state.updates.get(id).is_none_or(|it| !it.is_completed());
@@ -62,7 +63,7 @@ pub(super) fn repeat(draft: &mut Draft<'_>, run: RunId, asked: &Asked) -> Result
     if let Some(first) = transition.run.updates.admitted.iter_mut().find(|first| id_of(first) == id) {
         first.completion_callbacks.extend(callbacks);
     } else if !callbacks.is_empty() {
-        // The event would be buffered, and the worker may complete the update before it is written.
+        // The event would be buffered, and the worker might complete the update before it is written.
         if transition.is_buffering() {
             return Err(Failure::ResourceExhausted {
                 message: "callbacks cannot be attached to an update while a worker has a workflow task".into(),
@@ -82,7 +83,7 @@ pub(super) fn repeat(draft: &mut Draft<'_>, run: RunId, asked: &Asked) -> Result
     Ok(())
 }
 
-/// Refuse so many more callbacks if the run has no room for them, or a cluster would not deliver them.
+/// Reject `more` callbacks if they exceed the run's limit, or if a cluster would not deliver them.
 fn check_callbacks(draft: &Draft<'_>, run: Option<&Run>, more: usize) -> Result<(), Failure> {
     if more == 0 {
         return Ok(());
@@ -95,7 +96,7 @@ fn check_callbacks(draft: &Draft<'_>, run: Option<&Run>, more: usize) -> Result<
     draft.require_known(Feature::UpdateCallbacks)
 }
 
-/// Learn how far an update has come, now or when it has come far enough.
+/// Return the status of an update, immediately or once it reaches the requested stage.
 pub(super) fn poll(
     draft: &mut Draft<'_>,
     id: RequestId,
@@ -107,19 +108,19 @@ pub(super) fn poll(
     let stage = stage(wanted.wait_policy);
     let is_there = updates::standing(&draft.runs[&run], &update).is_some_and(|(reached, _)| stage <= reached);
     if !is_there {
-        // Another cluster may know more.
+        // Another cluster may have a newer status.
         draft.require_active()?;
     }
     let caller = Caller { request: id, update, stage, start: None };
     updates::answer(draft, run, caller).transpose().map(|answer| answer.map_or(Handled::Later, Handled::Answered))
 }
 
-/// What an update asks for.
+/// The update request within an API request.
 pub(super) fn asked(wanted: &UpdateWorkflowExecutionRequest) -> Result<&Asked, Failure> {
     wanted.request.as_ref().ok_or_else(|| Failure::InvalidArgument("Update request is not set on request.".into()))
 }
 
-/// Refuse an update that a run cannot take. `None`: the run is yet to be started.
+/// Reject an update that the run cannot admit. `run` is `None` if it has yet to be started.
 pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, asked: &Asked) -> Result<(), Failure> {
     draft.require_known(Feature::Updates)?;
     let run = run.map(|run| &*draft.runs[&run]);
@@ -163,18 +164,19 @@ fn check_limits(run: &Run, asked: &Asked, limits: &RunLimits) -> Result<(), Fail
     Ok(())
 }
 
-/// The run gets the update with its next workflow task.
+/// Admit an update, which the next workflow task delivers.
 pub(super) fn admit(draft: &mut Draft<'_>, run: RunId, asked: &Asked) {
     let mut transition = draft.transition(run).expect("the run is loaded");
     transition.run.updates.admitted.push(asked.clone());
     if transition.run.state.execution.backoff_pending {
-        // It ends the delay of the first task.
+        // An update ends the delay of the first workflow task.
         transition.schedule_workflow_task_now();
     }
     speculative::schedule(&mut transition);
 }
 
-/// Answer when the update has come as far as the caller wants. `start`: what the same request started.
+/// Reply once the update reaches the stage that the caller requested. `start`: the result of the start, for
+/// update-with-start.
 pub(super) fn wait(
     draft: &mut Draft<'_>,
     id: RequestId,
@@ -187,7 +189,7 @@ pub(super) fn wait(
     updates::answer(draft, run, caller).transpose().map(|answer| answer.map_or(Handled::Later, Handled::Answered))
 }
 
-/// How far an update has to come. A caller that names no stage does not wait.
+/// The stage to wait for. A caller that names no stage does not wait.
 fn stage(policy: Option<WaitPolicy>) -> UpdateStage {
     match policy.unwrap_or_default().lifecycle_stage() {
         Stage::Unspecified | Stage::Admitted => UpdateStage::Admitted,
@@ -196,5 +198,5 @@ fn stage(policy: Option<WaitPolicy>) -> UpdateStage {
     }
 }
 
-/// Bytes of updates that may wait for a worker.
+/// Maximum total size in bytes of the updates that are waiting for a worker.
 const MOST_BYTES: usize = 20 << 20;

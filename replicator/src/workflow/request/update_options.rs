@@ -1,4 +1,4 @@
-//! Change options of an open run, or let it stand for another request to start the workflow.
+//! Update the options of an open run, or attach another start request to it.
 
 use alloc::{boxed::Box, format, vec::Vec};
 
@@ -33,7 +33,7 @@ pub(super) fn handle(
     Ok(Response::Options(Box::new(options)))
 }
 
-/// Change options of an open run; answers those that it has then.
+/// Update the options of an open run. Returns the resulting options.
 pub(super) fn change(
     draft: &mut Draft<'_>,
     run: RunId,
@@ -68,7 +68,7 @@ pub(super) fn change(
     Ok(options)
 }
 
-/// The options after a change, of a run whose workers have this version.
+/// The options after applying a change. `version` is the run's worker version.
 pub(super) fn changed(
     mut options: WorkflowExecutionOptions,
     version: Option<Version>,
@@ -95,8 +95,8 @@ pub(super) fn changed(
     Ok(options)
 }
 
-/// A start found an open run and uses it. Note what the caller wants to be noted. Answers whether the run stands for the
-/// request from now on.
+/// Apply the on-conflict options of a start request that uses an existing open run. Returns whether its request id was
+/// attached to the run.
 pub(in crate::workflow) fn attach(
     draft: &mut Draft<'_>,
     run: RunId,
@@ -124,7 +124,7 @@ pub(in crate::workflow) fn attach(
     Ok(options.attach_request_id)
 }
 
-/// Whether a run stands for a request to start the workflow that got it instead of a run of its own.
+/// Whether a start request with this id was attached to the run instead of starting its own.
 pub(crate) fn is_attached(state: &MutableState, request_id: &str) -> bool {
     !planted(Defect::JoinIsForgotten)
         && !request_id.is_empty()

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// A refusal names the half of the request that it is about. In both cases nothing was started.
+/// An error says which half of the request it concerns. In both cases nothing was started.
 pub(super) fn handle(
     draft: &mut Draft<'_>,
     id: RequestId,
@@ -35,7 +35,7 @@ pub(super) fn handle(
     let asked = update::asked(wanted).map_err(of_update)?;
     let is_known = |run: &RunId| {
         let run = &draft.runs[run];
-        // The id of an update that a closed run left unfinished is free for another request.
+        // The id of an update that a closed run left unfinished can be reused by another request.
         let counts = run.state.execution.is_running()
             || run.state.updates.get(id_of(asked)).is_some_and(Update::is_completed)
             || run.state.execution.start.request_id == start.request_id;
@@ -43,12 +43,12 @@ pub(super) fn handle(
     };
     if let Some(run) = draft.resolve(None).filter(is_known) {
         let is_open = draft.runs[&run].state.updates.get(id_of(asked)).is_none_or(|update| !update.is_completed());
-        // Whoever started the workflow asks again, because the update takes long.
+        // The caller that started the workflow is retrying, because the update is taking long.
         let is_repeated = draft.runs[&run].state.execution.start.request_id == start.request_id;
         let found = start::answer(draft, run, true);
         let answer = Box::new(match is_open && is_repeated {
             true => found,
-            // Nothing is said of how the workflow was started.
+            // Leave out how the workflow was started.
             false => {
                 StartWorkflowExecutionResponse { run_id: found.run_id, status: found.status, ..Default::default() }
             }

@@ -1,4 +1,4 @@
-//! Updates on their way through a run: sent with workflow tasks, answered by workers, awaited by callers.
+//! The lifecycle of updates in a run: delivered with workflow tasks, processed by workers, awaited by callers.
 
 use alloc::{
     boxed::Box,
@@ -29,23 +29,24 @@ use crate::{
     },
 };
 
-/// Whether updates wait for a workflow task to take them to a worker. Those of which an event tells have one.
+/// Whether any update needs a workflow task to deliver it to a worker. Updates with an event already have one.
 pub(in crate::workflow) fn has_unsent_updates(run: &Run) -> bool {
     only_in_memory(run).any(|update| !run.updates.sent.contains_key(id_of(update)))
 }
 
-/// The same, or an event has admitted an update that no worker has accepted or rejected here.
+/// Whether there are unsent updates, or updates admitted by an event that no worker has accepted or rejected here.
 pub(in crate::workflow) fn has_undecided_updates(run: &Run) -> bool {
     has_unsent_updates(run) || run.state.updates.admitted().next().is_some()
 }
 
-/// Whether a caller waits for an update that an event has admitted, and that no worker has accepted or rejected here.
+/// Whether a caller is waiting for an update that was admitted by an event, and that no worker has accepted or rejected
+/// here.
 pub(in crate::workflow) fn has_callers_of_admitted(run: &Run) -> bool {
     let is_awaited = |id| run.updates.callers.iter().any(|caller| caller.update == id);
     run.state.updates.admitted().map(id_of).any(is_awaited)
 }
 
-/// The task that was just started takes along all updates that no worker has.
+/// Attach all unsent updates to the task that has just started.
 pub(super) fn send(run: &mut Run) {
     let started = started_event(run).expect("the workflow task was just started");
     let undecided = run.state.updates.admitted().chain(only_in_memory(run));
@@ -54,14 +55,15 @@ pub(super) fn send(run: &mut Run) {
     run.updates.sent.extend(unsent.into_iter().map(|id| (id, started)));
 }
 
-/// The updates that the started task took along. Where an event tells of one, the worker takes it from the history.
+/// The protocol messages of the updates that the started task carries. The worker reads updates with an event from the
+/// history.
 pub(super) fn messages(run: &Run) -> Vec<Message> {
     let started = started_event(run).expect("only a started workflow task is given to a worker");
     let carried = only_in_memory(run).filter(|update| run.updates.sent.get(id_of(update)) == Some(&started));
     carried.map(|update| message(update, started)).collect()
 }
 
-/// Updates of which no event tells, oldest first.
+/// Updates without an event, oldest first.
 fn only_in_memory(run: &Run) -> impl Iterator<Item = &Request> {
     run.updates.admitted.iter().filter(|update| run.state.updates.get(id_of(update)).is_none())
 }
@@ -81,7 +83,7 @@ fn started_event(run: &Run) -> Option<EventId> {
     task.started.as_ref().map(|start| start.event)
 }
 
-/// How far an update has come, and how it ended; `None` if the run does not know it.
+/// An update's stage and outcome; `None` if the run does not know it.
 pub(super) fn standing(run: &Run, id: &str) -> Option<(UpdateStage, Option<UpdateOutcome>)> {
     let Some(update) = run.state.updates.get(id) else {
         return run.updates.get(id).map(|_| (UpdateStage::Admitted, None));
@@ -97,7 +99,8 @@ pub(super) fn standing(run: &Run, id: &str) -> Option<(UpdateStage, Option<Updat
     })
 }
 
-/// Answer a caller as soon as an update has come so far. `None`: it has to wait.
+/// The reply for a caller whose update has reached the requested stage. Otherwise registers the caller as waiting and
+/// returns `None`.
 pub(super) fn answer(draft: &mut Draft<'_>, run: RunId, caller: Caller) -> Option<Result<Response, Failure>> {
     let entry = draft.runs.get_mut(&run)?;
     match standing(entry, &caller.update) {
@@ -110,7 +113,7 @@ pub(super) fn answer(draft: &mut Draft<'_>, run: RunId, caller: Caller) -> Optio
     }
 }
 
-/// An update has come so far: those who waited for it get their replies.
+/// Reply to the callers that were waiting for an update to reach `stage`.
 pub(in crate::workflow) fn tell(
     run: &mut Run,
     id: &str,
@@ -129,7 +132,7 @@ fn told(run: RunId, caller: &Caller, stage: UpdateStage, outcome: Option<UpdateO
     Response::Updated(Box::new(Updated { run, stage, outcome, is_rejected: false, start: caller.start.clone() }))
 }
 
-/// The workflow rejected an update: nothing remains of it but the answer.
+/// The workflow rejected an update: reply to its callers and keep nothing of it.
 pub(in crate::workflow) fn reject(
     run: &mut Run,
     id: &str,
@@ -137,7 +140,7 @@ pub(in crate::workflow) fn reject(
     replies: &mut Vec<(RequestId, Reply)>,
 ) {
     run.updates.take(id);
-    // It has callbacks if it was accepted in another branch or run.
+    // The update has callbacks if it was accepted in another branch or run.
     run.state.callbacks.fail_update(id, now, failure.clone());
     run.state.updates.reject(id);
     let this = run.state.run.run;
@@ -153,10 +156,10 @@ pub(in crate::workflow) fn reject(
     }
 }
 
-/// The server refused what the worker did with its workflow task. The updates that went with it are not tried again.
+/// The server rejected the worker's completion of a workflow task. The updates that the task carried are not retried.
 pub(super) fn abort_sent(run: &mut Run, replies: &mut Vec<(RequestId, Reply)>) {
     for id in core::mem::take(&mut run.updates.sent).into_keys() {
-        // An update of which an event tells stays.
+        // An update with an event is kept.
         if run.updates.take(&id).is_none() {
             continue;
         }
@@ -168,15 +171,15 @@ pub(super) fn abort_sent(run: &mut Run, replies: &mut Vec<(RequestId, Reply)>) {
     }
 }
 
-/// Reject the updates that a worker had with its workflow task and did not mention. It does not know of updates.
+/// Reject the updates that a workflow task carried and the worker ignored. Such a worker does not support updates.
 pub(super) fn reject_ignored(run: &mut Run, now: Timestamp, replies: &mut Vec<(RequestId, Reply)>) {
     for id in core::mem::take(&mut run.updates.sent).into_keys() {
         reject(run, &id, (now, ignored()), replies);
     }
 }
 
-/// Answer those who wait for what the run's events tell already, because another cluster wrote them. If the run is over,
-/// answer all.
+/// Reply to callers whose updates have reached their stage through events that another cluster wrote. If the run has
+/// closed, reply to all.
 pub(super) fn tell_of_updates(draft: &mut Draft<'_>, run: RunId) {
     let Some(entry) = draft.runs.get_mut(&run) else { return };
     if entry.state.execution.is_running() {
@@ -205,7 +208,7 @@ pub(super) fn tell_of_updates(draft: &mut Draft<'_>, run: RunId) {
     }
 }
 
-/// The refusal of an update, for a caller that may have started the workflow with it.
+/// The error for an update, wrapped if the caller used update-with-start.
 fn of_update(caller: &Caller, failure: Failure) -> Failure {
     match &caller.start {
         Some(_) => Failure::OfUpdate(Box::new(failure)),
@@ -213,7 +216,7 @@ fn of_update(caller: &Caller, failure: Failure) -> Failure {
     }
 }
 
-/// The run is about to close, and another one may follow.
+/// The error for a run that is about to close and may be followed by another.
 pub(super) fn closing() -> Failure {
     Failure::ResourceExhausted {
         message: "workflow operation can not be applied because workflow is closing".into(),
@@ -225,7 +228,7 @@ fn failed(failure: FailureMessage) -> UpdateOutcome {
     UpdateOutcome::Known(Box::new(Outcome { value: Some(outcome::Value::Failure(failure)) }))
 }
 
-/// The workflow accepted the update and closed before it had an outcome.
+/// The failure of an update that the workflow accepted but did not complete before it closed.
 pub(in crate::workflow) fn closed_before() -> FailureMessage {
     application(
         "Workflow Update failed because the Workflow completed before the Update completed.",
@@ -241,7 +244,7 @@ fn ignored() -> FailureMessage {
     )
 }
 
-/// Callers recognise the type.
+/// A non-retryable application failure. Callers recognise it by its type.
 fn application(message: &str, kind: &str) -> FailureMessage {
     let info = ApplicationFailureInfo { r#type: kind.into(), non_retryable: true, ..ApplicationFailureInfo::default() };
     FailureMessage {

@@ -1,4 +1,4 @@
-//! Where a run stands, for whoever reads its history.
+//! The view of a run that readers of its history need.
 
 use alloc::{boxed::Box, vec, vec::Vec};
 
@@ -27,7 +27,7 @@ pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, F
     Ok(Response::View(Box::new(view(&draft.runs[&run].state))))
 }
 
-/// Where the run stands.
+/// Build the view of a run.
 #[must_use]
 pub fn view(state: &MutableState) -> RunView {
     let next_event_id = state.next_event_id();
@@ -40,16 +40,16 @@ pub fn view(state: &MutableState) -> RunView {
         status: state.execution.status().into(),
         histories: state.histories.clone(),
         next_event_id,
-        // The batch of a closing event that is not written yet begins here at the earliest.
+        // The batch of a closing event that is not written yet starts here at the earliest.
         last_batch: state.execution.close().map_or(next_event_id, |close| close.batch),
         transient: transient_events(state),
     }
 }
 
-/// Events that a transient task would have had: that it was scheduled and, if so, started.
+/// The events that a transient task would have had: scheduled and, if it has started, started.
 fn transient_events(state: &MutableState) -> Vec<HistoryEvent> {
     let Some(task) = state.workflow_task.pending.as_ref().filter(|task| task.is_transient()) else { return vec![] };
-    // Events were written after it was scheduled and have its place. It will be scheduled anew.
+    // Events written after the task was scheduled have taken its event id. It will be rescheduled.
     if task.scheduled != state.next_event_id() {
         return vec![];
     }
@@ -87,7 +87,7 @@ pub(super) fn scheduled_attributes(state: &MutableState, task: &WorkflowTask) ->
     }
 }
 
-/// The attributes that its started event would have.
+/// The attributes that the started event of a transient task would have.
 pub(super) fn started_attributes(task: &WorkflowTask, start: &WorkflowTaskStart) -> WorkflowTaskStartedEventAttributes {
     WorkflowTaskStartedEventAttributes {
         scheduled_event_id: task.scheduled.0,

@@ -1,4 +1,4 @@
-//! A cluster in a nutshell: runs of one workflow, and a store that checks what is written to it.
+//! A minimal test cluster: the runs of one workflow, and a store that checks what is written to it.
 
 use core::time::Duration;
 use std::{
@@ -46,14 +46,14 @@ use crate::{
     },
 };
 
-/// Runs of one workflow, and what is stored of them.
+/// The runs of one workflow, in memory and as stored.
 pub(super) struct Cluster {
     pub(super) now: Timestamp,
     pub(super) namespace: Namespace,
     pub(super) limits: RunLimits,
     pub(super) runs: BTreeMap<RunId, std::boxed::Box<Run>>,
     pub(super) current: Option<RunId>,
-    /// What rests in the queues.
+    /// The tasks in the queues.
     pub(super) tasks: BTreeMap<(Category, TaskKey), HistoryTask>,
     topology: Topology,
     pub(super) announced: Announced,
@@ -91,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// One transaction, stored.
+    /// Run one transaction and store its result.
     pub(super) fn transact(&mut self, work: impl FnOnce(&mut Draft<'_>)) -> Closed {
         for task in self.runs.values().flat_map(|run| &run.unwritten) {
             self.tasks.remove(&(task.kind.category(), task.key));
@@ -127,7 +127,7 @@ impl Cluster {
         closed
     }
 
-    /// One transaction on the current run.
+    /// Run one transaction on the current run.
     pub(super) fn step(&mut self, work: impl FnOnce(&mut Transition<'_>)) -> Closed {
         let run = self.current.expect("a run was started");
         self.transact(|draft| work(&mut draft.transition(run).expect("the current run is loaded")))
@@ -193,7 +193,7 @@ impl Cluster {
         self.check_tasks();
     }
 
-    /// What was stored is what is in memory.
+    /// Check that the stored state equals the state in memory.
     fn check_stored(&self) {
         for (id, run) in &self.runs {
             let mut loaded = MutableState::decode(self.stored(*id)).expect("what was encoded can be decoded");
@@ -207,7 +207,7 @@ impl Cluster {
         }
     }
 
-    /// The runs know exactly the tasks that are in the queues, and regeneration finds nothing to do.
+    /// Check that the runs track exactly the tasks in the queues, and that regeneration finds nothing to do.
     fn check_tasks(&self) {
         let mut known = BTreeSet::new();
         for run in self.runs.values() {
@@ -226,7 +226,7 @@ impl Cluster {
         self.tasks.values().for_each(|task| self.check_task(task));
     }
 
-    /// The run has what a task is about, so that the task is not stale.
+    /// Check that a task is not stale: the run has what it refers to.
     fn check_task(&self, task: &HistoryTask) {
         let state = &self.runs[&task.run.run].state;
         let pending = state.workflow_task.pending.as_ref();
@@ -312,7 +312,7 @@ impl Transition<'_> {
         self.receive(Attributes::TimerFiredEventAttributes(fired), EventMeta::default());
     }
 
-    /// End an activity, after writing its start if it had one.
+    /// Close an activity, after writing its started event if it had started.
     pub(super) fn close_activity(&mut self, scheduled: EventId, how: u8) {
         let activity = self.activity(scheduled).expect("it is pending").clone();
         let scheduled_event_id = scheduled.0;
@@ -369,7 +369,7 @@ impl Transition<'_> {
         self.record(Attributes::TimerCanceledEventAttributes(attributes));
     }
 
-    /// Set or remove an entry of the memo, a search attribute, or leave a marker.
+    /// Set or remove a memo entry or a search attribute, or record a marker.
     pub(super) fn note(&mut self, n: u8) {
         let encoding: &'static str = if n.is_multiple_of(4) { "binary/null" } else { "json/plain" };
         let metadata = [("encoding".to_string(), encoding.into())].into();
@@ -389,7 +389,7 @@ impl Transition<'_> {
         });
     }
 
-    /// A worker takes a transient task, which has no events.
+    /// A worker starts a transient task, which has no events.
     pub(super) fn start_transient_task(&mut self) {
         let (now, next) = (self.now, self.run.state.next_event_id());
         let task = self.run.state.workflow_task.pending.as_mut().expect("a task is pending");
@@ -406,7 +406,7 @@ impl Transition<'_> {
         self.run.changes.changed = true;
     }
 
-    /// A transient task that is about to complete gets its events now.
+    /// Write the events of a transient task that is about to complete.
     pub(super) fn write_transient_task(&mut self) {
         let task = self.run.state.workflow_task.pending.clone().expect("a task is pending");
         if task.is_transient() {
@@ -481,7 +481,7 @@ impl Transition<'_> {
     }
 }
 
-/// Attributes of a start with these timeouts in seconds: run, backoff.
+/// Start attributes with this run timeout and first-task backoff, in seconds.
 pub(super) fn start(run_timeout: u64, backoff: u64) -> WorkflowExecutionStartedEventAttributes {
     let seconds = |seconds| Some(proto_duration(Duration::from_secs(seconds)));
     WorkflowExecutionStartedEventAttributes {
@@ -495,14 +495,14 @@ pub(super) fn start(run_timeout: u64, backoff: u64) -> WorkflowExecutionStartedE
     }
 }
 
-/// Clusters `a` and `b`, here `a`.
+/// Clusters `a` and `b`; the local cluster is `a`.
 fn topology() -> Topology {
     let mut topology = Topology::new(10, "a".into(), ClusterId(1)).expect("sound numbers");
     topology.add("b".into(), ClusterId(2)).expect("sound numbers");
     topology
 }
 
-/// Cluster `b` knows what this release does.
+/// Cluster `b` supports all features of this release.
 fn announced() -> Announced {
     let mut announced = Announced::default();
     announced.note(ClusterId(2), Feature::ALL.into());
@@ -536,7 +536,7 @@ pub(super) fn namespace() -> Namespace {
     }
 }
 
-/// The kinds of the events of a history, shortened: `Sched2` is a WORKFLOW_TASK_SCHEDULED of attempt 2.
+/// The event types of a history, abbreviated: `Sched2` is a WORKFLOW_TASK_SCHEDULED of attempt 2.
 pub(super) fn story(closed: &Closed) -> String {
     let batches = closed.history.iter().map(|write| {
         let batch = crate::history::HistoryBatch::received(write.events.clone()).expect("a batch");

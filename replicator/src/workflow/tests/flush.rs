@@ -1,4 +1,4 @@
-//! What waits while a workflow task is started, and in which order it is written.
+//! Events that are buffered while a workflow task is started, and the order in which they are flushed.
 
 use std::string::ToString;
 
@@ -125,8 +125,8 @@ fn a_batch_ends_where_a_workflow_task_starts() {
     assert_eq!(story(&closed), "3:Start | 4:Completed");
 }
 
-/// A run whose second workflow task is started, with activities 5 (started) and 6, and timer 7. `work` is done, then
-/// the task completes. `expected` are the events that are written then.
+/// Sets up a run whose second workflow task is started, with activities 5 (started) and 6, and timer 7. Runs `work`,
+/// then completes the task. `expected` lists the events that the completion writes.
 #[track_caller]
 fn check(work: impl FnOnce(&mut Transition<'_>), expected: &str) {
     let mut cluster = two_activities_and_a_timer();

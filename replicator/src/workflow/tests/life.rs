@@ -1,4 +1,4 @@
-//! The promise: what the active cluster wrote is what a passive one makes of the bytes.
+//! The invariant: a passive cluster derives the same state as the active one from the bytes that it wrote.
 
 use core::time::Duration;
 use std::{collections::BTreeSet, string::ToString, vec, vec::Vec};
@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// Something that happens to a run. Numbers choose among what is pending; with nothing to choose from, nothing happens.
+/// Something that happens to a run. Numbers select among the pending items; if there are none, the step does nothing.
 #[derive(Clone, Debug)]
 enum Step {
     Signal(u8),
@@ -44,7 +44,7 @@ enum Step {
     Terminate,
 }
 
-/// What a workflow does with its task.
+/// A command that a workflow issues in its task.
 #[derive(Clone, Debug)]
 enum Command {
     Activity([u64; 4]),
@@ -216,7 +216,7 @@ fn pick(from: Vec<EventId>, n: u8) -> Option<EventId> {
     (!from.is_empty()).then(|| from[usize::from(n) % from.len()])
 }
 
-/// Give the passive cluster the bytes of a transaction, and compare.
+/// Apply the bytes of a transaction to the passive cluster, and compare the states.
 fn follow(passive: &mut Cluster, active: &Cluster, closed: &Closed) {
     let id = active.current.expect("a run was started");
     let told = told_events(closed);
@@ -266,7 +266,7 @@ fn told_events(closed: &Closed) -> BTreeSet<EventId> {
     told.collect()
 }
 
-/// What two clusters must have alike.
+/// The part of the state that two clusters must agree on.
 fn shared(state: &MutableState) -> MutableState {
     let mut state = state.clone();
     state.local = Local::default();
@@ -285,7 +285,7 @@ fn shared(state: &MutableState) -> MutableState {
     for id in ids {
         state.timers.table.get_mut(&id).expect("a key of the table").is_firing = false;
     }
-    // Of a transient task only that there is one.
+    // Of a transient task, only its existence is compared.
     if let Some(task) = state.workflow_task.pending.as_mut().filter(|task| task.is_transient()) {
         task.attempt = 0;
         task.started = None;

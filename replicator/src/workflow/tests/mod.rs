@@ -1,4 +1,4 @@
-//! Runs that live through whole transactions, in one cluster and in one that follows it.
+//! Tests that take runs through whole transactions, in an active cluster and in a passive one.
 
 mod cluster;
 mod flush;

@@ -1,4 +1,4 @@
-//! What other clusters get, and how what they send is applied.
+//! What is replicated to other clusters, and how their messages are applied.
 
 use core::time::Duration;
 use std::{
@@ -125,8 +125,8 @@ fn check(known: &str, told: &str, applies: bool) {
     assert_eq!(other.digest(), state.digest());
 }
 
-/// A worker here has the first attempt, which the request `poll` started. If a peer sends that attempt, the request
-/// stays known. Another start does not belong to it.
+/// A local worker has the first attempt, started by the request `poll`. If a peer sends that attempt, the request id is
+/// kept. A different start does not inherit it.
 #[test]
 fn the_request_of_a_start_belongs_to_that_start() {
     for (told, expected) in [("1 1 5 8", "poll"), ("1 2 5 -", ""), ("1 2 9 -", ""), ("11 1 5 -", "")] {
@@ -174,11 +174,12 @@ fn a_digest_is_the_same_everywhere_and_always() {
         t.start_timer("b".to_string(), 9);
         t.note(3);
     });
-    // Two releases that disagree here report every run as damaged: a new number needs a reason.
+    // Two releases that disagree here report every run as damaged: change this number only for a good reason.
     assert_eq!(format!("{:016x}", cluster.state().digest()), "498c5f782d3910d8");
 }
 
-/// Stretches as `first-last`, `!` with a digest, `+` the new run's with its request; `activity` and its event.
+/// The replication tasks. An event range is `first-last`, with `!` if it has a digest, and `+` before the new run's
+/// range and request id. SyncActivity is `activity` and the scheduled event id.
 fn told(closed: &Closed) -> String {
     let tasks = closed.tasks.iter().filter_map(|task| match &task.kind {
         TaskKind::Replication(ReplicationTask::History(stretch)) => {

@@ -1,4 +1,4 @@
-//! What a peer or a store could send and cannot have happened.
+//! Impossible events and rows that a peer or a store might deliver.
 
 use std::{string::String, vec::Vec};
 
@@ -65,7 +65,7 @@ fn nothing_happens_to_a_closed_run() {
 }
 
 proptest! {
-    /// Whatever becomes of a row, reading it does not panic.
+    /// Decoding a corrupted row never panics.
     #[test]
     fn damaged_rows_are_read_or_refused(place in any::<usize>(), with in any::<u8>(), cut in any::<bool>()) {
         let mut cluster = Cluster::new(namespace(), 1);
@@ -121,7 +121,7 @@ fn check_attributes(attributes: Attributes, reason: &'static str) {
     );
 }
 
-/// A marker as the third event of a run, changed, applied.
+/// Build a marker as the third event of a run, change it, and apply it.
 fn apply(change: impl FnOnce(&mut HistoryEvent)) -> Result<(), ApplyError> {
     let mut cluster = Cluster::new(namespace(), 1);
     cluster.start(start(0, 0));

@@ -1,5 +1,5 @@
-//! Which states the runs of a workflow may have after a transaction. Temporal gives each mode of writing rules of
-//! its own; here one rule holds for every write (`Draft::close`): a run that runs is the current one, and a zombie is not.
+//! Which states the runs of a workflow may have after a transaction. Temporal has separate rules for each write mode;
+//! here one rule holds for every write (`Draft::close`): a running run is the current one, and a zombie is not.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -29,7 +29,7 @@ rows! {
     update_with_a_new_run: ["closed running*", "closed closed*"] and not ["running running*", "closed zombie*"];
     update_beside:
         ["zombie running*", "closed running*", "zombie zombie closed*"] and not ["running running*", "zombie running closed*"];
-    /// There is no writing without looking at the current run, and so nothing that it would forbid.
+    /// Every write checks the current run, so this mode has nothing to forbid.
     ignoring_the_current_run: ["running*"] and not [];
     resolve_the_current_run: ["running*", "closed*"] and not ["zombie*"];
     resolve_with_a_new_run: ["closed running*"] and not ["running running*", "closed zombie*"];
@@ -52,7 +52,7 @@ fn is_written(runs: &str) -> bool {
                     *draft.current = before;
                 }
                 let loaded = draft.runs.get_mut(&run).unwrap();
-                // The state is what the row is about, and not how the run came to it.
+                // The row tests the state, not how the run reached it.
                 loaded.changes.passive = true;
                 loaded.state.execution.phase = phase(word.trim_end_matches('*'), &loaded.state.execution.start.time);
             }

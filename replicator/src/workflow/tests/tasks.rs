@@ -1,4 +1,4 @@
-//! Which tasks a run has, as it goes on.
+//! Which tasks a run has over its lifetime.
 
 use super::cluster::{Cluster, namespace, start};
 use crate::{
@@ -86,7 +86,7 @@ fn a_heartbeat_leaves_the_earlier_timer_alone() {
     check(&cluster, "act-timeout@5");
     let timer = cluster.tasks.values().next().unwrap().clone();
     cluster.now = cluster.now + Duration::from_secs(2);
-    // It fires and finds nothing due.
+    // The timer fires and finds nothing due.
     let run = cluster.current.unwrap();
     assert_eq!(cluster.state().activities.due(cluster.now), []);
     cluster.tasks.clear();
@@ -192,7 +192,7 @@ fn a_closed_run_waits_for_its_deletion() {
     check(&cluster, "retention@86400");
 }
 
-/// A run whose first workflow task completed and scheduled activities with these timeouts; the first is 5.
+/// A run whose first workflow task completed and scheduled activities with these timeouts; the first is event 5.
 fn worker(activities: &[[u64; 4]]) -> Cluster {
     let mut cluster = Cluster::new(namespace(), 1);
     cluster.start(start(0, 0));
@@ -211,7 +211,7 @@ fn check(cluster: &Cluster, expected: &str) {
     assert_eq!(picture(cluster), expected);
 }
 
-/// Tasks in the order of their names; times in seconds after the start.
+/// The tasks, sorted by name; times are in seconds after the start.
 fn picture(cluster: &Cluster) -> String {
     let begin = cluster.runs.values().next().unwrap().state.execution.start.time;
     let seconds = |time: Timestamp| time.since(begin).as_secs();

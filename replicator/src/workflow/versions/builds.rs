@@ -1,4 +1,4 @@
-//! Which builds of workers have completed workflow tasks of a run. Operators can reset it to where a build began.
+//! The worker builds that have completed workflow tasks of a run. Operators can reset the run to a build's first task.
 
 #![allow(deprecated, reason = "older workers still send a checksum")]
 
@@ -26,20 +26,20 @@ use crate::{
 /// The first workflow task that a build completed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Build {
-    /// Its completion.
+    /// The completed event of that task.
     pub event: EventId,
-    /// When.
+    /// Time of that event.
     pub time: Timestamp,
-    /// What older workers say of their program.
+    /// The binary checksum that older workers send.
     pub checksum: String,
-    /// What workers say of their build; may be empty.
+    /// The worker's build id; may be empty.
     pub id: String,
-    /// Whether the run had nothing to do with other workflows then.
+    /// Whether the run had no pending externals at that point.
     pub is_alone: bool,
 }
 
 impl MutableState {
-    /// A worker has completed a workflow task.
+    /// Record the build of a worker that completed a workflow task, if it is new.
     pub(in crate::workflow) fn note_build(&mut self, at: At, completed: &WorkflowTaskCompletedEventAttributes) {
         let versioned = completed.deployment_version.as_ref().filter(|_| completed.versioning_behavior != 0);
         let stamped = completed.worker_version.as_ref().map_or("", |version| &version.build_id);
@@ -58,7 +58,7 @@ impl MutableState {
         }
     }
 
-    /// Where the run and those before it can be reset to.
+    /// The auto-reset points of this run and its predecessors.
     #[must_use]
     pub fn reset_points(&self) -> Vec<ResetPointInfo> {
         let own = self.execution.builds.iter().map(|build| ResetPointInfo {
@@ -75,7 +75,7 @@ impl MutableState {
         all.into_iter().skip(dropped).collect()
     }
 
-    /// The same for the run that follows. This one is removed when `expire` has come.
+    /// The reset points for the next run. This run's points expire at `expire`, when it is removed.
     pub(in crate::workflow) fn points_to_pass_on(&self, expire: Timestamp) -> Option<ResetPoints> {
         let mut points = self.reset_points();
         for point in points.iter_mut().filter(|point| point.expire_time.is_none()) {
@@ -84,19 +84,19 @@ impl MutableState {
         (!points.is_empty()).then_some(ResetPoints { points })
     }
 
-    /// Whether a build with an id or a checksum has completed its first task with this event or a later one. Any new build
-    /// counts when there are so many that it may have pushed out an older one.
+    /// Whether a build with an id or a checksum completed its first task at this event or later. When the list is full
+    /// any new build counts, because it may have evicted an older one.
     pub(in crate::workflow) fn has_new_build_since(&self, event: EventId) -> bool {
         let mut new = self.execution.builds.iter().rev().take_while(|build| event <= build.event);
         let is_full = self.execution.builds.len() == MOST_BUILDS;
         new.any(|build| is_full || !(build.id.is_empty() && build.checksum.is_empty()))
     }
 
-    /// What lists find the run by: its builds, and the checksums of older workers.
+    /// Search attributes for visibility: the run's build ids, and the checksums of older workers.
     pub(in crate::workflow) fn build_marks(&self) -> [(&'static str, Vec<String>); 2] {
         let builds = &self.execution.builds;
         let ids = builds.iter().filter(|build| !build.id.is_empty()).map(|build| format!("unversioned:{}", build.id));
-        // A run that follows another one may have been worked on by builds that were known before.
+        // A run that follows another may have been processed only by builds that were already known.
         let any = (self.workflow_task.last_completed != EventId::NONE).then(|| "unversioned".to_string());
         let checksums = builds.iter().map(|build| &build.checksum).filter(|checksum| !checksum.is_empty());
         let ids = any.into_iter().chain(ids).filter(|_| self.execution.versioning.is_none());
@@ -109,7 +109,7 @@ impl MutableState {
     }
 }
 
-/// Each mark once, in their order. Builds may share an id or a checksum.
+/// The values in order, without duplicates. Builds may share an id or a checksum.
 pub(in crate::workflow) fn distinct(marks: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     marks.filter(|mark| seen.insert(mark.clone())).collect()
@@ -137,5 +137,5 @@ impl Build {
     }
 }
 
-/// The most builds that are remembered.
+/// Maximum number of builds that are tracked.
 const MOST_BUILDS: usize = 20;

@@ -1,4 +1,4 @@
-//! Worker versioning: which version of workers has a run.
+//! Worker versioning: which worker version a run is assigned to.
 
 pub mod builds;
 pub(crate) mod overrides;

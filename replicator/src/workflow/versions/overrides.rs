@@ -1,4 +1,4 @@
-//! What a caller says of a run's version, whatever its workers say.
+//! Versioning overrides: a version that a caller sets for a run, regardless of what its workers report.
 
 #![allow(deprecated, reason = "callers still use the older fields")]
 
@@ -19,7 +19,7 @@ use crate::{
     workflow::transaction::draft::Draft,
 };
 
-/// An override in the newest form of the API. One that pins and names no version means the `present` one.
+/// Convert an override to the newest form of the API. A pinned override without a version pins to the `present` one.
 pub(in crate::workflow) fn normal(
     given: &VersioningOverride,
     present: Option<Version>,
@@ -60,7 +60,7 @@ pub(in crate::workflow) fn version(given: &VersioningOverride) -> Option<Version
     }
 }
 
-/// The behavior that it forces on the run.
+/// The behavior that an override forces on the run.
 pub(in crate::workflow) fn behavior(given: &VersioningOverride) -> Behavior {
     match given.r#override {
         Some(Override::Pinned(_)) => Behavior::Pinned,
@@ -69,14 +69,14 @@ pub(in crate::workflow) fn behavior(given: &VersioningOverride) -> Behavior {
     }
 }
 
-/// With the older fields filled in as well.
+/// The override with the deprecated fields filled in as well.
 pub(in crate::workflow) fn shown(given: &VersioningOverride) -> VersioningOverride {
     let pinned = version(given).filter(|_| behavior(given) == Behavior::Pinned);
     let pinned_version = pinned.map(|version| version.dotted()).unwrap_or_default();
     VersioningOverride { behavior: behavior(given).into(), pinned_version, ..given.clone() }
 }
 
-/// Refuse an override that no worker of a task queue could follow.
+/// Reject an override whose version has no worker that polled the task queue.
 pub(in crate::workflow) fn check_polled(
     given: &VersioningOverride,
     routing: &Routing,
@@ -91,7 +91,7 @@ pub(in crate::workflow) fn check_polled(
 }
 
 impl Draft<'_> {
-    /// Refuse an override that a run on this task queue cannot have.
+    /// Reject an override that a run on this task queue cannot have.
     pub(in crate::workflow) fn check_override(
         &self,
         given: Option<&VersioningOverride>,

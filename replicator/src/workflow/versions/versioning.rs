@@ -1,6 +1,7 @@
-//! Which version of workers has a run, and what its children and next runs inherit of that.
+//! Which worker version a run is assigned to, and what its children and successor runs inherit.
 //!
-//! All of it follows from events. So a pinned run stays on its version in a cluster that has not heard of the deployment.
+//! All of this is derived from events, so a pinned run stays on its version even in a cluster that does not know the
+//! deployment.
 
 #![allow(deprecated, reason = "build-id rules and sets still use these fields")]
 
@@ -40,7 +41,7 @@ use crate::{
     },
 };
 
-/// What the first event says.
+/// The initial versioning state, from the started event.
 pub(in crate::workflow) fn begin(start: &Started) -> Option<Box<Versioning>> {
     let upgrade = start.inherited_auto_upgrade_info.as_ref();
     let (behavior, version) = match (&start.inherited_pinned_version, upgrade) {
@@ -62,7 +63,7 @@ pub(in crate::workflow) fn begin(start: &Started) -> Option<Box<Versioning>> {
     }))
 }
 
-/// The version of workers that a run wants.
+/// The worker version that a run's tasks should go to.
 pub(in crate::workflow) fn affinity(versioning: Option<&Versioning>) -> Affinity {
     let Some(versioning) = versioning else { return Affinity::Target };
     let pinned = match &versioning.overridden {
@@ -76,7 +77,8 @@ pub(in crate::workflow) fn affinity(versioning: Option<&Versioning>) -> Affinity
     pinned.map_or(Affinity::Target, Affinity::Pinned)
 }
 
-/// A child or a next run begins on the version of the run on `queue` that starts it, if that version polls its task queue.
+/// A child or successor run inherits the version of the run on `queue` that starts it, if that version polls its task
+/// queue.
 pub(in crate::workflow) fn inherit(heir: &mut Started, from: &Versioning, queue: &str, routing: &Routing, wish: Next) {
     heir.inherited_build_id.clone_from(&from.build_id);
     let own = heir.task_queue.as_ref().map_or("", |queue| &queue.name);
@@ -99,7 +101,7 @@ pub(in crate::workflow) fn inherit(heir: &mut Started, from: &Versioning, queue:
     }
 }
 
-/// The behavior and the version that count.
+/// The effective behavior and version, after any override.
 fn effective(versioning: &Versioning) -> (Behavior, Option<Version>) {
     let overridden = versioning.overridden.as_ref();
     let forced = overridden.map(overrides::behavior).filter(|behavior| *behavior != Behavior::Unspecified);
@@ -114,7 +116,7 @@ fn change_of(updated: &OptionsUpdated) -> Option<Option<&VersioningOverride>> {
 }
 
 impl Execution {
-    /// The worker that completes a workflow task says where the run is, and whether it stays there.
+    /// Record the version and versioning behavior that a worker reports when it completes a workflow task.
     pub(in crate::workflow) fn note_version(&mut self, event: EventId, completed: &Completed) {
         let is_versioned = completed.versioning_behavior() != Behavior::Unspecified;
         let build = Version::of_stamp(completed.worker_version.as_ref()).filter(|_| !is_versioned);
@@ -128,7 +130,7 @@ impl Execution {
         versioning.prefers_ramp = false;
         versioning.build_id = build.as_ref().map_or("", Version::build).into();
         let version = completed.deployment_version.as_ref().map(Version::from);
-        // An override for one time is used up.
+        // A one-time override is consumed.
         versioning.overridden.take_if(|given| {
             overrides::behavior(given) == Behavior::Unspecified && overrides::version(given) == version
         });
@@ -149,23 +151,24 @@ impl Execution {
         }
     }
 
-    /// The version that counts for the run.
+    /// The run's effective worker version.
     pub(in crate::workflow) fn worker_version(&self) -> Option<Version> {
         effective(self.versioning.as_deref()?).1
     }
 
-    /// The build that the run has by rules or sets; empty: none.
+    /// The build id assigned to the run by rules or version sets; empty if none.
     pub(in crate::workflow) fn build_id(&self) -> &str {
         self.versioning.as_ref().map_or("", |versioning| &versioning.build_id)
     }
 
-    /// What a child inherits. It gets a build of rules or sets only if its parent says so.
+    /// The versioning state that a child inherits. It gets a build id from rules or version sets only if its parent
+    /// asks for that.
     pub(in crate::workflow) fn versioning_for(&self, child: &ChildInitiated) -> Option<Versioning> {
         let build_id = if child.inherit_build_id { self.build_id() } else { "" }.into();
         Some(Versioning { build_id, ..self.versioning.as_deref()?.clone() })
     }
 
-    /// Add what lists find the run by.
+    /// Add the versioning search attributes for visibility.
     pub(in crate::workflow) fn mark_version(&self, fields: &mut Payloads) {
         let Some(versioning) = &self.versioning else { return };
         let mut mark = |name: &str, value| fields.insert(name.into(), value);
@@ -189,13 +192,14 @@ impl Execution {
 }
 
 impl MutableState {
-    /// The version of workers that the run wants.
+    /// The worker version that the run's tasks should go to.
     #[must_use]
     pub fn affinity(&self) -> Affinity {
         affinity(self.execution.versioning.as_deref())
     }
 
-    /// The same for its next workflow task or query. Build-id rules and sets take only runs that have not begun.
+    /// The affinity of the next workflow task or query. Build-id rules and sets apply only to runs that have not
+    /// completed a task yet.
     pub(in crate::workflow) fn affinity_of_task(&self) -> Affinity {
         match self.affinity() {
             Affinity::Target if self.workflow_task.last_completed != EventId::NONE => Affinity::Build(None),
@@ -203,7 +207,7 @@ impl MutableState {
         }
     }
 
-    /// The same for an activity. It stays on the build of its workflow only if that says so.
+    /// The affinity of an activity. It stays on its workflow's build only if the workflow asks for that.
     pub(in crate::workflow) fn affinity_of_activity(&self, activity: &Activity) -> Affinity {
         match self.affinity_of_task() {
             Affinity::Build(_) if !activity.attributes.use_workflow_build_id => Affinity::Target,
@@ -211,13 +215,13 @@ impl MutableState {
         }
     }
 
-    /// What the directions of its tasks follow from.
+    /// The directive that determines how the run's tasks are dispatched.
     #[must_use]
     pub fn directions(&self) -> Directions {
         Directions { priority: self.execution.priority().cloned(), affinity: self.affinity() }
     }
 
-    /// Its override, even if no event tells of it yet.
+    /// The run's override, including one in a buffered event.
     pub(in crate::workflow) fn versioning_override(&self) -> Option<&VersioningOverride> {
         let buffered = self.local.buffered.iter().rev().find_map(|event| match &event.attributes {
             Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(updated)) => change_of(updated),
@@ -226,7 +230,7 @@ impl MutableState {
         buffered.unwrap_or_else(|| self.execution.versioning.as_ref()?.overridden.as_ref())
     }
 
-    /// What callers see.
+    /// The versioning info that callers see.
     pub(in crate::workflow) fn versioning_info(&self) -> Option<WorkflowExecutionVersioningInfo> {
         let versioning = self.execution.versioning.as_deref().cloned().unwrap_or_default();
         let info = WorkflowExecutionVersioningInfo {
@@ -252,7 +256,7 @@ impl Transition<'_> {
         )
     }
 
-    /// Whether the run is bound to another version than that of a worker.
+    /// Whether the run is bound to a version other than the worker's.
     pub(in crate::workflow) fn shuns(&self, worker: Option<&Version>) -> bool {
         match self.run.state.affinity_of_task() {
             Affinity::Target | Affinity::Ramp => false,
@@ -261,7 +265,7 @@ impl Transition<'_> {
         }
     }
 
-    /// Whether the run is pinned while new runs go to another version, and has not chosen to stay.
+    /// Whether the run is pinned while new runs go to another version, and has not declined that upgrade.
     pub(in crate::workflow) fn is_outdated(&self) -> bool {
         let execution = &self.run.state.execution;
         execution.versioning.as_ref().is_some_and(|versioning| {
@@ -273,7 +277,7 @@ impl Transition<'_> {
         })
     }
 
-    /// The run continues as new.
+    /// Carry the versioning state over to the next run of a continue-as-new.
     pub(in crate::workflow) fn pass_version_on(
         &self,
         next: &mut Started,
@@ -285,7 +289,7 @@ impl Transition<'_> {
         if !command.inherit_build_id {
             next.inherited_build_id.clear();
         }
-        // A workflow that continues as new whenever it hears of a new version must not do so for ever.
+        // A workflow that continues as new whenever it is notified of a new version must not loop forever.
         if next.inherited_pinned_version.is_some() {
             let deployment_version = self.version_for(&Affinity::Target).as_ref().map(Version::to_wire);
             let declined = versioning
@@ -297,5 +301,5 @@ impl Transition<'_> {
     }
 }
 
-/// How many versions lists remember of a run.
+/// Maximum number of used versions that visibility shows for a run.
 const MOST_USED: usize = 20;

@@ -1,4 +1,4 @@
-//! Everything an operator sees of a run.
+//! The description of a run for operators.
 
 use alloc::{string::ToString, vec::Vec};
 
@@ -34,7 +34,7 @@ use crate::{
     },
 };
 
-/// The answer to DescribeWorkflowExecution.
+/// The response to DescribeWorkflowExecution.
 #[must_use]
 pub fn describe(state: &MutableState, namespace: &Namespace, now: Timestamp) -> DescribeWorkflowExecutionResponse {
     DescribeWorkflowExecutionResponse {
@@ -56,7 +56,7 @@ pub fn describe(state: &MutableState, namespace: &Namespace, now: Timestamp) -> 
     }
 }
 
-/// The pending activities of a run that closes now. Their payloads are kept as far as they fit into [`KEPT_BYTES`].
+/// The pending activities of a run that is closing. Their payloads are kept as long as they fit into [`KEPT_BYTES`].
 pub(in crate::workflow) fn abandoned(state: &MutableState, now: Timestamp) -> Vec<PendingActivityInfo> {
     let (mut kept, mut bytes) = (Vec::new(), 0);
     // A standalone activity has a description of its own.
@@ -172,7 +172,7 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
     }
 }
 
-/// What stands for "never" in answers: the first moment of the calendar.
+/// Represents "never" in responses: the first instant of the calendar.
 const NEVER: prost_types::Timestamp = prost_types::Timestamp { seconds: -62_135_596_800, nanos: 0 };
 
 fn pending_workflow_task(task: &WorkflowTask) -> PendingWorkflowTaskInfo {
@@ -234,7 +234,7 @@ pub(in crate::workflow) fn pending_activity(activity: &Activity, now: Timestamp)
         next_attempt_schedule_time: waits.then(|| activity.scheduled_time.into()),
         priority: attributes.priority.clone(),
         activity_options: Some(ActivityOptions {
-            // Options are what can be changed; a queue's kind cannot.
+            // Options are what can be changed; a queue's kind cannot, so it is left unspecified.
             task_queue: Some(TaskQueue {
                 name: queue.into(),
                 normal_name: queue.into(),

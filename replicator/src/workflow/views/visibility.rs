@@ -1,4 +1,4 @@
-//! What lists and counts see of a run.
+//! The visibility record of a run.
 
 use alloc::{
     boxed::Box,
@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl MutableState {
-    /// The run at the top of the tree of children that this one is in; the run itself, if it is no child.
+    /// The root of the parent-child tree that this run is in; the run itself if it is not a child.
     pub(in crate::workflow) fn root_execution(&self) -> WorkflowExecution {
         let root = self.execution.start.attributes.root_workflow_execution.clone();
         root.unwrap_or_else(|| WorkflowExecution {
@@ -28,7 +28,7 @@ impl MutableState {
         })
     }
 
-    /// What lists find the run by: what it was given, and what of it is paused.
+    /// The run's search attributes for visibility: those set on it, plus its pause, build and version info.
     pub(in crate::workflow) fn search_attributes(&self) -> SearchAttributes {
         let mut fields = self.execution.search_attributes.clone();
         let paused = self.activities.table.iter().filter(|(_, activity)| activity.control.pause.is_some());
@@ -48,15 +48,15 @@ impl MutableState {
         SearchAttributes { indexed_fields: fields }
     }
 
-    /// Whether this event or a later one changed the run's version of workers, its builds or its start time. A peer may get
-    /// the event that records a reset later than the shared ones.
+    /// Whether this event or a later one changed the run's worker version, its builds or its start time. A peer may
+    /// receive the event that records a reset later than the shared events.
     pub(in crate::workflow) fn has_news_for_lists_since(&self, event: EventId) -> bool {
         self.execution.versioning.as_ref().is_some_and(|versioning| event.0 <= versioning.changed)
             || self.has_new_build_since(event)
             || self.lineage.begin(self.run.run).is_some_and(|reset| event <= reset.event)
     }
 
-    /// The run's record, as of now. Sizes are known once the run closed.
+    /// The run's current visibility record. Sizes are filled in once the run has closed.
     #[must_use]
     pub fn visibility(&self) -> VisibilityWrite {
         let execution = &self.execution;
@@ -75,7 +75,7 @@ impl MutableState {
             history_size: once_closed(self.local.history_size),
             state_transitions: once_closed(self.local.state_transitions),
             memo: match self.kind() {
-                // Lists of these show none, and it has the result.
+                // Listings of these kinds show no memo, and theirs holds the result.
                 ExecutionKind::StandaloneActivity | ExecutionKind::StandaloneOperation => bytes::Bytes::new(),
                 ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => {
                     Memo { fields: execution.memo.clone() }.encode_to_vec().into()

@@ -1,11 +1,11 @@
-//! Workflow tasks that leave no trace unless something comes of them.
+//! Speculative workflow tasks, which leave no trace unless they have an effect.
 //!
-//! A worker may reject an update. Then the history is to look as if nobody had asked. So a task that is only needed for
-//! updates has no events until it completes, fails or times out. It has the ids that they would have. Any other event
-//! takes its place, and the next task is an ordinary one. Peers never hear of it.
+//! A worker may reject an update, and the history must then look as if it had never been requested. A task that is
+//! needed only for updates therefore has no events until it completes, fails or times out, only the ids that they would
+//! have. Any other event displaces it, and the next task is a normal one. It is never replicated.
 //!
-//! The store does not hear of it either, unless the run is written for another reason. If the task is lost with the
-//! memory, so are its updates: their callers send them again, and its worker is told that there is no such task.
+//! It is not stored either, unless the run is written for another reason. If the task is lost from memory, so are its
+//! updates: their callers resend them, and its worker is told that the task does not exist.
 
 use proto::temporal::api::{
     protocol::v1::Message, update::v1::Rejection, workflowservice::v1::RespondWorkflowTaskCompletedRequest,
@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl WorkflowTask {
-    /// Whether it is only there for updates, and has no events yet.
+    /// Whether the task exists only for updates, and has no events yet.
     #[must_use]
     pub fn is_speculative(&self) -> bool {
         !self.is_recorded && self.attempt == 1
@@ -29,7 +29,7 @@ impl WorkflowTask {
 }
 
 impl WorkflowTasks {
-    /// Something was written in its place.
+    /// Drop a speculative task, because another event has taken its event id.
     pub(in crate::workflow) fn forget_speculative(&mut self) {
         if self.pending.as_ref().is_some_and(WorkflowTask::is_speculative) {
             self.pending = None;
@@ -37,7 +37,7 @@ impl WorkflowTasks {
     }
 }
 
-/// Schedule a task if updates wait for one and none is pending.
+/// Schedule a speculative task if updates need one and no task is pending.
 pub(in crate::workflow) fn schedule(transition: &mut Transition<'_>) {
     if request::has_unsent_updates(transition.run) {
         add_task(transition);
@@ -50,7 +50,7 @@ fn add_task(transition: &mut Transition<'_>) {
     if !goes_on || state.workflow_task.pending.is_some() {
         return;
     }
-    // Events of this turn get an ordinary task, which takes the updates along. Peers would not know of this one.
+    // Events of this turn get a normal task, which carries the updates. Peers would not know of a speculative one.
     if transition.run.changes.wants_workflow_task && !transition.run.changes.passive {
         return;
     }
@@ -69,8 +69,9 @@ fn add_task(transition: &mut Transition<'_>) {
     note_change(transition.run);
 }
 
-/// Somebody asks again for an update that waits for a worker. Events of another cluster may have taken the place of its
-/// task, and then no worker has it either. Or an event has admitted it, and only another cluster knows of its rejection.
+/// A caller has retried an update that is waiting for a worker: make sure that it has a task. Events of another cluster
+/// may have displaced its task, and then no worker has it either. Or an event admitted it, and only another cluster
+/// knows of its rejection.
 pub(in crate::workflow) fn renew(transition: &mut Transition<'_>) {
     if transition.run.state.workflow_task.pending.is_none() {
         transition.run.updates.sent.clear();
@@ -80,14 +81,14 @@ pub(in crate::workflow) fn renew(transition: &mut Transition<'_>) {
     }
 }
 
-/// Readers of the run's state transitions do not hear of a speculative task.
+/// Mark a speculative change, which does not count as a state transition of the run.
 pub(in crate::workflow) fn note_change(run: &mut Run) {
     run.changes.uncounted |= !run.changes.is_touched();
     run.changes.speculated = true;
 }
 
-/// Drop the tasks that are only in memory. If the run still needs them, it gets others. Answers the offer that has to be
-/// withdrawn, if no worker took it.
+/// Drop the tasks that are only in memory; they are regenerated if the run still needs them. Returns the offer that has
+/// to be withdrawn, if no worker took it.
 pub(in crate::workflow) fn drop_unwritten(run: &mut Run) -> Option<EventId> {
     let offered = run.state.local.outstanding.workflow_task;
     for task in core::mem::take(&mut run.unwritten) {
@@ -98,7 +99,7 @@ pub(in crate::workflow) fn drop_unwritten(run: &mut Run) -> Option<EventId> {
     (!run.state.workflow_task.pending.as_ref().is_some_and(is_taken)).then_some(offered)
 }
 
-/// Forget the task, if it is speculative.
+/// Drop the pending task if it is speculative.
 pub(in crate::workflow) fn forget(transition: &mut Transition<'_>) {
     if is_pending(transition.run) {
         transition.run.state.workflow_task.forget_speculative();
@@ -107,8 +108,8 @@ pub(in crate::workflow) fn forget(transition: &mut Transition<'_>) {
     }
 }
 
-/// Write the events that the task would have had, if it is speculative: something came of it. `identity`: who brought
-/// that about. As in Temporal, the event says so instead of naming the worker that has the task.
+/// If the pending task is speculative, write the events that it would have had, because it had an effect. `identity` is
+/// who caused that. As in Temporal, the event names this identity instead of the worker that has the task.
 pub(in crate::workflow) fn record(transition: &mut Transition<'_>, identity: &str) {
     if is_pending(transition.run) {
         let mut task = transition.run.state.workflow_task.pending.clone().expect("it is pending");
@@ -124,9 +125,8 @@ pub(in crate::workflow) fn is_pending(run: &Run) -> bool {
     run.state.workflow_task.pending.as_ref().is_some_and(WorkflowTask::is_speculative)
 }
 
-/// Whether nothing comes of the task that a worker completes: it rejects updates, and says nothing else. The worker must
-/// be able to forget what it saw with the task. `None`: something comes of it. Otherwise the worker goes back to this
-/// event.
+/// Whether a completed task can be discarded: the worker only rejects updates, and is able to discard the events that
+/// it saw with the task. Returns the event that the worker resets to, or `None` if the task has to be recorded.
 pub(in crate::workflow) fn leaves_nothing(
     run: &Run,
     task: &WorkflowTask,
@@ -147,5 +147,5 @@ fn is_rejection(message: &Message) -> bool {
     message.body.as_ref().is_some_and(|body| body.to_msg::<Rejection>().is_ok())
 }
 
-/// So many events a worker has to forget at most.
+/// Maximum number of events that a worker has to discard.
 const MOST_FORGOTTEN: i64 = 10;

@@ -1,6 +1,6 @@
-//! A workflow task that fails or takes too long, and what follows.
+//! Workflow task failures and timeouts, and scheduling the next attempt.
 //!
-//! Only the first failure of a streak is written. A transient attempt that fails is replaced by the next one.
+//! Only the first of consecutive failures is written. A transient attempt that fails is replaced by the next one.
 
 use proto::temporal::api::{
     enums::v1::{TimeoutType, WorkflowTaskFailedCause},
@@ -11,7 +11,7 @@ use proto::temporal::api::{
 use super::{speculative, workflow_task::WorkflowTask};
 use crate::{history::event::Attributes, ids::EventId, workflow::transaction::draft::Transition};
 
-/// The started workflow task failed: write that, and schedule the next one.
+/// Record that the started workflow task failed, and schedule the next one.
 pub(in crate::workflow) fn fail(
     transition: &mut Transition<'_>,
     cause: WorkflowTaskFailedCause,
@@ -22,7 +22,7 @@ pub(in crate::workflow) fn fail(
     follow(transition);
 }
 
-/// The pending workflow task took too long.
+/// Record that the pending workflow task timed out, and schedule the next one.
 pub(in crate::workflow) fn time_out(transition: &mut Transition<'_>, kind: TimeoutType) {
     speculative::record(transition, "");
     let task = pending(transition).clone();
@@ -69,7 +69,7 @@ pub(in crate::workflow) fn end_started(
     transition.clear_sticky();
 }
 
-/// The transient task is replaced by one with events, because the history has changed since it was scheduled.
+/// Drop the transient task, to be replaced by one with events, because the history has changed since it was scheduled.
 pub(in crate::workflow) fn forget_transient(transition: &mut Transition<'_>) {
     if transition.run.state.workflow_task.pending.as_ref().is_some_and(WorkflowTask::is_transient) {
         transition.run.state.workflow_task.forget_streak();
@@ -77,9 +77,9 @@ pub(in crate::workflow) fn forget_transient(transition: &mut Transition<'_>) {
     }
 }
 
-/// Write the events that were buffered behind the task, and schedule the next one.
+/// Flush the events that were buffered during the task, and schedule the next task.
 pub(in crate::workflow) fn follow(transition: &mut Transition<'_>) {
-    // Queries and updates that this task took along go with the next one.
+    // Queries and updates that this task carried go with the next one.
     for query in transition.run.queries.values_mut() {
         query.sent_with = None;
     }
@@ -90,7 +90,7 @@ pub(in crate::workflow) fn follow(transition: &mut Transition<'_>) {
     transition.schedule_workflow_task();
 }
 
-/// The transient attempt is over. The next one waits, with the id that its scheduled event would have.
+/// The transient attempt has ended. Schedule the next one, with the id that its scheduled event would have.
 fn next_transient(transition: &mut Transition<'_>) {
     let state = &mut transition.run.state;
     let last_event = state.next_event_id().previous();

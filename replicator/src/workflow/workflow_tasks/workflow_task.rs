@@ -1,4 +1,4 @@
-//! The workflow task: at most one is pending, and failed attempts in a row leave one event, not many.
+//! Workflow task state: at most one task is pending, and consecutive failed attempts write only one event.
 
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;
@@ -18,21 +18,21 @@ use crate::{
     workflow::state::event_context::{At, Reason},
 };
 
-/// The workflow task, and its place in a streak of failed attempts.
+/// The pending workflow task, and its position in a streak of failed attempts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkflowTasks {
-    /// The one that is scheduled or started.
+    /// The task that is scheduled or started.
     pub pending: Option<WorkflowTask>,
-    /// Attempt that the next task will have: 1 unless a streak of failures goes on.
+    /// The attempt number of the next task: 1 unless a streak of failures continues.
     pub next_attempt: i32,
     /// Started event of the last completed task, or none.
     pub last_completed_started: EventId,
     /// Completed event of the last completed task, or none.
     pub last_completed: EventId,
-    /// When the last completed task's chain of heartbeats began. If a task is scheduled by the event right after a
-    /// completion, and at the same time, that completion brought nothing, and the task continues its chain.
+    /// When the last completed task's chain of heartbeats began. A task that is scheduled by the event right after a
+    /// completion, and at the same time, continues the chain, because that completion wrote nothing else.
     pub last_completed_original: Timestamp,
-    /// When it was completed.
+    /// When the last task was completed.
     pub last_completed_time: Timestamp,
 }
 
@@ -41,47 +41,47 @@ pub struct WorkflowTasks {
 pub struct WorkflowTask {
     /// Version of the task.
     pub version: FailoverVersion,
-    /// Its scheduled event. For a transient task (attempt above 1) the id such an event would have had.
+    /// The scheduled event id. For a transient task (attempt above 1), the id that such an event would have had.
     pub scheduled: EventId,
-    /// When it was scheduled.
+    /// When the task was scheduled.
     pub scheduled_time: Timestamp,
-    /// When the chain of heartbeats that it belongs to began.
+    /// When the task's chain of heartbeats began.
     pub original_scheduled_time: Timestamp,
-    /// Number in its streak of attempts; the first is 1.
+    /// The attempt number within its streak; the first is 1.
     pub attempt: i32,
-    /// Whether the history shows that it was scheduled. For a transient task it does not, until the task completes.
+    /// Whether the scheduled event is in the history. For a transient task it is not until the task completes.
     pub is_recorded: bool,
-    /// How long it may take once started.
+    /// The start-to-close timeout.
     pub timeout: Duration,
-    /// Whether it was scheduled on the sticky queue.
+    /// Whether the task was scheduled on the sticky queue.
     pub sticky: bool,
-    /// Its start, if a worker has it. Only the scheduling of a transient task is replicated.
+    /// Set once a worker has started the task. For a transient task, only its scheduling is replicated.
     pub started: Option<WorkflowTaskStart>,
 }
 
-/// A workflow task in a worker's hands.
+/// The start of a workflow task by a worker.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WorkflowTaskStart {
-    /// The started event; of a transient task the id such an event would have had.
+    /// The started event id. For a transient task, the id that such an event would have had.
     pub event: EventId,
-    /// When.
+    /// Start time.
     pub time: Timestamp,
-    /// Names the attempt to take it.
+    /// Id of the request that started the task.
     pub request_id: String,
-    /// Who has it.
+    /// Identity of the worker.
     pub identity: String,
-    /// Bytes of history at that time; part of the event.
+    /// History size in bytes at the start; part of the event.
     pub history_size: i64,
     /// Whether the worker got the suggestion to continue as new.
     pub suggest_continue_as_new: bool,
-    /// Why, as the API numbers it. Earlier releases did not store that.
+    /// The reasons for that suggestion, as API enum values. Earlier releases did not store them.
     pub reasons: Vec<i32>,
-    /// Whether the worker was told that new runs go to another version.
+    /// Whether the worker was notified that new runs go to another version.
     pub is_outdated: bool,
 }
 
 impl WorkflowTasks {
-    /// Replaces a transient task: either that task is now recorded, or this is a new one.
+    /// Replaces a transient task: either that task is being recorded, or this is a new one.
     pub(in crate::workflow) fn apply_scheduled(
         &mut self,
         at: At,
@@ -116,7 +116,7 @@ impl WorkflowTasks {
         if task.started.is_some() {
             return Err("the workflow task is started");
         }
-        // From here on it belongs to the cluster that started it.
+        // From here on the task belongs to the cluster that started it.
         task.version = at.version;
         task.started = Some(WorkflowTaskStart {
             event: at.event,
@@ -183,9 +183,9 @@ impl WorkflowTasks {
         Ok(())
     }
 
-    /// Schedule the next attempt of a streak, without an event. It has the id that its event would have. `at` is the
-    /// event that ended the last attempt. After an attempt without events it is the present time with the last event of
-    /// the history. `base` is the run's own workflow task timeout.
+    /// Schedule the next attempt of a streak without an event, with the id that its event would have. `last_event` and
+    /// `time` are those of the event that ended the previous attempt. After an attempt without events, they are the
+    /// last event of the history and the current time. `base` is the run's own workflow task timeout.
     pub fn schedule_transient(
         &mut self,
         last_event: EventId,
@@ -207,13 +207,13 @@ impl WorkflowTasks {
         });
     }
 
-    /// The streak of failures ends without a completion: the next task is a first attempt.
+    /// End the streak of failures without a completion: the next task is a first attempt.
     pub(in crate::workflow) fn forget_streak(&mut self) {
         self.pending = None;
         self.next_attempt = 1;
     }
 
-    /// The same for a task without events, which something that was written has made pointless.
+    /// End the streak if the pending task has no events, because a newly written event has made it obsolete.
     pub(in crate::workflow) fn forget_transient(&mut self) {
         if self.pending.as_ref().is_some_and(|task| !task.is_recorded) {
             self.forget_streak();
@@ -234,8 +234,8 @@ impl WorkflowTasks {
     }
 }
 
-/// The timeout of an attempt. From the fourth attempt on it grows, so that a worker that never answers is not asked in
-/// a hot loop. It has no jitter, so that every cluster gets the same.
+/// The timeout of an attempt. It grows from the fourth attempt on, so that a worker that never responds is not retried
+/// in a hot loop. It has no jitter, so that every cluster computes the same value.
 #[must_use]
 pub fn attempt_timeout(attempt: i32, base: Duration) -> Duration {
     let base = non_zero(base);
@@ -244,7 +244,7 @@ pub fn attempt_timeout(attempt: i32, base: Duration) -> Duration {
     base + backoff.min(LONGEST_BACKOFF)
 }
 
-/// A peer's task may have no timeout, but must end all the same.
+/// A peer's task may have no timeout, but must still end.
 fn non_zero(timeout: Duration) -> Duration {
     if timeout.is_zero() { DEFAULT_TIMEOUT } else { timeout }
 }
@@ -253,7 +253,7 @@ fn non_zero(timeout: Duration) -> Duration {
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Added to the timeout of the fourth attempt, and doubled from there.
 const FIRST_BACKOFF: Duration = Duration::from_secs(5);
-/// The most that is added.
+/// Maximum backoff that is added to the timeout.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(600);
 
 impl WorkflowTask {

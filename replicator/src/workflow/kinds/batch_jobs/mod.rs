@@ -1,4 +1,4 @@
-//! Batch jobs begin, and say how far they have come.
+//! Starting batch jobs and recording their progress.
 
 pub(super) mod state;
 
@@ -54,7 +54,7 @@ pub(in crate::workflow) fn begin(
     Ok(Response::Done)
 }
 
-/// A job has come so far, or has come to its end.
+/// Record a job's progress, and complete the job if it is done.
 pub(in crate::workflow) fn go_on(
     draft: &mut Draft<'_>,
     request: &Request,
@@ -62,7 +62,7 @@ pub(in crate::workflow) fn go_on(
     is_over: bool,
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
-    // Another host may have gone on with the job, and come further.
+    // Another host may have continued the job and made more progress.
     let before = draft.runs[&run].state.batch_progress().unwrap_or_default();
     if progress.complete + progress.failed < before.complete + before.failed {
         return Ok(Response::Done);

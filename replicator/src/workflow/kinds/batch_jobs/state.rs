@@ -17,9 +17,9 @@ use crate::{
 /// The state of a batch job.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BatchJobState {
-    /// The request that started it. Never changes.
+    /// The request that started the job. Never changes.
     pub request: StartBatchOperationRequest,
-    /// How far it has come.
+    /// The job's progress.
     pub progress: Progress,
 }
 
@@ -53,7 +53,8 @@ impl BatchJobState {
 }
 
 impl MutableState {
-    /// How far a batch job has come; `None`: the run is none. Does not decode the request, which may list many workflows.
+    /// The progress of a batch job; `None` if the run is not a batch job. Does not decode the request, which may list
+    /// many workflows.
     #[must_use]
     pub fn batch_progress(&self) -> Option<Progress> {
         if BatchJobState::DEFINITION.matches(self) { PROGRESS.decode(&self.execution.memo) } else { None }

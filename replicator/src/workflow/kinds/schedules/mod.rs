@@ -1,8 +1,8 @@
-//! Schedules are runs that no worker decides. The core does it in a worker's place, in the transaction that has the news.
+//! Schedules are runs without a worker. The core makes their decisions, in the transaction that records the input.
 //!
-//! What a schedule remembers is in its memo, so events carry it to every cluster. What it starts are no children: a workflow
-//! that was started for a schedule has a request id that names it ([`schedule::of_request`]), and signals it when it is
-//! over. So a schedule can continue as new at any time.
+//! A schedule's state is in its memo, so events replicate it to every cluster. The workflows that it starts are not
+//! children: each has a request id that names the schedule ([`schedule::of_request`]) and signals the schedule when it
+//! closes. A schedule can therefore continue as new at any time.
 
 pub(crate) mod requests;
 pub(super) mod state;
@@ -65,14 +65,14 @@ impl MutableState {
         self.kind() == ExecutionKind::Schedule
     }
 
-    /// The workflow id of the schedule that has to be told when the chain of runs is over.
+    /// The workflow id of the schedule to notify when the chain of runs ends.
     #[must_use]
     pub fn scheduled_by(&self) -> Option<Cow<'_, str>> {
         let start = &self.execution.start;
         if !start.request_id.is_empty() {
             return schedule::of_request(&start.request_id).map(Cow::Borrowed);
         }
-        // It came from a peer that does not tell who asked for it.
+        // The run came from a peer that does not replicate the start request id.
         let attributes = start.attributes.search_attributes.as_ref()?;
         match value::read(attributes.indexed_fields.get(SCHEDULED_BY)?, Type::Keyword).ok()?.pop()? {
             Value::Text(schedule) => Some(Cow::Owned(schedule::workflow_id(&schedule))),
@@ -81,14 +81,14 @@ impl MutableState {
     }
 }
 
-/// Decides how a schedule spreads its actions: the same in every cluster, and in all runs of the schedule.
+/// The random seed for a schedule's jitter: the same in every cluster and in all runs of the schedule.
 #[must_use]
 pub fn seed(first_run: RunId) -> u64 {
     Digest::new("schedule").bytes(first_run.as_bytes()).finish()
 }
 
 impl Draft<'_> {
-    /// Have schedules decide that have learned something.
+    /// Run the decision step of a schedule that has new input.
     pub(in crate::workflow) fn decide_schedules(&mut self) {
         if !schedule::is_schedule(self.key.workflow.as_str()) {
             return;
@@ -113,12 +113,12 @@ impl Draft<'_> {
     }
 }
 
-/// Decide. Answers the run that follows, if the history has become long.
+/// Run one decision step. Returns the successor run if the history has grown long.
 fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     let before: SchedulerState = transition.run.state.kind_state()?;
     let mut after = before.clone();
     let is_long = is_long(&transition.run.state);
-    // Each start has a copy of the input.
+    // Each start holds a copy of the input.
     let fitting = (STARTING_BYTES / before.schedule.encoded_len().max(1)).clamp(1, MOST_STARTING);
     let news = transition.run.changes.events.iter().filter_map(news).collect();
     let decision = Decision {
@@ -145,7 +145,7 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     }
     let SchedulerState { schedule, state } = after;
     if is_moved {
-        // The other side may not have told of an end before it was left.
+        // The previously active cluster may not have reported a workflow's close before the failover.
         let running = state.info.iter().flat_map(|info| &info.running_workflows);
         running.for_each(|workflow| ask(transition, workflow));
     }
@@ -159,20 +159,20 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     may_end.then(|| continue_as_new(transition))
 }
 
-/// Whether it is time to continue as new. A run begins with a copy of its memo, and writes it again when it decides.
+/// Whether it is time to continue as new. A run starts with a copy of its memo, and writes it again when it decides.
 fn is_long(state: &MutableState) -> bool {
     let memo: usize = state.execution.memo.values().map(|payload| payload.data.len()).sum();
     let size = usize::try_from(state.local.history_size).unwrap_or(0);
     state.next_event_id() > LONGEST || size > LARGEST + 4 * memo
 }
 
-/// The search attribute by which callers find schedules that are paused.
+/// The search attribute by which callers find paused schedules.
 #[must_use]
 pub fn paused(is_paused: bool) -> (String, Payload) {
     ("TemporalSchedulePaused".into(), value::of_server(Type::Bool, is_paused.to_string()))
 }
 
-/// What an event tells a schedule.
+/// The schedule input that an event carries, if any.
 fn news(event: &HistoryEvent) -> Option<News> {
     match event.attributes.as_ref()? {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {
@@ -221,7 +221,7 @@ fn carry_out(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Plan, 
     wake(transition, plan.wake);
 }
 
-/// Have one timer, for this time.
+/// Set the schedule's single timer to `time`, or cancel it for `None`.
 fn wake(transition: &mut Transition<'_>, time: Option<Timestamp>) {
     let pending = transition.run.state.timers.by_id(TIMER).map(|timer| (timer.started, timer.expiry));
     if pending.map(|(_, expiry)| expiry) == time {
@@ -246,7 +246,7 @@ fn wake(transition: &mut Transition<'_>, time: Option<Timestamp>) {
     }
 }
 
-/// Begin an action, after so many earlier ones.
+/// Start the workflow of an action. `earlier` is the number of earlier actions.
 fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, action: &Action, earlier: i64) {
     let state = &transition.run.state;
     let id = state.run.workflow.workflow.as_str();
@@ -254,7 +254,7 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
     let first_run = state.execution.start.first_run;
     let half = |name| {
         let digest = Digest::new(name).bytes(first_run.as_bytes()).time(nominal);
-        // A caller may ask for a time that has had its action. That is another request, and begins another run.
+        // A caller may trigger a time that already had its action. That is a new request and starts another run.
         if action.is_manual { digest.number(earlier) } else { digest }.finish()
     };
     let request = digest::uuid(half("action"), half("action again"));
@@ -292,7 +292,7 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
     transition.record_with(Attributes::StartChildWorkflowExecutionInitiatedEventAttributes(attributes), meta);
 }
 
-/// Ask a workflow to tell again that it is over, if it is.
+/// Ask a workflow to report its close again, if it has closed.
 fn ask(transition: &mut Transition<'_>, workflow: &WorkflowExecution) {
     #[allow(deprecated, reason = "no command of a worker has it, so it can say what the core wants")]
     let attributes = SignalExternalWorkflowExecutionInitiatedEventAttributes {
@@ -303,7 +303,7 @@ fn ask(transition: &mut Transition<'_>, workflow: &WorkflowExecution) {
     transition.record(Attributes::SignalExternalWorkflowExecutionInitiatedEventAttributes(attributes));
 }
 
-/// The schedule goes on in another run, with what it remembers.
+/// Continue the schedule in a new run, carrying over its state.
 fn continue_as_new(transition: &mut Transition<'_>) -> Successor {
     let run = transition.entropy.run_id_at(transition.now);
     let state = &transition.run.state;
@@ -329,7 +329,7 @@ fn continue_as_new(transition: &mut Transition<'_>) -> Successor {
     Successor { run, started }
 }
 
-/// What the start of an action takes from the schedule as it is now, beside what its event says.
+/// Fill in the fields of an action's start request that come from the schedule's current state, not from its event.
 pub(in crate::workflow) fn complete(state: &MutableState, namespace: &str, start: &mut StartWorkflowExecutionRequest) {
     let schedule = &state.run.workflow.workflow.as_str()[schedule::PREFIX.len()..];
     start.identity = format!("temporal-scheduler-{namespace}-{schedule}");
@@ -338,7 +338,7 @@ pub(in crate::workflow) fn complete(state: &MutableState, namespace: &str, start
     }
 }
 
-/// What a schedule is told of a workflow that is over.
+/// The signal payload that reports a closed workflow to its schedule.
 pub(in crate::workflow) fn report(state: &MutableState, closed: &HistoryEvent) -> Payloads {
     let (result, failure) = match &closed.attributes {
         Some(Attributes::WorkflowExecutionCompletedEventAttributes(a)) => (a.result.clone(), None),
@@ -355,32 +355,33 @@ pub(in crate::workflow) fn report(state: &MutableState, closed: &HistoryEvent) -
     Payloads { payloads: [payload(&told)].into() }
 }
 
-/// Whether an event that begins a tie is of a schedule. Events of workers name the completion of a workflow task.
+/// Whether an event that initiates a pending external was written for a schedule. Events from workers' commands refer
+/// to a workflow task completion.
 pub(in crate::workflow) fn begins_for_schedule(workflow_task_completed_event_id: i64) -> bool {
     EventId(workflow_task_completed_event_id) == EventId::NONE
 }
 
-/// A run that has more events does not begin actions, and continues as new as soon as those have begun that it has asked for.
+/// A run with more events starts no actions, and continues as new as soon as those that it initiated have started.
 const LONGEST: EventId = EventId(1000);
 
-/// The same for bytes of history, beside the copies of its memo.
+/// The corresponding limit on bytes of history, not counting the copies of the memo.
 const LARGEST: usize = 4 << 20;
 
-/// Bytes of the actions that are starting at the same time, unless it is only one.
+/// Maximum total bytes of the actions that are starting concurrently. A single action may exceed it.
 const STARTING_BYTES: usize = 2 << 20;
 
 /// The search attribute that names the schedule which started a workflow.
 const SCHEDULED_BY: &str = "TemporalScheduledById";
 
-/// The timer of a schedule.
+/// The id of a schedule's timer.
 const TIMER: &str = "next";
 
-/// What the core wants with an event that otherwise asks a workflow to cancel itself: that it is terminated.
+/// `control` value that turns a request to cancel a workflow into a request to terminate it.
 pub(in crate::workflow) const TERMINATE: &str = "terminate";
 
-/// What the core wants with an event that otherwise signals a workflow: that it tells again when it is over.
+/// `control` value that turns a signal to a workflow into a request to report its close again.
 pub(in crate::workflow) const ASK: &str = "ask";
 
 const CANCELLED: &str = "cancelled by schedule overlap policy";
-/// Why a schedule terminates a workflow.
+/// The reason recorded when a schedule terminates a workflow.
 pub(in crate::workflow) const TERMINATED: &str = "terminated by schedule overlap policy";

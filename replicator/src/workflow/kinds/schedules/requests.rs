@@ -1,4 +1,5 @@
-//! What callers want of schedules. A schedule is told by signals, so that a repeated request counts once in every cluster.
+//! API requests on schedules. Changes reach a schedule as signals, so a retried request is deduplicated in every
+//! cluster.
 
 use alloc::{format, string::String};
 
@@ -139,7 +140,7 @@ fn open_schedule(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure>
     if draft.runs[&run].state.is_schedule() { Ok(run) } else { Err(find::missing(request)) }
 }
 
-/// Tell a schedule something. `caller`: who says it, and in which request.
+/// Signal a schedule, with the caller's identity and request id.
 fn tell(
     transition: &mut Transition<'_>,
     name: &str,
@@ -155,7 +156,7 @@ fn tell(
     Ok(())
 }
 
-/// Changes after which a schedule has these fields, and of the others only what is its own.
+/// The upsert that replaces a schedule's fields with `given`, except for the schedule's own reserved fields.
 fn replacing(before: &Fields, mut given: Fields) -> Fields {
     let is_own = |name: &String| name.starts_with("Temporal") || SchedulerState::reserves(name);
     given.retain(|name, _| !is_own(name));

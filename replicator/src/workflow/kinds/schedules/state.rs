@@ -18,7 +18,7 @@ use crate::{
 pub struct SchedulerState {
     /// Specification, action and policies, as callers last set them.
     pub schedule: Schedule,
-    /// Whether it is paused, what it has done and what it is doing.
+    /// Whether the schedule is paused, and its past and running actions.
     pub state: State,
 }
 
@@ -39,7 +39,7 @@ impl KindState for SchedulerState {
 }
 
 impl SchedulerState {
-    /// Remove the state from a memo, which leaves the entries that callers gave.
+    /// Remove the state from a memo, leaving the entries that callers set.
     pub fn remove_from(memo: &mut Payloads) {
         memo.remove(SCHEDULE.key);
         memo.remove(STATE.key);

@@ -1,5 +1,5 @@
-//! Standalone activities are runs without a workflow. The run begins with its activity, and ends with it: no event tells of the
-//! attempts, and the memo has what callers may still ask when it is over.
+//! Standalone activities are runs without a workflow. The run starts and closes with its activity. Attempts write no
+//! events, and the memo holds what callers can still read after it closes.
 
 pub(crate) mod requests;
 pub(super) mod state;
@@ -43,7 +43,7 @@ impl MutableState {
         self.activities.table.iter().next().map(|(_, activity)| activity)
     }
 
-    /// All that callers may know of a standalone activity.
+    /// The full description of a standalone activity.
     #[must_use]
     pub fn describe_activity(&self, now: Timestamp) -> DescribeActivityExecutionResponse {
         let start = &self.execution.start;
@@ -82,7 +82,7 @@ impl MutableState {
     }
 }
 
-/// How far a pending activity is.
+/// The execution info of a pending activity.
 fn info(activity: &Activity, now: Timestamp) -> ActivityExecutionInfo {
     let pending = pending_activity(activity, now);
     let options = pending.activity_options.unwrap_or_default();
@@ -124,14 +124,14 @@ fn status(status: WorkflowExecutionStatus) -> ActivityExecutionStatus {
 }
 
 impl Transition<'_> {
-    /// The run has begun: so does its activity. Its input is that of the run.
+    /// Schedule the activity of a newly started run. Its input is the run's input.
     pub(in crate::workflow) fn begin_standalone(&mut self, attributes: ActivityTaskScheduledEventAttributes) {
         self.run.changes.wants_workflow_task = false;
         self.record(Attributes::ActivityTaskScheduledEventAttributes(attributes));
     }
 
-    /// The activity is over, and with it the run. `closing`: what an event of a workflow would say. If no worker had the attempt,
-    /// `identity` counts as the worker.
+    /// Close the activity, and the run with it. `closing` is the event that a workflow would record. If the attempt had
+    /// not started, `identity` counts as its worker.
     pub(in crate::workflow) fn end_standalone(
         &mut self,
         scheduled: EventId,
@@ -158,7 +158,7 @@ impl Transition<'_> {
                 (Value::Failure(failure), Attributes::WorkflowExecutionFailedEventAttributes(failed))
             }
             Attributes::ActivityTaskTimedOutEventAttributes(a) => {
-                // No workflow asks who found that out.
+                // Clear the source: there is no workflow that would read it.
                 let failure = Failure { source: String::new(), ..a.failure.clone().unwrap_or_default() };
                 if is_attempt {
                     info.last_failure = Some(failure.clone());
@@ -199,7 +199,7 @@ impl Transition<'_> {
         self.record(closed);
     }
 
-    /// Somebody asks the activity to stop. One that no worker has is over at once.
+    /// Request cancellation of the activity. If no worker has started it, it closes immediately.
     pub(in crate::workflow) fn cancel_standalone(&mut self, order: proto::meridian::activity::v1::Order) {
         use proto::temporal::api::history::v1::{
             ActivityTaskCancelRequestedEventAttributes, ActivityTaskCanceledEventAttributes,
@@ -226,7 +226,7 @@ impl Transition<'_> {
         }
     }
 
-    /// Somebody ends the activity, whatever it is doing.
+    /// Terminate the activity, whatever its state.
     pub(in crate::workflow) fn terminate_standalone(&mut self, order: proto::meridian::activity::v1::Order) {
         let Some(activity) = self.run.state.only_activity() else { return };
         let mut info = info(activity, self.now);
@@ -251,7 +251,7 @@ impl Transition<'_> {
         self.record(Attributes::WorkflowExecutionTerminatedEventAttributes(terminated));
     }
 
-    /// Add the links that the activity does not have yet, as far as there is room.
+    /// Add the links that the activity does not have yet, up to the limit.
     pub(in crate::workflow) fn link_standalone(&mut self, links: &[Link]) {
         let mut state = self.run.state.activity_state();
         let known = state.links.len();
@@ -274,5 +274,5 @@ fn retry_state(closing: &Attributes) -> i32 {
     }
 }
 
-/// Links that the description of a standalone activity shows.
+/// Maximum number of links in the description of a standalone activity.
 const MOST_LINKS: usize = 100;

@@ -1,4 +1,4 @@
-//! What callers want of standalone activities.
+//! API requests on standalone activities.
 
 use alloc::{boxed::Box, format};
 
@@ -66,7 +66,7 @@ pub(in crate::workflow) fn start(
     let kind = wanted.activity_type.as_ref().map(|kind| kind.name.clone()).unwrap_or_default();
     let request = StartWorkflowExecutionRequest {
         workflow_id: activity::workflow_id(&wanted.activity_id),
-        // Lists find it by that.
+        // Visibility finds the activity by this type.
         workflow_type: Some(WorkflowType { name: kind }),
         task_queue: attributes.task_queue.clone(),
         input: wanted.input.clone(),

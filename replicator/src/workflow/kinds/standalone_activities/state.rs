@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The state of a standalone activity: who cancelled or terminated it, and what callers may ask when it is over.
+/// The state of a standalone activity: who cancelled or terminated it, and what callers can read after it closes.
 pub(in crate::workflow) type ActivityState = State;
 
 const STATE: Entry<ActivityState> = Entry::new("meridian-activity");

@@ -1,5 +1,5 @@
-//! An operation without a workflow is a run that begins with the operation, and ends with it. Its memo has what callers
-//! may still ask when it is over.
+//! A standalone Nexus operation is a run that starts and closes with its operation. The memo holds what callers can
+//! still read after it closes.
 
 pub(crate) mod requests;
 pub(super) mod state;
@@ -32,7 +32,7 @@ use crate::{
 };
 
 impl MutableState {
-    /// Whether the run is an operation without a workflow.
+    /// Whether the run is a standalone Nexus operation.
     #[must_use]
     pub fn is_operation(&self) -> bool {
         self.kind() == ExecutionKind::StandaloneOperation
@@ -42,7 +42,7 @@ impl MutableState {
         self.execution.start.attributes.input.as_ref()?.payloads.first().cloned()
     }
 
-    /// Lists find such a run by its endpoint in the column where workflows have their root.
+    /// Visibility indexes such a run by its endpoint, in the column that holds a workflow's root execution.
     pub(in crate::workflow) fn endpoint_as_root(&self) -> WorkflowExecution {
         WorkflowExecution {
             workflow_id: self.operation_info(Timestamp::ZERO).endpoint,
@@ -50,7 +50,7 @@ impl MutableState {
         }
     }
 
-    /// All that callers may know of such a run.
+    /// The full description of a standalone operation.
     #[must_use]
     pub fn describe_operation(&self, now: Timestamp) -> DescribeNexusOperationExecutionResponse {
         let (start, remembered) = (&self.execution.start, self.operation_state());
@@ -85,13 +85,13 @@ impl MutableState {
         }
     }
 
-    /// How far the operation is, or was when it ended.
+    /// The operation's execution info: current, or as of its close.
     fn operation_info(&self, now: Timestamp) -> NexusOperationExecutionInfo {
         let Some((scheduled, operation)) = self.operations.open().next() else {
             return self.operation_state().info.unwrap_or_default();
         };
         let pending = operation.describe(scheduled, now);
-        // Here an attempt counts when it begins.
+        // For standalone operations, an attempt is counted when it starts.
         let is_repeated = pending.state() == State::Scheduled && operation.attempts.next.is_some();
         NexusOperationExecutionInfo {
             attempt: pending.attempt.saturating_add(is_repeated.into()).max(1),
@@ -127,7 +127,7 @@ impl MutableState {
 }
 
 impl Transition<'_> {
-    /// This event ends the operation, and with it the run.
+    /// Record the operation's closing event, and close the run with it.
     pub(in crate::workflow) fn close_with_operation(&mut self, ended: Attributes, meta: EventMeta) {
         use Attributes as A;
         let failed = |failure: &Option<Failure>, is_canceled| {
@@ -152,7 +152,7 @@ impl Transition<'_> {
         };
         let mut info = self.last_info();
         info.links.extend(meta.links.iter().cloned());
-        // As Temporal shows the attempt that ended it.
+        // Show the final attempt as Temporal does.
         if info.operation_token.is_empty() && !matches!(ended, A::NexusOperationTimedOutEventAttributes(_)) {
             info.last_attempt_failure.clone_from(&outcome.failure);
             info.last_attempt_complete_time.take_if(|_| outcome.failure.is_none());
@@ -162,7 +162,7 @@ impl Transition<'_> {
         self.record(closed);
     }
 
-    /// Somebody asks the operation to stop.
+    /// Request cancellation of the operation.
     pub(in crate::workflow) fn cancel_operation(&mut self, order: Order) {
         let Some((scheduled, _)) = self.run.state.operations.open().next() else { return };
         self.remember_operation(|state| state.cancel = Some(order));
@@ -173,7 +173,7 @@ impl Transition<'_> {
         self.record(Attributes::NexusOperationCancelRequestedEventAttributes(requested));
     }
 
-    /// Somebody ends the operation. Its handler is not told.
+    /// Terminate the operation. Its handler is not notified.
     pub(in crate::workflow) fn terminate_operation(&mut self, order: Order) {
         let Order { identity, reason, .. } = order.clone();
         let how = FailureInfo::TerminatedFailureInfo(TerminatedFailureInfo { identity: identity.clone() });

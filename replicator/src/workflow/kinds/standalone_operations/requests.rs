@@ -1,4 +1,4 @@
-//! What callers want of Nexus operations without a workflow.
+//! API requests on standalone Nexus operations.
 
 use alloc::{boxed::Box, format, string::ToString};
 use core::time::Duration;
@@ -37,7 +37,7 @@ pub(in crate::workflow) fn start(
     wanted: &StartNexusOperationExecutionRequest,
 ) -> Result<Response, Failure> {
     draft.require_known(Feature::Nexus)?;
-    // Its input is that of the run.
+    // The operation's input is the run's input.
     let command = ScheduleNexusOperationCommandAttributes {
         endpoint: wanted.endpoint.clone(),
         service: wanted.service.clone(),
@@ -53,13 +53,13 @@ pub(in crate::workflow) fn start(
     scheduled.endpoint_id.clone_from(draft.endpoints.get(&wanted.endpoint).ok_or_else(unknown)?);
     let request = StartWorkflowExecutionRequest {
         workflow_id: nexus::workflow_id(&wanted.operation_id),
-        // Lists find it by these two.
+        // Visibility finds the operation by these two.
         workflow_type: Some(WorkflowType { name: wanted.operation.clone() }),
         task_queue: Some(normal_queue(&wanted.service)),
         input: wanted.input.clone().map(|input| Payloads { payloads: [input].into() }),
         identity: wanted.identity.clone(),
         request_id: wanted.request_id.clone(),
-        // The policies have the numbers of those for workflows.
+        // These policies have the same enum values as those for workflows.
         workflow_id_reuse_policy: wanted.id_reuse_policy().into(),
         workflow_id_conflict_policy: wanted.id_conflict_policy().into(),
         memo: Some(Memo { fields: OperationState::default().encode() }),
@@ -109,7 +109,8 @@ pub(in crate::workflow) fn terminate(
     Ok(Response::Done)
 }
 
-/// Whether an order is still to be carried out. One that is repeated is not, and a second one is refused.
+/// Whether a cancel or terminate request still has to be executed. A retry does not, and a second, different request is
+/// rejected.
 fn is_news(
     draft: &Draft<'_>,
     run: RunId,

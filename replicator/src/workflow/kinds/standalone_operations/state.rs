@@ -14,7 +14,8 @@ use crate::{
     },
 };
 
-/// The state of a standalone Nexus operation: who cancelled or terminated it, and what callers may ask when it is over.
+/// The state of a standalone Nexus operation: who cancelled or terminated it, and what callers can read after it
+/// closes.
 pub(in crate::workflow) type OperationState = Standalone;
 
 const STATE: Entry<OperationState> = Entry::new("meridian-nexus");

@@ -1,4 +1,4 @@
-//! The life of activities: attempts, heartbeats, retries, timeouts, cancellation.
+//! The lifecycle of activities: attempts, heartbeats, retries, timeouts, cancellation.
 
 use std::{format, string::ToString, vec::Vec};
 
@@ -287,7 +287,7 @@ fn pending(world: &mut World) -> std::string::String {
     format!("{} {:?} {} {started} {interval}", activity.activity_id, activity.state(), activity.attempt)
 }
 
-/// A workflow that scheduled the activity `a`, event 5.
+/// A workflow that has scheduled the activity `a` as event 5.
 fn scheduled(change: impl FnOnce(&mut ScheduleActivityTaskCommandAttributes)) -> World {
     let mut world = World::taken();
     let command: Command = activity_with("a", change);
@@ -295,7 +295,7 @@ fn scheduled(change: impl FnOnce(&mut ScheduleActivityTaskCommandAttributes)) ->
     world
 }
 
-/// The activity `a` is started, and then asked to stop.
+/// The activity `a` is started, and then its cancellation is requested.
 fn asked_to_stop() -> (World, ActivityClaim) {
     let mut world = World::taken();
     world
@@ -310,13 +310,13 @@ fn asked_to_stop() -> (World, ActivityClaim) {
     (world, token)
 }
 
-/// What follows the events of [`scheduled`].
+/// Check the events that follow those of [`scheduled`].
 #[track_caller]
 fn check(world: &World, tail: &str) {
     world.check(&format!("{HEAD} {tail}"));
 }
 
-/// Attempt of `a`, and seconds until it is ready.
+/// The attempt number of `a`, and the seconds until it is ready.
 fn attempt(world: &World) -> (i32, u64) {
     let activity = world.cluster.state().activities.by_id("a").unwrap();
     (activity.attempt, activity.scheduled_time.since(world.cluster.now).as_secs())
@@ -329,7 +329,7 @@ fn timed_out(world: &World, event: i64) -> (RetryState, Failure) {
     }
 }
 
-/// The answer to a heartbeat of an activity that no operator touched.
+/// The heartbeat response for an activity without operator changes.
 fn heard(cancel_requested: bool) -> Response {
     Response::Heartbeat { cancel_requested, is_paused: false, is_reset: false }
 }

@@ -1,4 +1,4 @@
-//! What operators do to pending activities.
+//! Operator commands on pending activities.
 
 use std::{
     string::{String, ToString},
@@ -122,7 +122,7 @@ fn scheduled() -> World {
     world
 }
 
-/// Tasks that bring activities to workers.
+/// The number of transfer tasks that dispatch activities to workers.
 fn offers(world: &World) -> usize {
     let is_offer = |kind: &TaskKind| matches!(kind, TaskKind::Transfer(TransferTask::Activity { .. }));
     world.cluster.tasks.values().filter(|task| is_offer(&task.kind)).count()

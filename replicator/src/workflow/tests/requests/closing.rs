@@ -43,7 +43,7 @@ fn a_workflow_continues_as_new() {
     assert_eq!(started.workflow_type.as_ref().unwrap().name, "order");
     assert_eq!(duration(started.workflow_run_timeout.as_ref()).as_secs(), 50);
     assert_eq!(started.attempt, 1);
-    // Only what the command says is carried over, except for the end of the chain.
+    // Only the command's attributes are carried over, apart from the execution's expiration time.
     assert_eq!((&started.retry_policy, &started.memo), (&None, &None));
     let expiration = world.cluster.runs[&world.run(0)].state.execution.start.execution_expiration();
     assert_eq!(world.cluster.state().execution.start.execution_expiration(), expiration);

@@ -1,4 +1,4 @@
-//! Each command: what it writes, and what is refused.
+//! Each command: the events that it writes, and the input that is rejected.
 
 use std::{format, string::ToString};
 
@@ -210,7 +210,7 @@ fn events_carry_what_the_command_says_of_itself() {
     assert_eq!((&world.event(6).user_metadata, world.event(6).event_group_markers.len()), (&None, 0));
 }
 
-/// The completion is refused with this text, and its workflow task fails.
+/// Check that the completion is rejected with this text, and that its workflow task fails.
 #[track_caller]
 fn check<const N: usize>(commands: [proto::temporal::api::command::v1::Command; N], expected: &str) {
     let mut world = World::taken();

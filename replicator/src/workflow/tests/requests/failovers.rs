@@ -1,4 +1,4 @@
-//! What a run owes to the version of its namespace.
+//! How a run responds to a change of its namespace's failover version.
 
 use std::string::ToString;
 

@@ -161,7 +161,7 @@ fn refused(text: &str) -> Reply {
     Err(Failure::InvalidArgument(text.to_string()))
 }
 
-/// What an event says of continuing as new, and why.
+/// Whether a started event suggests continue-as-new, and its reasons.
 fn suggestion(world: &World, started: i64) -> (bool, Vec<i32>) {
     let Some(Attributes::WorkflowTaskStartedEventAttributes(started)) = &world.event(started).attributes else {
         panic!("no workflow task started: {:?}", world.event(started));

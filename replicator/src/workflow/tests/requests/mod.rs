@@ -1,6 +1,6 @@
 //! Requests of callers and workers to a workflow, and the events that they write.
 //!
-//! A test tells a [`world::World`] what to do and compares the history: one line a run, events by short names.
+//! A test drives a [`world::World`] and compares the resulting history: one line per run, events by short names.
 
 mod activities;
 mod activity_control;

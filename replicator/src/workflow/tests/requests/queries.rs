@@ -96,7 +96,7 @@ fn a_closed_workflow_is_asked_directly() {
     assert!(matches!(world.query().1, Some(Ok(Response::QueryDirectly(_)))));
 }
 
-/// If a run's first workflow task is delayed, queries are answered as soon as it begins.
+/// If a run's first workflow task is delayed, queries are answered as soon as it starts.
 #[test]
 fn a_question_waits_for_the_first_task() {
     let delayed = World::started_with(|start| start.workflow_start_delay = seconds(1));

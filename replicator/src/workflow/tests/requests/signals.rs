@@ -1,4 +1,4 @@
-//! Signals, cancel requests and terminations, and what waits for a started workflow task.
+//! Signals, cancellation requests and terminations, and their buffering during a started workflow task.
 
 use std::{format, string::ToString};
 

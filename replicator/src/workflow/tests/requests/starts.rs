@@ -1,4 +1,4 @@
-//! Start, signal-with-start, and the policies about runs that are in the way.
+//! Start, signal-with-start, and the workflow id reuse and conflict policies.
 
 use std::string::{String, ToString};
 
@@ -37,8 +37,8 @@ fn the_same_request_starts_one_run() {
     world.check("Started WftScheduled Terminated");
 }
 
-/// A caller whose start succeeded got no answer, and repeats it. By then the run may have continued as new, and the
-/// next one may be closed. The caller must not get a second workflow.
+/// A caller's start succeeded, but it got no response and retries. By then the run may have continued as new, and the
+/// next run may be closed. The caller must not get a second workflow.
 #[test]
 fn a_start_is_known_in_the_runs_that_follow() {
     let mut world = World::started_with(|start| start.request_id = "1".to_string());
@@ -190,7 +190,7 @@ fn a_signal_with_start_starts_and_signals_in_one_transaction() {
     let mut world = World::new();
     let reply = world.signal_with_start(|both| both.request_id = "1".to_string());
     assert!(matches!(&reply, Ok(Response::SignaledWithStart(response)) if response.started));
-    // The request repeats: neither a second run nor a second signal.
+    // The request is retried: there is neither a second run nor a second signal.
     let reply = world.signal_with_start(|both| both.request_id = "1".to_string());
     assert!(matches!(&reply, Ok(Response::SignaledWithStart(response)) if !response.started));
     world.check("Started Signaled WftScheduled");

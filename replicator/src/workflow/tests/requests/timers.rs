@@ -1,4 +1,4 @@
-//! Timers of the workflow, and what becomes due of the run itself.
+//! User timers, and the timeouts and retention of the run itself.
 
 use super::world::*;
 
@@ -53,7 +53,7 @@ fn a_run_that_takes_too_long_times_out() {
     world.take();
     world.signal("2").unwrap();
     world.pass(20);
-    // The workflow task ran into its own timeout before.
+    // The workflow task hit its own timeout first.
     world.check(
         "Started WftScheduled WftStarted WftCompleted TimerStarted Signaled WftScheduled WftStarted WftTimedOut \
          Signaled WftScheduled TimedOut",

@@ -1,4 +1,4 @@
-//! Updates that start their workflow if it does not run.
+//! Update-with-start: updates that start their workflow if it is not running.
 
 use std::string::ToString;
 
@@ -39,7 +39,7 @@ fn the_workflow_starts_and_gets_the_update_with_its_first_task() {
     let (asked, reply) = both(&mut world, "u", WorkflowIdConflictPolicy::Fail);
     assert_eq!(reply, None);
     world.check("Started WftScheduled");
-    // The caller is told how far it has come when it takes long.
+    // The caller retries, as it does when the update takes long.
     let (again, reply) = both(&mut world, "u", WorkflowIdConflictPolicy::Fail);
     assert_eq!(reply, None);
     assert_eq!(world.take().messages.len(), 1);
@@ -48,7 +48,7 @@ fn the_workflow_starts_and_gets_the_update_with_its_first_task() {
     assert!(has_started(&world.late[&asked]) && has_started(&world.late[&again]));
     world.check("Started WftScheduled WftStarted WftCompleted UpdateAccepted UpdateCompleted");
 
-    // The caller asks again, and the update is known.
+    // The caller retries, and the update is already known.
     assert!(!has_started(&both(&mut world, "u", WorkflowIdConflictPolicy::Fail).1.unwrap()));
     world.signal("s").unwrap();
     world.take();

@@ -1,4 +1,4 @@
-//! Updates: what the worker gets and says, what the history shows, and who is answered when.
+//! Updates: the messages to and from the worker, the resulting history, and when each caller gets its reply.
 
 use std::{format, string::ToString, vec, vec::Vec};
 
@@ -43,7 +43,7 @@ pub(super) fn request(id: &str, stage: Stage) -> UpdateWorkflowExecutionRequest 
     }
 }
 
-/// Update the workflow. `None`: the answer comes later, under this number.
+/// Update the workflow. Returns the request's number and its reply, which is `None` if it comes later.
 fn update(world: &mut World, id: &str, stage: Stage) -> (u64, Option<Reply>) {
     let reply = world.ask_run(CURRENT, Call::Update(request(id, stage).into()));
     (world.last_request(), reply)
@@ -91,7 +91,7 @@ fn place(message: &Message) -> Command {
     command(CommandType::ProtocolMessage, CommandAttributes::ProtocolMessageCommandAttributes(named))
 }
 
-/// The worker completes its task with messages, each of which a command names.
+/// The worker completes its task with messages, each referenced by a command.
 fn say<const N: usize>(world: &mut World, messages: [Message; N]) -> Reply {
     world.complete_with(|completion| {
         completion.commands = messages.iter().map(place).collect();
@@ -123,7 +123,7 @@ fn names(task: &StartedWorkflowTask) -> Vec<&str> {
     task.messages.iter().map(|message| message.protocol_instance_id.as_str()).collect()
 }
 
-/// A workflow that has done its first task and waits.
+/// A workflow that has completed its first task and is idle.
 fn idle() -> World {
     let mut world = World::taken();
     world.complete([]).unwrap();
@@ -166,7 +166,7 @@ fn an_update_is_accepted_and_completed_by_the_worker() {
     assert_eq!((event.accepted_event_id, event.outcome.clone()), (8, Some(success())));
 }
 
-/// Events stand in the order of the commands, and messages that no command names come last.
+/// Events are in the order of the commands, and messages that no command references come last.
 #[test]
 fn messages_take_effect_where_commands_name_them() {
     let mut world = idle();
@@ -196,7 +196,7 @@ fn a_rejected_update_leaves_nothing() {
     world.check("Started WftScheduled WftStarted WftCompleted");
     assert!(matches!(poll(&mut world, "u", Stage::Unspecified).1, Some(Err(Failure::NotFound(_)))));
 
-    // Its id can be used again.
+    // The update id can be reused.
     update(&mut world, "u", Stage::Accepted);
     assert_eq!(names(&world.take()), ["u"]);
     say(&mut world, [accept("u")]).unwrap();
@@ -232,7 +232,7 @@ fn an_update_goes_with_the_task_that_is_there() {
     world.check("Started WftScheduled WftStarted WftCompleted UpdateAccepted");
 }
 
-/// A signal needs a task with events, which takes the update along.
+/// A signal needs a task with events, which also carries the update.
 #[test]
 fn other_events_take_the_place_of_a_speculative_task() {
     let mut world = idle();
@@ -247,7 +247,7 @@ fn other_events_take_the_place_of_a_speculative_task() {
     assert!(world.history().ends_with(expected), "{}", world.history());
 }
 
-/// Events of another cluster can take the place of its task, and this cluster may be the active one again later.
+/// Events of another cluster can displace the update's task, and this cluster may become active again later.
 #[test]
 fn an_update_without_a_task_gets_one_when_its_caller_asks_again() {
     let mut world = idle();
@@ -353,7 +353,7 @@ fn bad_messages_fail_the_task() {
     check(vec![accept("u"), said("u", "x", Any::from_msg(&Answered::default()).unwrap())], "invalid *update.Response");
 }
 
-/// The server has lost the update, and the worker still knows what it asks for.
+/// The server has lost the update, but the worker still has its request.
 #[test]
 fn a_worker_brings_a_lost_update_back() {
     let mut world = idle();
@@ -369,7 +369,7 @@ fn a_worker_brings_a_lost_update_back() {
     assert_eq!(stage(&poll(&mut world, "u", Stage::Accepted).1.unwrap()), UpdateStage::Accepted);
 }
 
-/// Nobody waits for the update any more, so its task is pointless.
+/// No caller waits for the update any more, so its task is not needed.
 #[test]
 fn a_task_whose_updates_are_lost_is_not_started() {
     let mut world = idle();
@@ -391,7 +391,7 @@ fn a_workflow_that_closes_answers_those_who_wait() {
     world.signal("s").unwrap();
     world.take();
     let (late, _) = update(&mut world, "late", Stage::Accepted);
-    // The signal is seen, and updates are no reason not to close.
+    // The workflow has seen the signal, and pending updates do not prevent closing.
     world.complete([done()]).unwrap();
     assert_eq!(kind_of_failure(&world.late[&outcome]), "AcceptedUpdateCompletedWorkflow");
     assert_eq!(refusal(world.late[&late].clone()), "NotFound: workflow update was aborted by closing workflow");

@@ -1,4 +1,4 @@
-//! The life of workflow tasks: starts, heartbeats, failures, timeouts, stickiness.
+//! The lifecycle of workflow tasks: starts, heartbeats, failures, timeouts, stickiness.
 
 use std::{format, string::ToString, vec::Vec};
 
@@ -73,7 +73,7 @@ fn what_comes_in_between_turns_a_transient_task_into_a_normal_one() {
     let scheduled = world.cluster.state().workflow_task.pending.as_ref().unwrap().scheduled;
     world.take_as(scheduled, "poll", "queue").unwrap();
     world.check("Started WftScheduled WftStarted WftFailed Signaled WftScheduled WftStarted");
-    // The lost answer is given again, under the id that was offered.
+    // A retry after a lost response gets the same task, under the event id that was offered.
     let again = world.take_as(scheduled, "poll", "queue");
     assert!(matches!(again, Ok(Response::WorkflowTask(task)) if task.claim.attempt == 1));
 }
@@ -110,7 +110,7 @@ fn the_next_task_goes_to_the_worker_that_has_the_run() {
     let task = world.take();
     assert!(task.sticky);
     assert_eq!(task.previous_started, EventId(3));
-    // Its failure does not count: the next worker starts from the beginning.
+    // The failure of a sticky task does not count: the next worker starts from the beginning.
     world.fail_task().unwrap();
     let task = world.take();
     assert!(!task.sticky);
@@ -198,7 +198,7 @@ fn a_bad_command_fails_its_task_and_leaves_no_trace() {
     world.check("Started WftScheduled WftStarted WftFailed");
     assert_eq!(cause(&world, 4), Cause::BadStartTimerAttributes);
     assert!(world.cluster.state().activities.table.is_empty());
-    // A worker that repeats its mistake is left to run into its timeout.
+    // A worker that repeats its mistake is left to time out.
     world.take();
     assert_eq!(refusal(world.complete([timer("", 1)])), format!("InvalidArgument: {text}"));
     let pending = world.cluster.state().workflow_task.pending.as_ref().unwrap();

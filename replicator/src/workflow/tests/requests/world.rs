@@ -53,11 +53,11 @@ use crate::{
 
 pub(super) struct World {
     pub(super) cluster: Cluster,
-    /// What every run wrote, in the order of the runs.
+    /// The events of every run, in the order of the runs.
     histories: Vec<(RunId, Vec<HistoryEvent>)>,
     /// The workflow task that the worker has.
     pub(super) task: Option<TaskClaim>,
-    /// Answers that came later than their requests' transactions.
+    /// Replies that came later than their requests' transactions.
     pub(super) late: BTreeMap<u64, Reply>,
     /// Reports for operators.
     pub(super) reports: Vec<Report>,
@@ -66,7 +66,7 @@ pub(super) struct World {
     requests: u64,
 }
 
-/// Sends queries to the current run.
+/// Addresses a request to the current run.
 pub(super) const CURRENT: Option<RunId> = None;
 
 impl World {
@@ -81,7 +81,7 @@ impl World {
         Self::started_with(|_| {})
     }
 
-    /// The same, with changes to the request.
+    /// Like `started`, with changes to the request.
     pub(super) fn started_with(change: impl FnOnce(&mut StartWorkflowExecutionRequest)) -> Self {
         let mut world = Self::new();
         world.start_with(change).expect("nothing is in the way");
@@ -181,7 +181,7 @@ impl World {
         ))
     }
 
-    /// A worker takes the activity that is pending under this name.
+    /// A worker takes the pending activity with this id.
     pub(super) fn take_activity(&mut self, id: &str) -> StartedActivity {
         let activity = self.cluster.state().activities.by_id(id).expect("the activity is pending");
         let (scheduled, attempt) = (activity.scheduled, activity.attempt);
@@ -210,12 +210,12 @@ impl World {
         self.ask(Call::HeartbeatActivity { activity, details, identity: "worker".to_string() })
     }
 
-    /// Send a query to the workflow. `None`: the answer comes later, with this number.
+    /// Query the workflow. Returns the request's number and its reply, which is `None` if it comes later.
     pub(super) fn query(&mut self) -> (u64, Option<Reply>) {
         self.query_for(10)
     }
 
-    /// The same, with a caller that waits for so many seconds.
+    /// Like `query`, with a deadline of `seconds` from now.
     pub(super) fn query_for(&mut self, seconds: u64) -> (u64, Option<Reply>) {
         let query = Some(WorkflowQuery { query_type: "state".to_string(), ..Default::default() });
         let question = QueryWorkflowRequest { query, ..Default::default() }.into();
@@ -224,7 +224,7 @@ impl World {
         (self.requests, reply)
     }
 
-    /// Carry a request out, in a transaction of its own.
+    /// Handle a request in its own transaction.
     pub(super) fn ask(&mut self, call: Call) -> Reply {
         self.ask_run(CURRENT, call).expect("this request is answered at once")
     }
@@ -246,13 +246,13 @@ impl World {
         reply
     }
 
-    /// A transaction of its own.
+    /// Run `work` in its own transaction.
     pub(super) fn step(&mut self, work: impl FnOnce(&mut Draft<'_>)) {
         let closed = self.cluster.transact(work);
         self.note(closed);
     }
 
-    /// Let time pass, and do what becomes due at its time.
+    /// Advance the clock, firing each timer task at its time.
     pub(super) fn pass(&mut self, seconds: u64) {
         let end = self.cluster.now + Duration::from_secs(seconds);
         loop {
@@ -263,7 +263,7 @@ impl World {
             let mut fired = Fired::Stale;
             let closed = self.cluster.transact(|draft| fired = due::fire(draft, &task));
             if fired == Fired::Delete {
-                // Whoever owns the runs deletes it; there is nothing more to see here.
+                // The owner of the runs deletes it; there is nothing more to observe here.
                 self.deleted.push(task.run.run);
                 break;
             }
@@ -297,7 +297,7 @@ impl World {
         }
     }
 
-    /// Every event that the workflow's runs wrote, by short names, one line a run.
+    /// All events of the workflow's runs, by short names, one line per run.
     pub(super) fn history(&self) -> String {
         let line = |(_, events): &(RunId, Vec<HistoryEvent>)| events.iter().map(name).collect::<Vec<_>>().join(" ");
         self.histories.iter().map(line).collect::<Vec<_>>().join("\n")
@@ -318,12 +318,12 @@ impl World {
         &self.histories[1].1[usize::try_from(id - 1).unwrap()]
     }
 
-    /// The runs, oldest first.
+    /// The id of the run at `index`, oldest first.
     pub(super) fn run(&self, index: usize) -> RunId {
         self.histories[index].0
     }
 
-    /// The history is this, run by run.
+    /// Assert the history, one line per run.
     #[track_caller]
     pub(super) fn check(&self, expected: &str) {
         let lines = expected.lines().map(str::trim).filter(|line| !line.is_empty());
