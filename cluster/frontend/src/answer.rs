@@ -1,7 +1,7 @@
-//! Answers as encoded bytes.
+//! Encoding of responses.
 //!
-//! Histories are stored as they were first written, and sent as the same bytes. A page consists of its batches, one
-//! after the other, because that is how protobuf encodes a repeated field. So no event is decoded for it.
+//! Histories are stored as they were first written, and sent as the same bytes. A page is the concatenation of its
+//! batches, because that is how protobuf encodes a repeated field. So building a page decodes no event.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::{
@@ -17,9 +17,9 @@ use proto::temporal::api::{
 };
 use replicator::ids::EventId;
 
-/// What a handler answers.
+/// A handler's response.
 pub(crate) trait Answer {
-    /// The encoded message.
+    /// Encodes the response.
     fn into_bytes(self) -> Bytes;
 }
 
@@ -29,12 +29,12 @@ impl<M: Message> Answer for M {
     }
 }
 
-/// A stretch of history: encoded `temporal.api.history.v1.History` messages that follow each other.
+/// A range of history events: consecutive encoded `temporal.api.history.v1.History` messages.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RawHistory(pub Vec<Bytes>);
 
 impl RawHistory {
-    /// Add events that are in no batch.
+    /// Appends events that are not part of a stored batch.
     pub(crate) fn extend(&mut self, events: &[HistoryEvent]) {
         if !events.is_empty() {
             self.0.push(History { events: events.to_vec() }.encode_to_vec().into());
@@ -59,12 +59,12 @@ impl RawHistory {
     }
 }
 
-/// A workflow task for a worker, with its history beside it.
+/// A workflow task for a worker, with its history kept in encoded form.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct WorkflowTask {
-    /// All but the history.
+    /// All fields except the history.
     pub response: PollWorkflowTaskQueueResponse,
-    /// The history; none is sent when there is none, as to a worker that answers a query from its cache.
+    /// The history. `None` omits the field, as for a worker that answers a query from its cache.
     pub history: Option<RawHistory>,
 }
 
@@ -81,12 +81,12 @@ impl Answer for WorkflowTask {
     }
 }
 
-/// A page of history for a reader.
+/// A page of history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct HistoryPage {
     /// The events.
     pub history: RawHistory,
-    /// Where to go on; empty at the end.
+    /// Token of the next page; empty on the last page.
     pub next_page_token: Bytes,
     /// Whether the events come from the archive.
     pub archived: bool,
@@ -107,14 +107,14 @@ impl Answer for HistoryPage {
     }
 }
 
-/// The answer to a completed workflow task, with the next one if the worker goes on.
+/// The response to a workflow task completion, with the next task if the worker takes it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct WorkflowTaskCompleted {
     /// The next task.
     pub next: Option<WorkflowTask>,
-    /// The event to which the worker goes back, because nothing came of its task; none if something did.
+    /// The event to which the worker rewinds because its task was discarded; unset otherwise.
     pub reset_to: EventId,
-    /// The activities that the worker has taken for itself.
+    /// The activities that the worker executes eagerly.
     pub activities: Vec<PollActivityTaskQueueResponse>,
 }
 
@@ -132,10 +132,10 @@ impl Answer for WorkflowTaskCompleted {
     }
 }
 
-/// The answer to a start, with the first workflow task if the caller takes it.
+/// The response to a workflow start, with the first workflow task in case of an eager start.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Started {
-    /// All but the task.
+    /// All fields except the task.
     pub response: StartWorkflowExecutionResponse,
     /// The task.
     pub task: Option<WorkflowTask>,

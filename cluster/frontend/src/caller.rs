@@ -8,7 +8,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::{entrance::Origin, rpc::Rpc};
 
-/// One call, as it arrived.
+/// An incoming call.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     /// The method.
@@ -17,11 +17,11 @@ pub(crate) struct Caller {
     pub request: Bytes,
     /// Headers.
     pub headers: MetadataMap,
-    /// Where it comes from, if somebody wants to know.
+    /// Where the call comes from. Only determined if authorization or auditing is enabled.
     pub origin: Origin,
-    /// When the caller stops waiting, if it ever does.
+    /// The caller's deadline, if it has one.
     pub deadline: Option<Timestamp>,
-    /// Whether another host of this cluster forwarded the call. Then it is answered here, or refused.
+    /// Whether another host of this cluster forwarded the call. Such a call is served here or rejected.
     pub is_inside: bool,
 }
 
@@ -36,20 +36,20 @@ impl Caller {
         matches!(self.header("client-name"), "temporal-cli" | "temporal-ui")
     }
 
-    /// Whether an operator calls a method that is needed to look at namespaces and to fail them over. SDKs do not claim
-    /// to be operators. If they did, they would gain nothing for the methods that applications use.
+    /// Whether an operator calls one of the methods needed to inspect namespaces and fail them over. SDKs do not claim
+    /// to be operators, and the claim has no effect on the methods that applications use.
     pub(crate) fn is_operator(&self) -> bool {
         let method = self.rpc.name;
         self.header(CALLER_TYPE) == "operator"
             && matches!(method, "GetClusterInfo" | "ListNamespaces" | "DescribeNamespace" | "UpdateNamespace")
     }
 
-    /// Whether another cluster forwarded the call. Then it is answered here, or refused.
+    /// Whether another cluster forwarded the call. Such a call is served here or rejected.
     pub(crate) fn was_forwarded(&self) -> bool {
         self.header(FORWARDED) == "true"
     }
 
-    /// Whether the caller wants this cluster to answer, active or not.
+    /// Whether the caller requires this cluster to serve the call, even if it is not active.
     pub(crate) fn insists_on_this_cluster(&self) -> bool {
         matches!(self.header(REDIRECTION), "false" | "0" | "f" | "F" | "FALSE" | "False")
     }
@@ -58,7 +58,7 @@ impl Caller {
 /// Temporal's header for the kind of caller.
 const CALLER_TYPE: &str = "caller-type";
 
-/// Header of a caller that does not want its call to be forwarded.
+/// Header by which a caller disables forwarding.
 pub(crate) const REDIRECTION: &str = "xdc-redirection";
 
 /// Header of a call that was forwarded.
@@ -67,17 +67,17 @@ pub(crate) const FORWARDED: &str = "xdc-redirection-api";
 /// Header of a forwarded call: the cluster that forwarded it.
 pub(crate) const FORWARDED_BY: &str = "xdc-redirection-source-cell";
 
-/// Header of a call that a Meridian cluster forwarded: the failover version by which the receiver is active.
+/// Header of a call that a Meridian cluster forwarded: the failover version under which the receiver is active.
 pub(crate) const FORWARDED_VERSION: &str = "meridian-failover-version";
 
 /// Header of a call that a Meridian cluster forwarded: the id of its namespace. The name may belong to another
 /// namespace here.
 pub(crate) const FORWARDED_NAMESPACE: &str = "meridian-namespace-id";
 
-/// Header of a forwarded call: the process that forwarded it. When that is about to stop, a poll ends.
+/// Header of a forwarded call: the process that forwarded it. A poll ends when that process begins to shut down.
 pub(crate) const PASSED_BY: &str = "meridian-passed-by";
 
-/// Some of a call's headers.
+/// Copies the headers with the given names.
 pub(crate) fn keep(given: &MetadataMap, names: &[&'static str]) -> MetadataMap {
     let mut kept = MetadataMap::new();
     for name in names {
@@ -102,7 +102,7 @@ pub(crate) const KEPT: [&str; 10] = [
     "tracestate",
 ];
 
-/// How long the caller waits, by its `grpc-timeout` header. An unreadable header counts as no limit.
+/// Parses the `grpc-timeout` header. A malformed header counts as no timeout.
 pub(crate) fn timeout(headers: &MetadataMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

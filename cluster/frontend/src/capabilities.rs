@@ -1,5 +1,5 @@
-//! What SDKs are told that they may use. A capability holds if the methods that it needs are in the table of methods.
-//! No field has a default, so a new one of the API does not compile until it is decided here.
+//! The capabilities advertised to SDKs. A capability is advertised if the methods that it needs are in the method
+//! table. No field has a default, so a new field in the API does not compile until it is set here.
 
 use proto::temporal::api::{
     namespace::v1::namespace_info::Capabilities as OfNamespace,
@@ -12,7 +12,7 @@ fn built(methods: &[&str]) -> bool {
     methods.iter().all(|method| WORKFLOW.find(method).is_some())
 }
 
-/// Those of the server.
+/// The server's capabilities.
 #[must_use]
 pub fn of_system() -> OfSystem {
     let workflow_tasks = built(&["RespondWorkflowTaskCompleted"]);
@@ -28,13 +28,13 @@ pub fn of_system() -> OfSystem {
         sdk_metadata: workflow_tasks,
         count_group_by_execution_status: built(&["CountWorkflowExecutions"]),
         nexus: built(&["PollNexusTaskQueue"]),
-        // Their method is in the table, but refuses every compute provider: Meridian starts no workers.
+        // The method is in the table, but rejects every compute provider: Meridian starts no workers.
         server_scaled_deployments: false,
         server_scaled_provider_cloud_run: false,
     }
 }
 
-/// Those of every namespace.
+/// The capabilities of every namespace.
 #[must_use]
 pub fn of_namespace() -> OfNamespace {
     let updates = built(&["UpdateWorkflowExecution"]);
@@ -57,9 +57,9 @@ pub fn of_namespace() -> OfNamespace {
             "UpdateActivityExecutionOptions",
         ]),
         standalone_nexus_operation: built(&["StartNexusOperationExecution"]),
-        // A dynamic setting decides it for each answer.
+        // Set in each response from a dynamic setting.
         worker_poll_complete_on_shutdown: false,
-        // These need no method of their own, and are not built.
+        // These have no method of their own, and are not implemented.
         reported_problems_search_attribute: false,
         worker_commands: false,
         poller_autoscaling_auto_enroll: false,

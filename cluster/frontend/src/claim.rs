@@ -1,4 +1,4 @@
-//! What an encoded request says of its namespace, before anything else of it is decoded.
+//! Reads the namespace from an encoded request without decoding the rest of it.
 
 use bytes::{Buf, Bytes};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
@@ -18,7 +18,7 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// Read the fields that matter, and skip the others.
+    /// Reads the namespace and token fields, and skips the others.
     pub(crate) fn read(rpc: &Rpc, request: &Bytes) -> Result<Self, Error> {
         let (field, has_token) = match rpc.scope {
             Scope::Cluster => return Ok(Self::default()),
@@ -27,7 +27,7 @@ impl Claim {
         };
         let mut claim = Self::default();
         let mut namespace = Bytes::new();
-        // If a field occurs twice, the last one counts.
+        // If a field occurs twice, the last occurrence wins.
         each_field(request, |tag, value| {
             if tag == field {
                 namespace = value;
@@ -40,8 +40,8 @@ impl Claim {
     }
 }
 
-/// The contents of a field that is text or bytes; empty when it is missing. If the field occurs more than once, the
-/// contents are joined: for messages that gives the merged message.
+/// Returns the contents of a string or bytes field; empty if the field is missing. Repeated occurrences are
+/// concatenated, which for messages yields the merged message.
 pub(crate) fn field(message: &Bytes, number: u32) -> Result<Bytes, Error> {
     let mut found = Vec::new();
     each_field(message, |tag, value| {
@@ -55,7 +55,7 @@ pub(crate) fn field(message: &Bytes, number: u32) -> Result<Bytes, Error> {
     })
 }
 
-/// The last text that an encoded message has in a field.
+/// Returns the last value of a string field of an encoded message.
 pub(crate) fn text(message: &Bytes, number: u32) -> Result<String, Error> {
     let mut found = Bytes::new();
     each_field(message, |tag, value| {
@@ -66,7 +66,7 @@ pub(crate) fn text(message: &Bytes, number: u32) -> Result<String, Error> {
     String::from_utf8(found.into()).map_err(undecodable)
 }
 
-/// Every field of an encoded message that is text, bytes or a message.
+/// Visits every length-delimited field (string, bytes or message) of an encoded message.
 fn each_field(message: &Bytes, mut see: impl FnMut(u32, Bytes)) -> Result<(), Error> {
     let mut rest = message.clone();
     while rest.has_remaining() {
@@ -84,12 +84,12 @@ fn each_field(message: &Bytes, mut see: impl FnMut(u32, Bytes)) -> Result<(), Er
     Ok(())
 }
 
-/// A request that cannot be decoded. The client's fault, but gRPC reports it in this way.
+/// The error for a request that cannot be decoded. The client is at fault, but gRPC reports this as an internal error.
 pub(crate) fn undecodable(why: impl std::fmt::Display) -> Error {
     tonic::Status::internal(format!("error unmarshalling request: {why}")).into()
 }
 
-/// The field of every task token and query token.
+/// Field number of the task token or query token in every request that has one.
 pub(crate) const TOKEN: u32 = 1;
 
 #[cfg(test)]

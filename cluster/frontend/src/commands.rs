@@ -1,10 +1,10 @@
-//! Commands of a workflow task that act on a namespace which they name.
+//! Workflow task commands that name a target namespace.
 
 #![allow(deprecated, reason = "commands still name their namespace so")]
 
 use proto::temporal::api::command::v1::{Command, command::Attributes};
 
-/// The namespace that a command names, and the method that would do the same there.
+/// Returns the API method that is equivalent to a command, and the namespace that the command names.
 pub(crate) fn named(command: &Command) -> Option<(&'static str, &str)> {
     let (method, namespace) = match command.attributes.as_ref()? {
         Attributes::StartChildWorkflowExecutionCommandAttributes(child) => ("StartWorkflowExecution", &child.namespace),

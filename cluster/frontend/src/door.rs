@@ -1,5 +1,5 @@
-//! What a call passes before it reaches a service of operators or of other clusters: its method has to be built, and its
-//! caller allowed to call it.
+//! Middleware for the services that operators and other clusters call. It checks that the method is implemented and
+//! that the caller is authorized.
 
 use std::{
     convert::Infallible,
@@ -23,36 +23,36 @@ use crate::{
     service::{Answer, MAX_REQUEST, method, receive, refuse},
 };
 
-/// Makes the doors at the public port.
+/// Adds the middleware to services on the public port.
 #[derive(Clone)]
 pub struct Doors {
     frontend: Frontend,
 }
 
 impl Doors {
-    /// Doors at which this frontend asks who calls.
+    /// A layer that authorizes callers through this frontend.
     #[must_use]
     pub fn new(frontend: Frontend) -> Self {
         Self { frontend }
     }
 
-    /// The door of a service.
+    /// Wraps a service in the middleware.
     #[must_use]
     pub fn before<S>(&self, service: S) -> Door<S> {
         Door { service, asks: Some(self.clone()) }
     }
 }
 
-/// A service with its door.
+/// A service wrapped in the middleware.
 #[derive(Clone)]
 pub struct Door<S> {
     service: S,
-    /// `None`: only other hosts of the cluster call. They send what is about a shard of this host.
+    /// `None` on the internal port, where only other hosts of the cluster call, with requests for a shard of this host.
     asks: Option<Doors>,
 }
 
 impl<S> Door<S> {
-    /// At the port for other hosts of the cluster: only methods about one shard.
+    /// Wraps a service on the internal port, allowing only methods that address a single shard.
     #[must_use]
     pub fn inside(service: S) -> Self {
         Self { service, asks: None }
@@ -100,7 +100,7 @@ where
     }
 }
 
-/// Let a call in, or refuse it.
+/// Admits or rejects a call.
 async fn admit(frontend: &Frontend, rpc: &'static Rpc, mut request: Request<Body>) -> Result<Request<Body>, Status> {
     let headers = MetadataMap::from_headers(request.headers().clone());
     let origin = frontend.origin(request.extensions(), &headers, false);
@@ -134,7 +134,7 @@ async fn admit(frontend: &Frontend, rpc: &'static Rpc, mut request: Request<Body
     Ok(Request::from_parts(head, Body::new(Full::new(whole))))
 }
 
-/// The only message of a request, without its frame, and unpacked.
+/// Returns the request's single message, without its frame header and decompressed.
 fn message(mut frame: Bytes) -> Result<Bytes, Status> {
     if frame.len() < FRAME {
         return Err(undecodable("it has no message").into());
@@ -149,18 +149,18 @@ fn message(mut frame: Bytes) -> Result<Bytes, Status> {
     let mut unpacked = Vec::new();
     let most = u64::try_from(MAX_REQUEST).unwrap_or(u64::MAX);
     GzDecoder::new(&*frame).take(most.saturating_add(1)).read_to_end(&mut unpacked).map_err(undecodable)?;
-    // Of a message that is read in part, the namespace could be another one than the service finds.
+    // A truncated message could name a different namespace than the one that the service decodes.
     if MAX_REQUEST < unpacked.len() {
         return Err(Status::resource_exhausted(format!("the request is larger than {MAX_REQUEST} bytes")));
     }
     Ok(unpacked.into())
 }
 
-/// What a cluster hears whose secret does not count.
+/// The error message for a cluster that presents an invalid secret.
 const WRONG_SECRET: &str = "the caller shows a secret that this cluster shares with no connected cluster of that name; \
                             compare the files of global.clusterTokens";
 
-/// Bytes before a message: whether it is packed, and its length.
+/// Size of the frame header: the compression flag and the message length.
 const FRAME: usize = 5;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What stands before the public port: who a caller is, whether it may call, and who is told of it.
+//! Access control for the public port: authentication, authorization and auditing.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -10,61 +10,61 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::rpc::{Rpc, Scope};
 
-/// What an operator wants to have checked and written down. Without anything, everybody may do everything.
+/// The configured authorization and auditing. By default every caller may do everything.
 #[derive(Clone, Default)]
 pub struct Entrance {
-    /// Tells callers by their tokens and certificates.
+    /// Authenticates callers by their tokens and certificates.
     pub guard: Option<Guard>,
-    /// Decides instead of the roles.
+    /// If set, makes the authorization decision instead of the roles.
     pub decider: Option<Arc<dyn Decider>>,
-    /// Is told what callers do.
+    /// Records calls.
     pub audit: Option<Arc<dyn Audit>>,
-    /// Tells other clusters by the secrets that they show.
+    /// Authenticates other clusters by the secrets that they present.
     pub clusters: ClusterTokens,
 }
 
 impl Entrance {
-    /// Whether a call has to be looked at.
+    /// Whether calls have to be authorized or audited.
     pub(crate) fn is_closed(&self) -> bool {
         self.guard.is_some() || self.audit.is_some()
     }
 }
 
-/// A service of the operator's own that says who may do what.
+/// An external authorization service, provided by the operator.
 pub trait Decider: Send + Sync {
-    /// Ask it.
+    /// Requests an authorization decision.
     fn decide(&self, question: Question) -> BoxFuture<'_, Result<Decision, String>>;
 }
 
-/// Writes down who did what.
+/// An audit log.
 pub trait Audit: Send + Sync {
-    /// Whether it wants calls that only look, too, and those of workers on their tasks.
+    /// Whether read-only calls and workers' calls about their tasks are recorded too.
     fn has_all(&self) -> bool;
 
-    /// A call was let in, or refused.
+    /// Records a call that was allowed or denied.
     fn note(&self, deed: &Deed<'_>);
 }
 
-/// A call in the audit log. What callers send is not in it, but for the names of what they call.
+/// A call in the audit log. It contains nothing of the request except the names of the call's targets.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Deed<'a> {
-    /// When it came.
+    /// When the call arrived.
     pub time: Timestamp,
-    /// What its token calls the caller, or else its certificate; empty if it showed neither.
+    /// The caller's name from its token, or else from its certificate; empty if it presented neither.
     pub subject: &'a str,
-    /// Where it came from.
+    /// Where the call came from.
     pub origin: &'a Origin,
     /// The method, with its service.
     pub method: String,
-    /// The namespace that it names; `None`: the call is about the whole cluster.
+    /// The namespace that the call names; `None` for a cluster-wide call.
     pub namespace: Option<&'a str>,
-    /// The id of the workflow that it names.
+    /// The id of the workflow that the call names.
     pub workflow: Option<String>,
-    /// Why it was refused, if it was.
+    /// The reason, if the call was rejected.
     pub refusal: Option<String>,
 }
 
-/// Tells where a call comes from, by what its connection left with it.
+/// Determines the origin of a call from the request extensions that its connection set.
 pub type Origins = Arc<dyn Fn(&Extensions) -> Origin + Send + Sync>;
 
 /// Where a call comes from.
@@ -74,13 +74,13 @@ pub struct Origin {
     pub address: Option<SocketAddr>,
     /// The names in the caller's certificate, which is trusted.
     pub certificate: Arc<[String]>,
-    /// Whether the certificate is that of a connected cluster, or the caller has shown its secret.
+    /// Whether the caller presented the certificate or the secret of a connected cluster.
     pub is_peer: bool,
 }
 
 impl Origin {
-    /// The same, but of a call that was forwarded: whoever forwarded it says which certificate its caller had.
-    /// `is_inside`: another host of this cluster did.
+    /// Takes the original caller's certificate from the headers of a forwarded call, if a peer cluster or another host
+    /// of this cluster (`is_inside`) forwarded it.
     pub(crate) fn behind(self, headers: &MetadataMap, is_inside: bool) -> Self {
         let told = headers.get_bin(CERTIFICATE).filter(|_| is_inside || self.is_peer);
         let Some(names) = told.and_then(|value| value.to_bytes().ok()) else { return self };
@@ -88,7 +88,7 @@ impl Origin {
         Self { certificate: names.split('\n').map(str::to_owned).collect(), ..self }
     }
 
-    /// Tell whoever gets a forwarded call which certificate its caller has.
+    /// Adds the names in the caller's certificate to the headers of a call that is being forwarded.
     pub(crate) fn tell(&self, headers: &mut MetadataMap) {
         if !self.certificate.is_empty() {
             headers.insert_bin(CERTIFICATE, MetadataValue::from_bytes(self.certificate.join("\n").as_bytes()));
@@ -97,7 +97,7 @@ impl Origin {
 }
 
 impl Rpc {
-    /// Whether somebody changes something with it. Workers that report on their tasks do not count.
+    /// Whether the method changes state. Workers' reports on their tasks do not count.
     pub(crate) fn is_deed(&self) -> bool {
         let looks = ["Count", "Deliver", "Describe", "Get", "Greet", "List", "Poll", "Query", "Scan", "Stream", "Tell"];
         let is_look = looks.iter().any(|verb| self.name.starts_with(verb));
@@ -107,7 +107,7 @@ impl Rpc {
     }
 }
 
-/// Header of a forwarded call: the names in the certificate of its caller, a line each.
+/// Header of a forwarded call: the names in the original caller's certificate, one per line.
 const CERTIFICATE: &str = "meridian-caller-certificate-bin";
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! The only place where a refusal becomes a gRPC status.
+//! The only place where an error becomes a gRPC status.
 //!
-//! Clients decide by the code and by the type of the detail, hardly ever by the text. A status is sent in two forms: as
+//! Clients act on the code and the type of the detail, rarely on the message. A status is sent in two forms: as
 //! `grpc-status` and `grpc-message`, and in `grpc-status-details-bin` as a `google.rpc.Status` with one `Any` from
 //! `temporal.api.errordetails.v1`.
 
@@ -17,27 +17,27 @@ use replicator::io::{Failure, active_cluster_in};
 use tonic::{Code, Status, metadata::MetadataValue};
 use uuid::Uuid;
 
-/// Why a call is not answered.
+/// Why a call failed.
 #[derive(Clone, Debug)]
 pub enum Error {
-    /// A refusal of the core, or one of the frontend that has the same form.
+    /// A failure from the core, or one of the same form from the frontend.
     Refused(Failure),
     /// There is no namespace of this name or id.
     NamespaceNotFound(String),
     /// The namespace is in a state that forbids the call.
     NamespaceInvalidState {
-        /// Its name.
+        /// The namespace's name.
         namespace: String,
-        /// Its state.
+        /// The namespace's state.
         state: NamespaceState,
-        /// States in which the call works.
+        /// States in which the call is allowed.
         allowed: Vec<NamespaceState>,
     },
     /// The namespace exists, but this server does not support the caller's library.
     ClientVersionNotSupported {
-        /// What it calls itself.
+        /// The client's name.
         name: String,
-        /// Its version.
+        /// The client's version.
         version: String,
         /// The supported versions.
         supported: String,
@@ -46,34 +46,34 @@ pub enum Error {
     ServerVersionNotSupported {
         /// This server's version.
         version: String,
-        /// The versions that it supports.
+        /// The server versions that the client supports.
         wanted: String,
     },
-    /// Too many calls of a kind are waiting.
+    /// Too many concurrent long polls of one kind.
     TooManyWaiting(String),
-    /// Too many calls came in a second: to a namespace, or to this host.
+    /// The rate limit of a namespace or of this host is exceeded.
     TooManyCalls(String, ResourceExhaustedScope),
     /// The deadline has passed.
     DeadlineExceeded,
-    /// The caller may not do that, or does not show who it is.
+    /// The caller is not authorized, or not authenticated.
     Denied(String),
-    /// Nobody may do that.
+    /// The operation is forbidden for every caller.
     NotAllowed(&'static str),
-    /// An internal error. The text is for the log; the caller gets less.
+    /// An internal error. The text is logged; the caller gets a generic message.
     Internal(String),
-    /// Another process has work for this poll, and this host has none. Hosts act on this; callers try again.
+    /// This host has no task for the poll, but the given process has. Hosts redirect the poll; clients retry.
     Wanted(Uuid),
-    /// A status that another part of the cluster, or another cluster, answered.
+    /// A status returned by another part of the cluster, or by another cluster.
     Status(Box<Status>),
 }
 
 impl Error {
-    /// The request is wrong and stays wrong.
+    /// An invalid-argument error. Retrying does not help.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::Refused(Failure::InvalidArgument(message.into()))
     }
 
-    /// The same, where what is in the way of a start is no workflow but an activity.
+    /// Converts an "already started" error for a workflow into the one for a standalone activity.
     #[must_use]
     pub(crate) fn of_activity(self) -> Self {
         let Self::Refused(Failure::AlreadyStarted { start_request_id, run, .. }) = self else { return self };
@@ -82,7 +82,7 @@ impl Error {
         Self::Status(Box::new(status(Code::AlreadyExists, message, &detail)))
     }
 
-    /// The same for a Nexus operation.
+    /// Converts an "already started" error for a workflow into the one for a standalone Nexus operation.
     #[must_use]
     pub(crate) fn of_operation(self) -> Self {
         let Self::Refused(Failure::AlreadyStarted { start_request_id, run, .. }) = self else { return self };
@@ -90,18 +90,18 @@ impl Error {
         status(Code::AlreadyExists, "nexus operation execution already started".into(), &detail).into()
     }
 
-    /// A worker gets no more tasks, because this build has replaced its own.
+    /// The error for a worker that gets no more tasks because `build` has replaced its build.
     pub(crate) fn newer_build(build: &str) -> Self {
         let message = format!("Task queue has a newer compatible build: {build:?}");
         status(Code::OutOfRange, message, &detail::NewerBuildExistsFailure { default_build_id: build.into() }).into()
     }
 
-    /// There is such a thing already.
+    /// An already-exists error.
     pub(crate) fn exists(message: String) -> Self {
         plain(Code::AlreadyExists, message).into()
     }
 
-    /// The thing does not exist.
+    /// A not-found error.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::Refused(Failure::NotFound(message.into()))
     }
@@ -185,7 +185,7 @@ impl From<Error> for Status {
     }
 }
 
-/// Refusals of the core.
+/// Converts a failure of the core to a status.
 fn refused(failure: Failure) -> Status {
     match failure {
         Failure::InvalidArgument(message) => plain(Code::InvalidArgument, message),
@@ -228,7 +228,7 @@ fn refused(failure: Failure) -> Status {
     }
 }
 
-/// A request of several operations is refused because of one of them. The others were not tried.
+/// The status of a multi-operation request in which one operation failed. The others were not attempted.
 fn multiple(operations: [Option<Status>; 2]) -> Status {
     use detail::multi_operation_execution_failure::OperationStatus;
     let code = operations.iter().flatten().map(Status::code).next().unwrap_or(Code::Unknown);
@@ -244,7 +244,7 @@ fn multiple(operations: [Option<Status>; 2]) -> Status {
     status(code, "Update-with-Start could not be executed.".into(), &detail)
 }
 
-/// The host does not have what the call is about. Hosts act on this; callers try again.
+/// The status for a call whose shard or task queue this host does not own. Hosts reroute the call; clients retry.
 fn moved() -> Status {
     let mut status = plain(Code::Unavailable, "it is on its way to another host; try again".into());
     status.metadata_mut().insert(hosts::MOVED, MetadataValue::from_static("true"));
@@ -257,13 +257,13 @@ pub fn active_cluster(status: &Status) -> Option<String> {
     active_cluster_in(status.code().into(), status.details())
 }
 
-/// A method that is not built.
+/// The status for a method that is not implemented.
 #[must_use]
 pub fn unimplemented(method: &str) -> Status {
     plain(Code::Unimplemented, format!("{method} is not implemented"))
 }
 
-/// Something is exhausted. The cause is also in headers, for proxies and metrics.
+/// A resource-exhausted status. The cause is repeated in headers, for proxies and metrics.
 fn exhausted(message: String, cause: i32, scope: ResourceExhaustedScope) -> Status {
     let detail = detail::ResourceExhaustedFailure { cause, scope: scope.into() };
     let mut status = status(Code::ResourceExhausted, message, &detail);
@@ -293,10 +293,10 @@ fn status<D: Message + Name>(code: Code, message: String, detail: &D) -> Status 
     Status::with_details(code, message, rpc.encode_to_vec().into())
 }
 
-/// The text, cut at a character when it is longer than `max` bytes.
+/// Truncates the text at a character boundary if it is longer than `max` bytes.
 ///
-/// Errors repeat names that callers chose. If a text exceeded a client's limit on headers, the client would get a
-/// completely different error. A character that headers escape counts as three.
+/// Errors echo names that callers chose. If a message exceeded a client's header size limit, the client would get a
+/// completely different error. A character that is escaped in headers counts three times.
 fn shortened(mut text: String, max: usize) -> String {
     let mut budget = max;
     let cut = text.char_indices().find_map(|(at, c)| {
@@ -316,7 +316,7 @@ fn shortened(mut text: String, max: usize) -> String {
     text
 }
 
-/// `NAMESPACE_STATE_DEPRECATED` becomes `Deprecated`: the form of enums in texts for people.
+/// Formats an enum value for messages: `NAMESPACE_STATE_DEPRECATED` becomes `Deprecated`.
 pub(crate) fn camel_case(name: &str, prefix: &str) -> String {
     let words = name.strip_prefix(prefix).unwrap_or(name).split('_');
     words
@@ -329,14 +329,14 @@ pub(crate) fn camel_case(name: &str, prefix: &str) -> String {
 
 const STATE: &str = "NAMESPACE_STATE_";
 
-/// Longest text of a status.
+/// Maximum length of a status message.
 const MAX_MESSAGE: usize = 4000;
 
-/// Longest text of a status that is sent a second time in the detail. Both together stay below 8 KiB of headers, the
+/// Maximum length of a status message that is repeated in the detail. Together they stay below 8 KiB of headers, the
 /// smallest limit among clients.
 const MAX_MESSAGE_WITH_DETAIL: usize = 2000;
 
-/// Longest detail. Only the failure of a query can be longer. Its text is still sent.
+/// Maximum size of a detail. Only a query failure can exceed it, and its message is still sent.
 const MAX_DETAIL: usize = 2000;
 
 const TRUNCATED: &str = "... <truncated>";

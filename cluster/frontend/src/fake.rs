@@ -1,4 +1,4 @@
-//! Stand-ins for the things around a frontend.
+//! Fakes of the frontend's dependencies.
 
 use std::{
     collections::BTreeMap,
@@ -50,7 +50,7 @@ use crate::{
     caller::Caller, capabilities, lists::Lists, metrics::Uncounted, namespaces::Later, rpcs, shards::Watch,
 };
 
-/// A namespace of this name; the id follows from it.
+/// A namespace with this name and an id derived from it.
 pub(crate) fn namespace(name: &str) -> Namespace {
     let mut id = [0; 16];
     id[..name.len()].copy_from_slice(name.as_bytes());
@@ -76,7 +76,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
     }
 }
 
-/// Namespaces that a test puts there.
+/// Namespaces that a test inserts.
 #[derive(Default)]
 pub(crate) struct FakeNamespaces(watch::Sender<BTreeMap<NamespaceId, Arc<Namespace>>>);
 
@@ -135,7 +135,7 @@ impl Namespaces for Arc<FakeNamespaces> {
     }
 }
 
-/// One run, and what its shard answers to what is not about its history.
+/// A single run, with scripted replies to all requests that do not read its history.
 pub(crate) struct FakeShards {
     state: Mutex<FakeRun>,
     changes: watch::Sender<u64>,
@@ -143,15 +143,15 @@ pub(crate) struct FakeShards {
     calls: Mutex<Vec<Request>>,
 }
 
-/// What a shard answers, from the request and where the run stands.
+/// Computes a shard's reply from the request and the run's state.
 type Script = dyn Fn(&Request, RunView) -> Reply + Send + Sync;
 
-/// A run as a test writes it.
+/// A run as a test specifies it.
 #[derive(Clone, Default)]
 pub(crate) struct FakeRun {
     /// Events of each batch, such as `1-3 4-4`.
     pub batches: String,
-    /// Whether it is closed.
+    /// Whether the run is closed.
     pub is_closed: bool,
     /// Events of a transient workflow task.
     pub transient: Vec<i64>,
@@ -169,13 +169,13 @@ impl FakeShards {
         })
     }
 
-    /// The run is this from now on.
+    /// Replaces the run.
     pub(crate) fn put(&self, run: FakeRun) {
         *self.state.lock().unwrap() = run;
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// What was asked, but for looks.
+    /// The requests received, except views.
     pub(crate) fn calls(&self) -> Vec<Request> {
         self.calls.lock().unwrap().clone()
     }
@@ -186,7 +186,7 @@ impl FakeShards {
     }
 }
 
-/// How a run looks.
+/// The view of a run.
 pub(crate) fn view(workflow: &WorkflowKey, run: &FakeRun) -> RunView {
     let batches = batches(&run.batches);
     let (first, last) = batches.last().copied().unwrap_or((1, 0));
@@ -215,7 +215,7 @@ pub(crate) fn view(workflow: &WorkflowKey, run: &FakeRun) -> RunView {
     }
 }
 
-/// The only run there is.
+/// The id of the only run.
 pub(crate) const RUN: RunId = RunId(uuid::Uuid::from_bytes([3; 16]));
 
 pub(crate) fn events(ids: impl Iterator<Item = i64>) -> Vec<HistoryEvent> {
@@ -246,7 +246,7 @@ impl Shards for Arc<FakeShards> {
                 _ => {
                     self.calls.lock().unwrap().push(request.clone());
                     let reply = (self.answer)(&request, self.view(&request.workflow));
-                    // What was done is done, though its caller may not hear of it.
+                    // The request has taken effect, although its caller may never receive the reply.
                     tokio::task::yield_now().await;
                     reply
                 }
@@ -308,7 +308,7 @@ impl Watch for FakeWatch {
     }
 }
 
-/// No run at all.
+/// An empty visibility store.
 pub(crate) struct NoRuns;
 
 impl Lists for NoRuns {
@@ -327,13 +327,13 @@ impl Lists for NoRuns {
     }
 }
 
-/// A clock that moves with the runtime's.
+/// A clock that follows the runtime's clock.
 pub(crate) fn clock() -> crate::Clock {
     let start = tokio::time::Instant::now();
     Arc::new(move || Timestamp::from_millis(1_700_000_000_000) + start.elapsed())
 }
 
-/// A cluster's frontend among stand-ins.
+/// A cluster's frontend with fake dependencies.
 pub(crate) struct World {
     pub namespaces: Arc<FakeNamespaces>,
     pub shards: Arc<FakeShards>,
@@ -342,17 +342,17 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Cluster `name`, whose shards answer like this, with these ways out.
+    /// Cluster `name` with the given shards, forwarding policy and peers.
     pub(crate) fn new(name: &str, shards: Arc<FakeShards>, policy: Policy, peers: Peers) -> Self {
         Self::limited(name, shards, policy, peers, Arc::new(|_, _| None))
     }
 
-    /// The same, with limits.
+    /// Like `new`, with limits.
     pub(crate) fn limited(name: &str, shards: Arc<FakeShards>, policy: Policy, peers: Peers, limits: Limits) -> Self {
         Self::leased(name, shards, (policy, peers), limits, Arc::new(|_| Ok(())))
     }
 
-    /// The same where a quorum decides who may answer.
+    /// Like `limited`, with a lease check as under a quorum.
     pub(crate) fn leased(
         name: &str,
         shards: Arc<FakeShards>,
@@ -395,19 +395,19 @@ impl World {
         Self { namespaces, shards, matching, frontend: Frontend::new(parts) }
     }
 
-    /// A cluster on its own.
+    /// A cluster without peers.
     pub(crate) fn alone(answer: impl Fn(&Request, RunView) -> Reply + Send + Sync + 'static) -> Self {
         let world = Self::new("a", FakeShards::new(answer), Policy::Noop, Arc::new(|_| None));
         world.namespaces.put(namespace("orders"));
         world
     }
 
-    /// What others call.
+    /// The cluster's gRPC service.
     pub(crate) fn service(&self) -> WorkflowService {
         WorkflowService::new(self.frontend.clone())
     }
 
-    /// Call a method with headers, as from a client that waits this long.
+    /// Calls a method with the given headers and timeout.
     pub(crate) async fn call<A: Message + Default>(
         &self,
         method: &str,
@@ -419,7 +419,7 @@ impl World {
         Ok(A::decode(answer).expect("an answer of this method"))
     }
 
-    /// The code and text with which a request is refused.
+    /// The status code and message that a request gets.
     pub(crate) async fn refusal(&self, method: &str, request: Vec<u8>) -> (Code, String) {
         match self.send(method, request, &[], None).await {
             Ok(_) => (Code::Ok, String::new()),
@@ -451,7 +451,7 @@ impl World {
     }
 }
 
-/// A channel to a service, over memory.
+/// An in-memory channel to a service.
 #[allow(clippy::disallowed_methods, reason = "nothing outlives the runtime of a test")]
 pub(crate) fn serve<S>(service: S) -> Channel
 where
@@ -472,7 +472,7 @@ where
     Endpoint::from_static("http://peer").connect_with_connector_lazy(connector)
 }
 
-/// A frontend that asks for tokens, and knows no key yet.
+/// A frontend that requires tokens and has no keys yet.
 pub(crate) fn guarded() -> Frontend {
     let config = config::Authorization {
         issuer: String::new(),
@@ -492,6 +492,6 @@ pub(crate) fn guarded() -> Frontend {
         .behind(Entrance { guard: Some(guard), ..Entrance::default() })
 }
 
-/// Any message, for whoever does not look into it.
+/// Decodes any message, for tests that ignore the contents.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Empty {}

@@ -1,4 +1,4 @@
-//! Everything a handler uses.
+//! The state and dependencies that handlers share.
 
 use std::{
     sync::{
@@ -40,58 +40,58 @@ use crate::{
     workers::Workers,
 };
 
-/// Tells the time.
+/// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// Tells where callbacks may go now.
+/// Returns the destinations that callbacks may currently use.
 pub type Allowed = Arc<dyn Fn() -> Arc<config::Destinations> + Send + Sync>;
 
-/// Draws new ids.
+/// Generates new ids.
 pub type Uuids = Arc<dyn Fn() -> Uuid + Send + Sync>;
 
-/// Tells whether this cluster may answer for a namespace.
+/// Checks whether this cluster may serve a namespace.
 pub type Lease = Arc<dyn Fn(&Namespace) -> Result<(), NoLease> + Send + Sync>;
 
-/// Why it may not.
+/// Why this cluster may not serve a namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct NoLease {
-    /// The cluster that may, if that is known.
+    /// The active cluster, if known.
     pub active: Option<ClusterName>,
-    /// For callers.
+    /// The error message for callers.
     pub text: String,
 }
 
 /// Returns the channel to a cluster, if it is connected.
 pub type Peers = Arc<dyn Fn(&ClusterName) -> Option<PeerChannel> + Send + Sync>;
 
-/// This cluster, for callers who ask about it.
+/// Information about this cluster that is reported to callers.
 #[derive(Clone, Debug)]
 pub struct About {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: ClusterName,
     /// The name of this host's machine.
     pub host: String,
-    /// The id that its store was given at its first start.
+    /// The id assigned to the store at its first start.
     pub cluster_id: Uuid,
-    /// How many shards it has.
+    /// The number of shards.
     pub shard_count: u32,
-    /// Its id among clusters.
+    /// The initial failover version, which identifies the cluster.
     pub initial_failover_version: i64,
     /// Distance between two failover versions of one cluster.
     pub failover_version_increment: i64,
-    /// The kind of its database, such as `sqlite`.
+    /// The kind of persistence store, such as `sqlite`.
     pub store: String,
-    /// The same of where its lists are.
+    /// The kind of visibility store.
     pub lists: String,
 }
 
-/// Everything that a frontend needs.
+/// The dependencies of a frontend.
 pub struct Parts {
     /// This cluster.
     pub about: About,
-    /// What SDKs are told that they may use: [`crate::capabilities::of_system`].
+    /// The capabilities advertised to SDKs: [`crate::capabilities::of_system`].
     pub capabilities: Capabilities,
-    /// Its namespaces.
+    /// The cluster's namespaces.
     pub namespaces: Arc<dyn Namespaces>,
     /// The shards of this host.
     pub shards: Arc<dyn Shards>,
@@ -99,11 +99,11 @@ pub struct Parts {
     pub matching: Matching,
     /// The other hosts of the cluster; `None` when there are none.
     pub hosts: Option<Hosts>,
-    /// Tells whether this cluster may answer for a namespace.
+    /// Checks whether this cluster may serve a namespace.
     pub lease: Lease,
-    /// Lists and counts of its runs.
+    /// The visibility store.
     pub lists: Arc<dyn Lists>,
-    /// Its archives, if it has any.
+    /// The archives, if any are configured.
     pub archives: Option<Arc<archive::Archives>>,
     /// Channels to other clusters.
     pub peers: Peers,
@@ -111,11 +111,11 @@ pub struct Parts {
     pub policy: Policy,
     /// Rate limits.
     pub limits: Limits,
-    /// Where callbacks may go.
+    /// The allowed callback destinations.
     pub allowed: Allowed,
     /// Counts calls.
     pub meter: Arc<dyn Meter>,
-    /// Tells where calls come from.
+    /// Determines the origin of calls.
     pub origins: Origins,
     /// The clock.
     pub clock: Clock,
@@ -131,18 +131,18 @@ pub struct Frontend {
     pub(crate) rates: Rates,
     pub(crate) refused_workers: RefusedWorkers,
     pub(crate) workers: Arc<Workers>,
-    /// This process: see [`Self::start_id`].
+    /// Identifies this process incarnation: see [`Self::start_id`].
     life: Uuid,
     /// Counts polls, to spread them over the partitions of their queues.
     polls: Arc<AtomicU64>,
-    /// Whether this host is about to stop.
+    /// Whether this host is shutting down.
     stopping: Arc<watch::Sender<bool>>,
-    /// What stands before it.
+    /// Authorization and auditing.
     pub(crate) entrance: Entrance,
 }
 
 impl Frontend {
-    /// A frontend of these parts.
+    /// Creates a frontend.
     #[must_use]
     pub fn new(parts: Parts) -> Self {
         let stopping = Arc::new(watch::Sender::new(false));
@@ -161,13 +161,14 @@ impl Frontend {
         }
     }
 
-    /// The same frontend, but callers pass this first.
+    /// Sets the access control that calls must pass.
     #[must_use]
     pub fn behind(self, entrance: Entrance) -> Self {
         Self { entrance, ..self }
     }
 
-    /// Where a call comes from, if somebody wants to know. `is_inside`: another host of the cluster forwarded it.
+    /// Determines the origin of a call, if access control is enabled. `is_inside`: another host of the cluster
+    /// forwarded the call.
     pub(crate) fn origin(&self, extensions: &Extensions, headers: &MetadataMap, is_inside: bool) -> Origin {
         if !self.entrance.is_closed() {
             return Origin::default();
@@ -177,53 +178,54 @@ impl Frontend {
         origin.behind(headers, is_inside)
     }
 
-    /// Whether the caller has shown the secret of a connected cluster; `None`: it has shown none.
+    /// Whether the caller presented the secret of a connected cluster; `None` if it presented no secret.
     pub(crate) fn has_shown_secret(&self, headers: &MetadataMap) -> Option<bool> {
         let shown = headers.get(ClusterTokens::HEADER)?.to_str().unwrap_or_default();
         let cluster = self.entrance.clusters.caller(shown);
         Some(cluster.is_some_and(|cluster| (self.peers)(&cluster.into()).is_some()))
     }
 
-    /// Whether the caller has shown a secret that this cluster shares with somebody.
+    /// Whether the caller presented any of this cluster's shared secrets.
     pub(crate) fn has_shown_any_secret(&self, headers: &MetadataMap) -> bool {
         let shown = headers.get(ClusterTokens::HEADER).and_then(|shown| shown.to_str().ok());
         shown.is_some_and(|shown| self.entrance.clusters.caller(shown).is_some())
     }
 
-    /// Tells other clusters by the secrets that they show.
+    /// The secrets by which other clusters are authenticated.
     #[must_use]
     pub fn clusters(&self) -> &ClusterTokens {
         &self.entrance.clusters
     }
 
-    /// This host is about to stop: no poll waits on other hosts any more, and those that do are called back.
+    /// Begins the shutdown of this host: polls are not forwarded to other hosts any more, and forwarded polls are
+    /// cancelled.
     pub fn stop(&self) {
         self.stopping.send_replace(true);
     }
 
-    /// Whether this host is about to stop.
+    /// Whether this host is shutting down.
     pub(crate) fn stops(&self) -> bool {
         *self.stopping.borrow()
     }
 
-    /// Wait until this host has been about to stop for so long.
+    /// Waits until shutdown has begun, and then for the given duration.
     pub(crate) async fn has_stopped_for(&self, long: Duration) {
         // This call itself holds a sender, so the channel is never closed.
         let _ = self.stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
         sleep(long).await;
     }
 
-    /// How many polls came before.
+    /// Counts a poll and returns the number of earlier polls.
     pub(crate) fn next_poll(&self) -> u64 {
         self.polls.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Whether a dynamic switch is set to on for a namespace. One that is not set is off.
+    /// Whether a boolean dynamic setting is enabled for a namespace. Unset means disabled.
     pub(crate) fn is_enabled(&self, setting: Setting, namespace: &str) -> bool {
         (self.limits)(setting, namespace) == Some(1)
     }
 
-    /// The present time.
+    /// The current time.
     pub(crate) fn now(&self) -> Timestamp {
         (self.parts.clock)()
     }
@@ -233,20 +235,20 @@ impl Frontend {
         (self.parts.uuids)().to_string()
     }
 
-    /// The request id under which a task from this host's queues is started, the same for every poll. If a poll breaks
-    /// off meanwhile, the task goes to the next one. The shard then gets the same id again, and repeats its answer. It
-    /// would refuse another id, and no worker would have the task until it times out.
+    /// The request id under which a task from this host's queues is started. It is the same for every poll: if a poll
+    /// is cancelled during the start, the task goes to the next poll, and the shard sees the same id and repeats its
+    /// response. The shard would reject a different id, and no worker would have the task until it times out.
     pub(crate) fn start_id(&self, task: &MatchedTask) -> String {
         let offer = task.handed().serial.0;
         Uuid::from_u128(self.life.as_u128().wrapping_add(offer.into())).to_string()
     }
 
-    /// Send a request to a shard.
+    /// Sends a request to a shard.
     pub(crate) async fn ask(&self, workflow: WorkflowKey, run: Option<RunId>, call: Call) -> Result<Response, Error> {
         Ok(self.shards.call(Request { workflow, run, call }).await?)
     }
 
-    /// Send a request to a shard that has no answer but success.
+    /// Sends a shard a request whose response carries no data.
     pub(crate) async fn tell(&self, workflow: WorkflowKey, run: Option<RunId>, call: Call) -> Result<(), Error> {
         match self.ask(workflow, run, call).await? {
             Response::Done => Ok(()),
@@ -254,7 +256,7 @@ impl Frontend {
         }
     }
 
-    /// The present state of a run, for reading its history.
+    /// The current state of a run, for reading its history.
     pub(crate) async fn view(&self, workflow: WorkflowKey, run: Option<RunId>) -> Result<RunView, Error> {
         match self.ask(workflow, run, Call::View).await? {
             Response::View(view) => Ok(*view),
@@ -271,7 +273,7 @@ impl std::ops::Deref for Frontend {
     }
 }
 
-/// The answer does not fit the request.
+/// The error for a response that does not match its request.
 pub(crate) fn unexpected(response: &Response) -> Error {
     Error::Internal(format!("a shard answered {response:?}"))
 }

@@ -1,5 +1,5 @@
-//! Internal calls from other hosts of the cluster: to start a task here for a worker there, and to send a query to the
-//! workers of a queue here.
+//! Internal calls from other hosts of the cluster: starting a task here for a worker that polls there, and sending a
+//! query to the workers of a queue on this host.
 
 use hosts::wire::{self, Malformed};
 use matching::{QueryError, Question, QueueKey, QueueKind};
@@ -22,11 +22,11 @@ use crate::{
 };
 
 impl Frontend {
-    /// Start a task for a worker that polls on another host.
+    /// Starts a task for a worker that polls on another host.
     ///
     /// # Errors
     ///
-    /// When the request is malformed, the shard is not here, or the task was started and the rest failed.
+    /// When the request is malformed, the shard is not on this host, or a step after starting the task failed.
     pub async fn start_task(&self, request: StartTaskRequest) -> Result<StartTaskResponse, Status> {
         use start_task_response::Outcome;
         let run = wire::read_run(request.run.clone()).map_err(malformed)?;
@@ -51,7 +51,7 @@ impl Frontend {
         }
     }
 
-    /// Send another host's query to the workers of a queue here.
+    /// Sends another host's query to the workers of a queue on this host.
     ///
     /// # Errors
     ///

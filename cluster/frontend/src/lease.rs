@@ -1,8 +1,8 @@
-//! Whether this cluster may answer for a namespace that is active here by its own record.
+//! Checks whether this cluster may serve a namespace that its own record shows as active here.
 //!
-//! Where a quorum decides that, another cluster may have taken the namespace over without this one knowing. So it is asked
-//! before a call is handled, and again before the answer leaves. A read needs no lease. But if it may be forwarded, a
-//! cluster without a lease does not answer it with NOT_FOUND.
+//! Under a quorum, another cluster may have taken the namespace over without this one knowing. So the lease is checked
+//! before a call is handled, and again before the response is sent. A read needs no lease. But if the read may be
+//! forwarded, a cluster without a lease does not return `NOT_FOUND` for it.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ use crate::{
 };
 
 impl Rpc {
-    /// Whether callers rely on the answer when another cluster takes over. What only looks may be old.
+    /// Whether callers rely on the response after another cluster takes over. Reads may be stale.
     pub(crate) fn needs_lease(&self) -> bool {
         self.place != Place::Here && self.role == Some(Role::WRITER)
     }
 }
 
 impl Frontend {
-    /// Wait a moment until this cluster may answer.
+    /// Waits briefly until this cluster holds the lease.
     pub(crate) async fn gain_lease(&self, namespace: &Namespace) -> Result<(), Error> {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -36,8 +36,8 @@ impl Frontend {
         }
     }
 
-    /// Refuse if another cluster is known to have the namespace. The quorum knows that before the namespace's record does:
-    /// the record needs a write, and the store may be down.
+    /// Fails if another cluster is known to be active. The quorum knows this before the namespace's record does,
+    /// because the record needs a write and the store may be down.
     pub(crate) fn check_holder(&self, namespace: &Namespace) -> Result<(), Error> {
         match self.check_lease(namespace) {
             Err(elsewhere @ Error::Refused(_)) => Err(elsewhere),
@@ -45,7 +45,8 @@ impl Frontend {
         }
     }
 
-    /// The error of a read that failed. A run that is missing here may have begun elsewhere, and SDKs do not retry NOT_FOUND.
+    /// Maps the error of a failed read: without a lease, `NOT_FOUND` becomes the lease error. A run that is missing
+    /// here may have started in another cluster, and SDKs do not retry `NOT_FOUND`.
     pub(crate) fn doubt(&self, namespace: &Namespace, error: Error) -> Error {
         let is_missing = match &error {
             Error::Status(status) => status.code() == Code::NotFound,
@@ -54,7 +55,7 @@ impl Frontend {
         if is_missing { self.check_lease(namespace).err().unwrap_or(error) } else { error }
     }
 
-    /// Refuse if this cluster may not answer, or not any more.
+    /// Fails if this cluster does not hold the lease, or has lost it.
     pub(crate) fn check_lease(&self, namespace: &Namespace) -> Result<(), Error> {
         (self.lease)(namespace).map_err(|NoLease { active, text }| match active {
             Some(active) => Error::Refused(Failure::NotActive {
@@ -67,7 +68,7 @@ impl Frontend {
     }
 }
 
-/// How long a caller waits for a namespace that is just moving.
+/// How long a call waits for the lease during a failover.
 const PATIENCE: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_millis(10);
 
@@ -106,7 +107,7 @@ mod tests {
 
     const UNKNOWN_RUN: &str = "00000000-0000-4000-8000-000000000099";
 
-    /// Cluster a, which is active by its record and has no lease. Its run has two events; that of b has three.
+    /// Cluster a, which is active by its record but has no lease. Its run has two events; the run in b has three.
     fn left(policy: Policy, active: Option<&'static str>) -> World {
         let shards = |batches: &str| {
             let shards = FakeShards::new(|_, _| Ok(Response::Done));

@@ -1,14 +1,16 @@
-//! This crate keeps no state of a workflow, decides nothing that two clusters must agree on, and stores nothing: any
-//! frontend answers any call.
+//! This crate keeps no workflow state, decides nothing that two clusters must agree on, and stores nothing: any
+//! frontend can serve any call.
 //!
-//! `rpc` says what is known of a method, `rpcs` lists every method at the public port with its handler, and
-//! `entrance` says what a caller passes before it is answered. The services of operators and of other clusters stand
-//! behind a [`Door`], which asks there. The frontend itself is `temporal.api.workflowservice.v1.WorkflowService`. A call arrives as bytes. The `pipeline` finds the namespace, the cluster where the call belongs ([`redirection`]), and the host
-//! there (`routing`). It either forwards the bytes, or calls the handler. That decodes and checks the request
-//! (`validation`), and asks the shards ([`shards`]) and matching. The answer is bytes, or a refusal, which only
-//! [`errors`] turns into a status.
+//! `rpc` defines the metadata of a method, `rpcs` lists every method on the public port with its handler, and
+//! `entrance` defines access control. The services for operators and other clusters are wrapped in [`Door`], which
+//! applies it. The frontend itself serves `temporal.api.workflowservice.v1.WorkflowService`.
 //!
-//! Batch jobs are open runs whose shards ask this host to carry them out (`batches`).
+//! A call arrives as bytes. The `pipeline` resolves the namespace, the cluster that should serve the call
+//! ([`redirection`]), and the owning host in that cluster (`routing`). It then either forwards the bytes or calls the
+//! handler. The handler decodes and validates the request (`validation`), and calls the shards ([`shards`]) and
+//! matching. The result is an encoded response or an error, which only [`errors`] converts to a status.
+//!
+//! Batch jobs are open runs whose shards ask this host to execute them (`batches`).
 //!
 //! The modules are in reading order.
 

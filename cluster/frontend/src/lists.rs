@@ -1,4 +1,4 @@
-//! The part of the store that the frontend needs: lists and counts of runs.
+//! The part of the store that the frontend needs: visibility queries.
 
 use std::sync::Arc;
 
@@ -8,9 +8,9 @@ use store::{
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
-/// Answers lists and counts. See [`Store`] for what each call promises.
+/// Lists and counts runs. See [`Store`] for the guarantees of each call.
 pub trait Lists: Send + Sync + 'static {
-    /// A page of runs.
+    /// Returns a page of the runs that match a query.
     fn list<'a>(
         &'a self,
         namespace: NamespaceId,
@@ -19,7 +19,7 @@ pub trait Lists: Send + Sync + 'static {
         token: &'a [u8],
     ) -> Answer<'a, Result<Page, VisibilityError>>;
 
-    /// How many there are.
+    /// Counts the runs that match a query.
     fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>>;
 }
 

@@ -1,4 +1,4 @@
-//! Limits how many calls may wait at a time. The crate `matching` counts the polls of workers.
+//! Limits the number of concurrent long polls. The polls of workers are counted by the crate `matching`.
 
 use std::{
     collections::BTreeMap,
@@ -14,17 +14,17 @@ use crate::{errors::Error, rates::Limits};
 #[derive(Clone)]
 pub(crate) struct LongPolls {
     limits: Limits,
-    /// Without entries that are zero.
+    /// Contains no zero counts.
     waiting: Arc<Mutex<BTreeMap<(NamespaceId, &'static str), usize>>>,
 }
 
 impl LongPolls {
-    /// No call waits.
+    /// Creates empty counts.
     pub(crate) fn new(limits: Limits) -> Self {
         Self { limits, waiting: Arc::default() }
     }
 
-    /// Count a call as waiting while the answer lives. Refused when there are too many.
+    /// Counts a call as waiting until the returned guard is dropped. Fails if the limit is reached.
     pub(crate) fn enter(&self, namespace: &Namespace, method: &'static str) -> Result<Waiting, Error> {
         let most = (self.limits)(Setting::NamespaceCount, &namespace.name).map_or(MAX_WAITING, |most| most as usize);
         let namespace = namespace.id;
@@ -47,7 +47,7 @@ impl LongPolls {
     }
 }
 
-/// A call that waits.
+/// Counts a call as waiting until it is dropped.
 pub(crate) struct Waiting {
     of: LongPolls,
     key: (NamespaceId, &'static str),

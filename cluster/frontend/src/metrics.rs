@@ -7,16 +7,16 @@ use tonic::Code;
 
 /// Counts calls.
 pub trait Meter: Send + Sync + 'static {
-    /// A call begins. It is counted at the frontend that receives it, and again at the service that answers it.
-    /// `namespace` is `_unknown_` for a call without a namespace, or with one that does not exist. Otherwise callers
-    /// could create any number of series.
+    /// Records the start of a call. A call is counted at the frontend that receives it, and again at the service that
+    /// handles it. `namespace` is `_unknown_` for a call without a namespace, or with one that does not exist.
+    /// Otherwise callers could create any number of series.
     fn begin(&self, service: Service, operation: &'static str, namespace: &str);
 
-    /// A call ends, [`Code::Ok`] or not, or its caller has gone ([`Code::Cancelled`]).
+    /// Records the end of a call with its status code, which is [`Code::Cancelled`] if the caller has gone.
     fn end(&self, service: Service, operation: &'static str, namespace: &str, code: Code, took: Duration);
 
-    /// A call is refused because its caller may not do that or, if not `is_denied`, because nobody can say whether it
-    /// may.
+    /// Records a call that failed authorization: the caller was denied or, if not `is_denied`, no decision could be
+    /// made.
     fn refuse(&self, operation: &'static str, is_denied: bool);
 }
 

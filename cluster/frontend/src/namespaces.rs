@@ -1,4 +1,4 @@
-//! What the frontend needs of namespaces: [`Registry`], or a stand-in in tests.
+//! The frontend's interface to namespaces: [`Registry`], or a fake in tests.
 
 use std::{future::Future, pin::Pin, sync::Arc};
 
@@ -8,10 +8,10 @@ use proto::temporal::api::workflowservice::v1 as api;
 use replicator::{ids::NamespaceId, namespace::Namespace, routing::Routing};
 use tonic::Status;
 
-/// An answer that has to be waited for.
+/// The future result of a namespace call.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send + 'a>>;
 
-/// Reads and changes the namespaces of this cluster. Reading never waits.
+/// Reads and changes the namespaces of this cluster. Reads never block.
 pub trait Namespaces: Send + Sync + 'static {
     /// The namespace of this name.
     fn by_name(&self, name: &str) -> Option<Arc<Namespace>>;
@@ -19,13 +19,13 @@ pub trait Namespaces: Send + Sync + 'static {
     /// The namespace with this id.
     fn by_id(&self, id: NamespaceId) -> Option<Arc<Namespace>>;
 
-    /// Wait until a namespace differs from `seen`; `None` when it is gone.
+    /// Waits until a namespace differs from `seen`. Returns `None` if it was removed.
     fn changed<'a>(&'a self, seen: &'a Arc<Namespace>) -> BoxFuture<'a, Option<Arc<Namespace>>>;
 
     /// The worker deployments of a namespace, and the settings of its task queues.
     fn routing(&self, id: NamespaceId) -> Arc<Routing>;
 
-    /// Change them.
+    /// Changes the routing record of a namespace.
     fn reroute(&self, id: NamespaceId, decide: Decide) -> Later<'_, ()>;
 
     /// `RegisterNamespace`.
@@ -37,7 +37,7 @@ pub trait Namespaces: Send + Sync + 'static {
     /// `ListNamespaces`.
     fn list(&self, request: &api::ListNamespacesRequest) -> Result<api::ListNamespacesResponse, Status>;
 
-    /// `UpdateNamespace`, by a caller whose name may be known.
+    /// `UpdateNamespace`, with the caller's name if it is known.
     fn update(
         &self,
         request: api::UpdateNamespaceRequest,
@@ -56,7 +56,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Namespaces, and the calls that change them.
+    /// Creates a registry from the metadata and the calls that change namespaces.
     #[must_use]
     pub fn new(metadata: &Metadata, calls: NamespaceCalls) -> Self {
         Self { namespaces: metadata.namespaces().clone(), routings: metadata.routings().clone(), calls }

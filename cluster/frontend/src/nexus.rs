@@ -1,5 +1,5 @@
-//! The way in for requests to Nexus handlers, and for their callbacks. They take the way of every call: to the cluster
-//! where their namespace is active, and to the host there that has their task queue or their run.
+//! Entry points for Nexus requests and their callbacks. They are routed like any other call: to the cluster where their
+//! namespace is active, and to the host there that owns their task queue or run.
 
 use std::time::Duration;
 
@@ -24,23 +24,23 @@ use crate::{
     rpcs,
 };
 
-/// Who asks.
+/// The source of a request.
 #[derive(Debug)]
 pub enum Asker {
-    /// A run of this cluster, which waits for so long.
+    /// A run of this cluster, with its timeout.
     Run(Duration),
-    /// Somebody whom the door has let in, with these headers. Mostly that is another cluster.
+    /// A caller that the middleware has authorized, with its headers. Usually another cluster.
     Admitted(MetadataMap),
-    /// A caller over HTTP who has yet to show a permission: its headers, its connection, and how long it waits.
+    /// An HTTP caller that is not authorized yet: its headers, its connection's extensions, and its timeout.
     Stranger(MetadataMap, Extensions, Duration),
 }
 
 impl Frontend {
-    /// Give a request to a worker, and wait for its answer.
+    /// Dispatches a request to a worker and waits for the response.
     ///
     /// # Errors
     ///
-    /// When it does not get to the task queue.
+    /// When the request does not reach the task queue.
     pub async fn dispatch_nexus_task(
         &self,
         asker: Asker,
@@ -49,11 +49,11 @@ impl Frontend {
         self.carry("DispatchNexusTask", asker, &request.namespace, request).await
     }
 
-    /// Tell a run how one of its operations ended.
+    /// Delivers the outcome of an operation to its run.
     ///
     /// # Errors
     ///
-    /// `NotFound` when no run waits for that, and whatever keeps it from getting there.
+    /// `NotFound` when no run is waiting for the outcome, and any error that prevents delivery.
     pub async fn complete_nexus_operation(
         &self,
         asker: Asker,
@@ -62,11 +62,11 @@ impl Frontend {
         self.carry("CompleteNexusOperation", asker, &request.namespace, request).await
     }
 
-    /// Signal a workflow with start, for a run that waits so long.
+    /// Performs a signal-with-start on behalf of a run, with the given timeout.
     ///
     /// # Errors
     ///
-    /// What a client would get.
+    /// The errors that a client would get.
     pub async fn signal_with_start(
         &self,
         patience: Duration,
@@ -97,7 +97,7 @@ impl Frontend {
         let answer = if is_stranger {
             Box::pin(self.answer(&caller)).await?
         } else {
-            // A run tries again: this cluster may still hear of the namespace.
+            // Retryable for a run, because the namespace may still be replicated to this cluster.
             let unknown =
                 || Status::unavailable(format!("cluster {} has no namespace {namespace}", self.about.cluster));
             let namespace = self.namespaces.by_name(namespace).ok_or_else(unknown)?;
@@ -110,5 +110,5 @@ impl Frontend {
     }
 }
 
-/// Nobody waits longer.
+/// Maximum timeout of a request.
 const LONGEST: Duration = Duration::from_secs(60);

@@ -1,6 +1,6 @@
-//! Whether a caller may do what it asks.
+//! Authorization of calls.
 //!
-//! That comes before anything else about the namespace. So a caller cannot find out which namespaces exist.
+//! Authorization precedes every other check of the namespace, so a caller cannot find out which namespaces exist.
 
 use authorization::{Caller as Known, Decision, Question, Refusal, Role};
 use bytes::Bytes;
@@ -21,11 +21,11 @@ use crate::{
     rpcs::{self, WORKFLOW},
 };
 
-/// Who calls, by the token or certificate. Requests that pass a [`crate::Door`] have it as an extension.
+/// The caller's identity, from its token or certificate. Requests that pass a [`crate::Door`] carry it as an extension.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Subject(pub String);
 
-/// What is to be decided of a call.
+/// The parts of a call that authorization needs.
 pub(crate) struct Asked<'a> {
     pub(crate) rpc: &'static Rpc,
     pub(crate) headers: &'a MetadataMap,
@@ -34,7 +34,7 @@ pub(crate) struct Asked<'a> {
 }
 
 impl Frontend {
-    /// Check a call of an application. Another host of this cluster has checked what it forwards.
+    /// Authorizes an application's call. A call that another host of this cluster forwarded was authorized there.
     pub(crate) async fn permit_caller(&self, caller: &Caller, namespace: Option<&str>) -> Result<(), Error> {
         if caller.is_inside {
             return Ok(());
@@ -43,7 +43,7 @@ impl Frontend {
         self.permit(&Asked { rpc, headers, origin, request }, namespace).await
     }
 
-    /// Check what a workflow wants in other namespaces, as if its worker asked for it there.
+    /// Authorizes a workflow's commands that target other namespaces, as if its worker made the equivalent calls there.
     pub(crate) async fn permit_commands(&self, caller: &Caller, own: Option<&Namespace>) -> Result<(), Error> {
         if caller.rpc.name != "RespondWorkflowTaskCompleted" || self.entrance.guard.is_none() || caller.is_inside {
             return Ok(());
@@ -58,14 +58,14 @@ impl Frontend {
         Ok(())
     }
 
-    /// Who calls, by the token or certificate; `None` where nobody has to say.
+    /// The caller's identity, from its token or certificate; `None` if authentication is not required.
     pub(crate) fn subject(&self, headers: &MetadataMap, origin: &Origin) -> Option<Subject> {
         let header = headers.get(HEADER).and_then(|value| value.to_str().ok());
         let known = self.entrance.guard.as_ref()?.caller(header, &origin.certificate, self.now().seconds());
         Some(Subject(known.ok()?.subject().to_owned()))
     }
 
-    /// Check a call, and have it written down.
+    /// Authorizes a call and records it in the audit log.
     pub(crate) async fn permit(&self, asked: &Asked<'_>, namespace: Option<&str>) -> Result<(), Error> {
         let Some(role) = asked.rpc.role.filter(|_| self.entrance.is_closed()) else { return Ok(()) };
         let (known, outcome) = self.decide(asked, role, namespace).await;
@@ -132,7 +132,7 @@ impl Frontend {
         (known, outcome)
     }
 
-    /// Whether calls of this method have to be looked at.
+    /// Whether calls of this method have to be authorized or audited.
     pub(crate) fn is_guarded(&self, rpc: &Rpc) -> bool {
         self.entrance.is_closed() && rpc.role.is_some()
     }
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(ask("orders.example", "bills").await, Err(refusal.to_owned()));
     }
 
-    /// Lets in whoever asks for a namespace that is named so, and remembers its questions.
+    /// An authorizer that decides by the namespace's name, and records its requests.
     #[derive(Default)]
     struct Rules(Mutex<Vec<Question>>);
 
@@ -247,7 +247,7 @@ mod tests {
         }
     }
 
-    /// Remembers lines, as text.
+    /// An audit log that records its entries as text.
     #[derive(Default)]
     struct Lines(Mutex<Vec<String>>);
 

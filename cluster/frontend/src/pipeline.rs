@@ -1,7 +1,7 @@
 //! The steps of a call before and after its handler.
 //!
-//! First comes the namespace, then the cluster, then the namespace's state, then versions, then the handler. Callers
-//! can see this order: if the namespace is unknown, they are told that first, whatever else is wrong.
+//! The order is: namespace, cluster, namespace state, client and server versions, handler. Callers can observe this
+//! order: an unknown namespace is reported first, whatever else is wrong.
 
 use std::{sync::Arc, time::Duration};
 
@@ -38,7 +38,7 @@ use crate::{
 };
 
 impl Frontend {
-    /// Answer a call, or refuse it.
+    /// Serves or rejects a call.
     pub(crate) async fn answer(&self, caller: &Caller) -> Result<Bytes, Status> {
         let namespace = self.admit(caller).await;
         let known = namespace.as_ref().ok().and_then(Option::as_ref);
@@ -68,7 +68,8 @@ impl Frontend {
         outcome
     }
 
-    /// The namespace of a call; none for a call on the cluster, and for one whose handler looks for the namespace.
+    /// Authorizes a call and resolves its namespace. Returns `None` for a cluster-wide call, and for one whose handler
+    /// looks up the namespace itself.
     async fn admit(&self, caller: &Caller) -> Result<Option<Arc<Namespace>>, Error> {
         let claim = Claim::read(caller.rpc, &caller.request)?;
         if MAX_NAME < claim.namespace.len() {
@@ -91,7 +92,7 @@ impl Frontend {
             Scope::Token(_) => {
                 let id = tokens::namespace_of(&claim.token);
                 let of_token = id.as_ref().ok().and_then(|id| self.namespaces.by_id(*id));
-                // Both names: what is said of either would tell whether it exists.
+                // Authorize both names, since an error about either would reveal whether it exists.
                 let of_token_name = of_token.as_ref().map(|namespace| &namespace.name);
                 let is_news = |name: &&String| of_token_name.is_none_or(|known| !name.is_empty() && *name != known);
                 let named_too = Some(&claim.namespace).filter(is_news);
@@ -112,9 +113,9 @@ impl Frontend {
         }
     }
 
-    /// Have a call answered in the cluster where it belongs. Clusters may disagree about which one that is. So there
-    /// are two tries: the second one goes to the cluster that the first one named. If another cluster has newer
-    /// information, this one waits a moment for it.
+    /// Serves a call in the cluster where it belongs. Clusters may disagree about which one that is, so there are two
+    /// attempts: the second goes to the cluster that the first one named. If another cluster has newer information,
+    /// this one waits briefly for it.
     pub(crate) async fn place(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         if caller.rpc.place == Place::Wherever {
             return self.here(caller, namespace).await;
@@ -137,8 +138,8 @@ impl Frontend {
         Err(undecided(&namespace.name))
     }
 
-    /// Forward a call, and give it up soon after the namespace has left that cluster. A machine that stands still keeps its
-    /// connections open for half a minute, and the caller would wait as long.
+    /// Forwards a call, and abandons it shortly after the namespace fails over from that cluster. A frozen machine
+    /// keeps its connections open for half a minute, and the caller would otherwise wait that long.
     async fn forward_while_there(
         &self,
         caller: &Caller,
@@ -163,8 +164,9 @@ impl Frontend {
         }
     }
 
-    /// Answer a call here. If only another cluster knows that this one is active, wait until this one knows it, too.
-    /// `is_told`: the other cluster has said so. Otherwise the call may name a newer failover version.
+    /// Serves a call locally. If only another cluster knows that this one is active, waits until this one knows it too.
+    /// `is_told`: the other cluster's response named this one as active. Otherwise the call may carry a newer failover
+    /// version.
     async fn here_soon(&self, caller: &Caller, namespace: &Arc<Namespace>, is_told: bool) -> Result<Bytes, Error> {
         let outcome = self.here(caller, namespace).await;
         if outcome.as_ref().err().and_then(active_elsewhere).is_none() {
@@ -181,7 +183,7 @@ impl Frontend {
         }
     }
 
-    /// Wait a moment for a newer record of a namespace. Answers whether it came.
+    /// Waits briefly for a newer record of a namespace. Returns whether it arrived.
     async fn hear(&self, id: NamespaceId, is_news: impl Fn(&Namespace) -> bool) -> bool {
         let heard = async {
             let mut known = self.namespaces.by_id(id).filter(|known| !is_news(known))?;
@@ -193,12 +195,12 @@ impl Frontend {
         matches!(timeout(NEWS, heard).await, Ok(Some(())))
     }
 
-    /// Answer a call here.
+    /// Serves a call in this cluster.
     pub(crate) async fn here(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         check_state(caller.rpc, namespace)?;
         let is_active = namespace.is_active_in(&self.about.cluster);
         if !caller.rpc.needs_lease() || !is_active {
-            // A caller whose read may be forwarded expects what the active cluster has.
+            // A caller whose read may be forwarded expects the active cluster's data.
             let expects_news = is_active && self.may_forward(caller, namespace);
             if expects_news {
                 self.check_holder(namespace)?;
@@ -211,13 +213,13 @@ impl Frontend {
             self.gain_lease(namespace).await?;
         }
         let answer = self.handle(caller, Some(namespace)).await?;
-        // If another cluster has it by now, nobody must rely on what this one wrote.
+        // If another cluster has taken over meanwhile, the caller must not rely on what this one wrote.
         match self.check_lease(namespace) {
-            // A worker that is refused stops. One that tries again gets the work where that is now.
+            // A worker stops on "not active". If it retries, it gets tasks from the new active cluster.
             Err(Error::Refused(_)) if caller.rpc.is_poll => {
                 Err(Failure::Unavailable("the namespace has moved to another cluster; poll again".into()).into())
             }
-            // "Not active" would say that nothing was written.
+            // "Not active" would imply that nothing was written.
             Err(Error::Refused(_)) if !self.may_forward(caller, namespace) => {
                 let text = "the namespace has moved to another cluster during the call, whose outcome is unknown";
                 Err(Failure::Unavailable(text.into()).into())
@@ -234,7 +236,7 @@ impl Frontend {
         }
     }
 
-    /// Have a call answered by the service of this host that it is for. It is counted there as well.
+    /// Runs the handler on this host, and counts the call for the service that it belongs to as well.
     pub(crate) async fn at_service(&self, caller: &Caller, namespace: Option<&Arc<Namespace>>) -> Result<Bytes, Error> {
         let service = match caller.rpc.home {
             Home::Workflow(_)
@@ -254,16 +256,16 @@ impl Frontend {
             handlers::run(handler_of(caller.rpc), self, caller, namespace).await
         };
         let outcome = answer.await.map_err(Status::from);
-        // A poll that is sent to another host did not fail.
+        // A poll that is redirected to another host did not fail.
         let failed = outcome.as_ref().err().filter(|status| wanted_at(status).is_none());
         count.end(failed.map_or(Code::Ok, Status::code));
         Ok(outcome?)
     }
 
-    /// Answer a call that another host of the cluster has checked and forwarded, or refuse it.
+    /// Serves or rejects a call that another host of the cluster has checked and forwarded.
     pub(crate) async fn answer_inside(&self, caller: &Caller) -> Result<Bytes, Status> {
         let namespace = match self.admit(caller).await {
-            // The other host knows the namespace, so this one will know it in a moment.
+            // The other host knows the namespace, so this one will know it shortly.
             Err(Error::NamespaceNotFound(_)) => Err(Error::Refused(Failure::Moved)),
             admitted => admitted,
         };
@@ -272,7 +274,7 @@ impl Frontend {
         self.in_time(caller, answer).await.map_err(Status::from)
     }
 
-    /// Answer before the caller's deadline.
+    /// Enforces the caller's deadline.
     async fn in_time(
         &self,
         caller: &Caller,
@@ -285,7 +287,7 @@ impl Frontend {
     }
 }
 
-/// The limit by which a call is counted.
+/// The rate limit class of a call.
 fn wanted(caller: &Caller) -> What {
     if caller.is_operator() {
         return What::Operation;
@@ -297,7 +299,7 @@ fn wanted(caller: &Caller) -> What {
     }
 }
 
-/// Whether the namespace is in a state in which the method works.
+/// Checks that the namespace's state allows the method.
 fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {
     let state = match namespace.state {
         NamespaceState::Registered => State::Registered,
@@ -314,7 +316,7 @@ fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {
     Err(Error::NamespaceInvalidState { namespace: namespace.name.clone(), state, allowed: allowed.to_vec() })
 }
 
-/// The cluster that a refusal names as the active one.
+/// The cluster that an error names as the active one.
 fn active_elsewhere(error: &Error) -> Option<String> {
     match error {
         Error::Refused(Failure::NotActive { active, .. }) => Some(active.clone()),
@@ -323,7 +325,7 @@ fn active_elsewhere(error: &Error) -> Option<String> {
     }
 }
 
-/// Counts one call. If it is dropped, its caller has gone.
+/// Records the metrics of one call. If it is dropped before `end`, the call counts as cancelled.
 struct Count<'a> {
     frontend: &'a Frontend,
     service: Service,
@@ -351,13 +353,13 @@ impl Drop for Count<'_> {
     }
 }
 
-/// How long the news of a failover may take between connected clusters.
+/// How long a failover may take to propagate between connected clusters.
 const NEWS: Duration = Duration::from_secs(1);
 
-/// How long a cluster may still answer a forwarded call after the namespace has left it.
+/// How long a cluster may still respond to a forwarded call after the namespace has failed over from it.
 const LAST_ANSWER: Duration = Duration::from_millis(500);
 
-/// Longest name of a namespace, in bytes.
+/// Maximum length of a namespace name, in bytes.
 const MAX_NAME: usize = 1000;
 
 #[cfg(test)]

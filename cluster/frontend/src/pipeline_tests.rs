@@ -94,7 +94,7 @@ async fn every_method_of_the_table_has_a_handler() {
     }
 }
 
-/// Workers read how large requests may be, and refuse larger ones themselves.
+/// Workers read the size limits, and reject larger requests themselves.
 #[tokio::test(start_paused = true)]
 async fn what_is_announced_is_what_is_refused() {
     let blob = Arc::new(AtomicU32::new(5));
@@ -128,7 +128,7 @@ async fn an_operator_is_answered_when_applications_have_used_up_their_rate() {
         assert_eq!(call(method, &[]).await.err(), Some(Code::ResourceExhausted), "{method}");
         assert!(call(method, &operator).await.is_ok(), "{method}");
     }
-    // Saying so does not help with anything else.
+    // Claiming to be an operator has no effect on other methods.
     assert_eq!(call("GetSystemInfo", &operator).await.err(), Some(Code::ResourceExhausted));
 }
 
@@ -179,7 +179,8 @@ async fn polls_are_refused_without_time_to_wait() {
     check(Some(70_000), Ok(60_000)).await;
 }
 
-/// Wherever a poll is broken off, the next one gets the task, although its shard starts it under one name and no other.
+/// At whatever point a poll is cancelled, the next one gets the task, although the shard accepts only one request id
+/// for the start.
 #[tokio::test(start_paused = true)]
 async fn a_poll_that_is_broken_off_loses_no_task() {
     let mut started = 0;
@@ -260,7 +261,7 @@ async fn a_task_that_cannot_be_started_is_not_an_answer() {
             world.matching.offer(dispatch(DispatchQueue::Workflow("q".into())), 0);
             sleep(Duration::from_secs(1)).await;
         }
-        // Not active, then stale, then busy; what was busy, matching offers again by itself.
+        // Not active, then stale, then busy. Matching offers the task of a busy shard again by itself.
         world.matching.run().await;
     };
     let task = tokio::select! {
@@ -369,21 +370,21 @@ async fn without_a_policy_a_call_stays() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_that_names_the_other_cluster_is_followed_once() {
-    // The frontend of a is behind what its shards know.
+    // The frontend of a has an older namespace record than its shards.
     let pair = Pair::new(Policy::AllApis);
     pair.everywhere("b");
     pair.a.world.namespaces.put(active_in("a"));
     assert_eq!(pair.start_on_a(&[]).await.unwrap(), "b");
     assert_eq!(pair.calls(), (1, 1));
 
-    // The same, the other way round.
+    // The same in the other direction.
     let pair = Pair::new(Policy::AllApis);
     pair.everywhere("a");
     pair.a.world.namespaces.put(active_in("b"));
     assert_eq!(pair.start_on_a(&[]).await.unwrap(), "a");
     assert_eq!(pair.calls(), (1, 1));
 
-    // Each thinks it is the other's: a library repeats what is unavailable, and not what failed a precondition.
+    // Each cluster believes that the other is active. SDKs retry `UNAVAILABLE`, but not `FAILED_PRECONDITION`.
     let pair = Pair::new(Policy::AllApis);
     pair.a.believes("b");
     pair.b.believes("a");
@@ -394,7 +395,7 @@ async fn a_refusal_that_names_the_other_cluster_is_followed_once() {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_is_faster_than_the_news_waits_for_them() {
     let soon = || sleep(Duration::from_millis(20));
-    // It was passed on to b, which does not know yet that it is active.
+    // The call is forwarded to b, which does not know yet that it is active.
     let pair = Pair::new(Policy::AllApis);
     pair.a.believes_in("b", 2);
     pair.b.believes_in("a", 1);
@@ -405,7 +406,7 @@ async fn a_call_that_is_faster_than_the_news_waits_for_them() {
     let (started, ()) = tokio::join!(pair.start_on_a(&[]), news);
     assert_eq!((started.unwrap().as_str(), pair.calls()), ("b", (0, 2)));
 
-    // It was passed on to b, which knows that a is active, and says so at once; a hears of it later.
+    // The call is forwarded to b, which knows that a is active and says so immediately; a learns of it later.
     let pair = Pair::new(Policy::AllApis);
     pair.a.believes_in("b", 2);
     pair.b.believes_in("a", 11);
@@ -523,17 +524,17 @@ async fn a_call_does_not_land_in_another_namespace_of_the_same_name() {
     assert_eq!(pair.calls(), (0, 1), "the second one was not decided");
 }
 
-/// Two clusters that reach each other.
+/// Two connected clusters.
 struct Pair {
     a: Member,
     b: Member,
     is_cut: Arc<AtomicBool>,
 }
 
-/// One of them.
+/// One cluster of a pair.
 struct Member {
     world: World,
-    /// What its shards know; what its frontend knows may be older.
+    /// The active cluster according to the shards. The frontend's record may be older.
     active: Arc<Mutex<String>>,
 }
 
@@ -571,7 +572,7 @@ impl Pair {
         (self.a.world.shards.calls().len(), self.b.world.shards.calls().len())
     }
 
-    /// Start a run through a; answers the cluster that did it.
+    /// Starts a run through a. Returns the name of the cluster that started it.
     async fn start_on_a(&self, headers: &[(&'static str, &str)]) -> Result<String, Status> {
         let request = api::StartWorkflowExecutionRequest {
             namespace: "orders".into(),
@@ -615,7 +616,7 @@ fn active_in(cluster: &str) -> Namespace {
     Namespace { active: cluster.into(), ..namespace("orders") }
 }
 
-/// What the shards of a cluster say; its name is where there is room for one.
+/// The replies of a cluster's shards. They carry the cluster's name where a field allows it.
 fn answer(name: &str, request: &Request, view: RunView) -> Reply {
     match &request.call {
         Call::Start(_) => {

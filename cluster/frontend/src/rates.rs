@@ -11,43 +11,43 @@ use replicator::{ids::NamespaceId, namespace::Namespace, time::Timestamp};
 
 use crate::errors::Error;
 
-/// The present value of a limit for a namespace; `None` when it is not set.
+/// Returns the current value of a limit for a namespace; `None` if it is not set.
 pub type Limits = Arc<dyn Fn(Setting, &str) -> Option<u32> + Send + Sync>;
 
-/// Calls of the last moments. Clones share them.
+/// The token buckets of this host. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rates(Arc<Mutex<Buckets>>);
 
 #[derive(Debug, Default)]
 struct Buckets {
     host: Bucket,
-    /// For operators, who get answers even when applications have used up their limit.
+    /// For operators, who are served even when applications have exhausted their limit.
     operators: Bucket,
     /// For the shards and for the task queues of this host, by their setting.
     services: BTreeMap<Setting, Bucket>,
     namespaces: BTreeMap<(NamespaceId, What), Bucket>,
 }
 
-/// The kind of a call.
+/// The rate limit class of a call.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum What {
-    /// A list or a count.
+    /// A visibility list or count.
     List,
-    /// Something that an operator needs.
+    /// An operator's call.
     Operation,
-    /// Something else.
+    /// Any other call.
     Other,
 }
 
-/// Allows a burst of as many calls as a second may have, and then one after the other.
+/// A token bucket whose burst size is one second's worth of calls.
 #[derive(Debug, Default)]
 struct Bucket {
-    /// When it is full again.
+    /// When the bucket is full again.
     full: i64,
 }
 
 impl Rates {
-    /// Count a call. Refused when there are too many.
+    /// Takes a token for a call. Fails if a limit is exceeded.
     pub(crate) fn take(
         &self,
         limits: &impl Fn(Setting, &str) -> Option<u32>,
@@ -71,7 +71,7 @@ impl Rates {
             return Ok(());
         }
         let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // The namespace's own limit comes first. Calls beyond it take nothing from other namespaces.
+        // The namespace's own limit comes first, so calls beyond it do not use up the capacity of other namespaces.
         if let Some((whose, rate)) = own
             && !buckets.namespaces.entry(whose).or_default().take(rate, now)
         {
@@ -83,14 +83,14 @@ impl Rates {
         }
     }
 
-    /// Count an operator's call. Operators and applications do not use each other's limits.
+    /// Takes a token for an operator's call. Operators and applications have separate buckets.
     fn take_operation(&self, host: Option<u32>, now: Timestamp) -> Result<(), Error> {
         let Some(rate) = host.map(|rate| (rate / OPERATORS_PART).max(FEWEST_OPERATIONS)) else { return Ok(()) };
         let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.operators.take(rate, now) { Ok(()) } else { Err(too_many_for_host()) }
     }
 
-    /// Count a call to the service of this host that a setting limits. Refused when there are too many.
+    /// Takes a token for a call to the service of this host that `setting` limits. Fails if the limit is exceeded.
     pub(crate) fn take_service(&self, limits: &Limits, setting: Setting, now: Timestamp) -> Result<(), Error> {
         let Some(rate) = limits(setting, "") else { return Ok(()) };
         let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -98,8 +98,8 @@ impl Rates {
     }
 }
 
-/// The limits of one frontend. A limit for the whole cluster is divided among its frontends, and takes the place of the
-/// limit for each.
+/// The limits of one frontend. A cluster-wide limit is divided among the frontends, and overrides the per-frontend
+/// limit.
 pub(crate) fn of_frontend(limits: &Limits, frontends: impl Fn() -> usize) -> impl Fn(Setting, &str) -> Option<u32> {
     move |setting, namespace| {
         let whole = match setting {
@@ -132,7 +132,7 @@ impl Bucket {
 /// Operators may make a fifth as many calls as applications, as in Temporal.
 const OPERATORS_PART: u32 = 5;
 
-/// Calls a second that operators may always make, because one command makes several at once.
+/// Minimum rate for operators, in calls per second, because one command makes several calls in a burst.
 const FEWEST_OPERATIONS: u32 = 20;
 
 /// In nanoseconds.

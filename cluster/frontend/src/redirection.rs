@@ -1,7 +1,7 @@
-//! Calls on a namespace that is active in another cluster.
+//! Forwards calls on a namespace that is active in another cluster.
 //!
-//! A forwarded call is the same bytes to the same method, with the rest of the caller's time. A header marks it, and a
-//! cluster that receives it answers it itself. So no call goes in circles while clusters disagree about which one is
+//! A forwarded call sends the same bytes to the same method, with the caller's remaining timeout. A header marks it,
+//! and the receiving cluster does not forward it again. So no call loops while clusters disagree about which one is
 //! active.
 
 use std::time::Duration;
@@ -33,20 +33,20 @@ impl Frontend {
         is_covered && !caller.was_forwarded() && !caller.insists_on_this_cluster()
     }
 
-    /// Which calls on a namespace are forwarded now.
+    /// The forwarding policy currently in effect for a namespace.
     #[must_use]
     pub fn policy_of(&self, namespace: &Namespace) -> Policy {
         let is_off = self.policy != Policy::Noop && (self.limits)(Setting::Forwarding, &namespace.name) == Some(0);
         if is_off { Policy::Noop } else { self.policy }
     }
 
-    /// The cluster to which a call on this namespace is forwarded, if it is.
+    /// The cluster to which a call on this namespace is forwarded, if any.
     pub(crate) fn elsewhere(&self, caller: &Caller, namespace: &Namespace) -> Option<ClusterName> {
         let is_elsewhere = !namespace.is_active_in(&self.about.cluster);
         (is_elsewhere && self.may_forward(caller, namespace)).then(|| namespace.active.clone())
     }
 
-    /// Forward a call and wait for the answer.
+    /// Forwards a call and waits for the response.
     pub(crate) async fn forward(
         &self,
         caller: &Caller,
@@ -84,7 +84,7 @@ impl Frontend {
     }
 }
 
-/// Refuse a call of another cluster that is for another namespace with the same name.
+/// Rejects a call that another cluster forwarded for a different namespace with the same name.
 pub(crate) fn check_meant(caller: &Caller, namespace: &Namespace) -> Result<(), Error> {
     let (meant, here, name) = (caller.header(FORWARDED_NAMESPACE), namespace.id.to_string(), &namespace.name);
     if meant.is_empty() || meant == here {
@@ -99,7 +99,7 @@ pub(crate) fn check_meant(caller: &Caller, namespace: &Namespace) -> Result<(), 
 
 /// The error for a call that may be forwarded while clusters disagree about which one is active.
 ///
-/// The caller's library should try again. It does so after this error, but not after a failed precondition.
+/// The caller's SDK should retry. It does so after this error, but not after a failed precondition.
 pub(crate) fn undecided(namespace: &str) -> Error {
     Status::unavailable(format!("namespace {namespace} is moving to another cluster, try again")).into()
 }
@@ -114,7 +114,7 @@ fn headers(given: &MetadataMap, current: &ClusterName) -> MetadataMap {
     kept
 }
 
-/// The other cluster's refusal, or that it could not be reached.
+/// Relays the other cluster's error, or reports that the cluster is unreachable.
 fn as_it_was(cluster: &ClusterName, status: Status) -> Status {
     let is_ours = std::error::Error::source(&status).is_some();
     if is_ours && status.code() != Code::DeadlineExceeded {
@@ -134,7 +134,7 @@ fn unreachable(cluster: &ClusterName, cause: &impl std::error::Error) -> Status 
     Status::unavailable(format!("cluster {cluster}, where the namespace is active, is not reached"))
 }
 
-/// The header has no room for more.
+/// The largest timeout, in seconds, that fits into the header.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(99_999_999);
 
 #[cfg(test)]

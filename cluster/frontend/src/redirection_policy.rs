@@ -7,14 +7,14 @@ use crate::rpc::Place;
 pub enum Policy {
     /// None.
     Noop,
-    /// Those that start, signal, query and end executions.
+    /// Calls that start, signal, query and end executions.
     SelectedApis,
     /// Every call on a namespace.
     AllApis,
 }
 
 impl Policy {
-    /// Whether it forwards calls of methods with this place.
+    /// Whether the policy forwards methods with this cluster routing.
     pub(crate) fn covers(self, place: Place) -> bool {
         match (self, place) {
             (_, Place::Always) => true,

@@ -1,5 +1,5 @@
-//! Workers whose polls will always be refused. They keep polling, and their users only see workflows that do not go on.
-//! So the log names each of them, once.
+//! Workers whose polls are rejected permanently. They keep polling, and their users only see workflows that make no
+//! progress. So each such worker is logged once.
 
 use std::{
     collections::BTreeSet,
@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 
 use crate::caller::Caller;
 
-/// Those that were logged. Clones share them.
+/// The workers that were already logged. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RefusedWorkers(Arc<Mutex<BTreeSet<Refused>>>);
 
@@ -22,23 +22,23 @@ struct Refused {
     namespace: String,
     task_queue: String,
     worker: String,
-    /// Why it was refused.
+    /// Why the poll was rejected.
     reason: String,
 }
 
 impl RefusedWorkers {
-    /// A call was refused. If it is a poll that will always be refused, log the worker.
+    /// Handles a rejected call: if it is a poll that is rejected permanently, logs the worker.
     pub(crate) fn note(&self, caller: &Caller, status: &Status) {
         if let Some(Refused { namespace, task_queue, worker, reason }) = self.first(caller, status) {
             tracing::warn!(namespace, task_queue, worker, reason, "a worker gets no tasks: its polls are refused");
         }
     }
 
-    /// The worker, if it has to be logged and was not yet.
+    /// Returns the worker if it should be logged and has not been logged yet.
     fn first(&self, caller: &Caller, status: &Status) -> Option<Refused> {
         let is_for_good =
             matches!(status.code(), Code::InvalidArgument | Code::FailedPrecondition | Code::Unimplemented);
-        // If another cluster or host forwarded the poll, that one logs it.
+        // A poll that another cluster or host forwarded is logged there.
         if !is_for_good || !caller.rpc.is_poll || caller.was_forwarded() {
             return None;
         }
@@ -70,15 +70,16 @@ impl Refused {
     }
 }
 
-/// The text may have been refused because it is too long.
+/// Truncates a text, which may have been rejected for being too long.
 fn short(text: &str) -> String {
     text.chars().take(LONGEST).collect()
 }
 
-/// The most workers that are logged. Otherwise one that changes its name with every poll could fill memory and log.
+/// Maximum number of logged workers. Otherwise a worker that changes its name with every poll could fill the memory and
+/// the log.
 const MOST: usize = 1_000;
 
-/// The most characters of a text.
+/// Maximum length of a logged text, in characters.
 const LONGEST: usize = 200;
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Finds the host for a call in a cluster of several hosts: the one that has its shard or task queue.
+//! Routes a call in a multi-host cluster to the host that owns its shard or task queue.
 //!
-//! A forwarded call is the same bytes to the same method, as between clusters, with the rest of the caller's time. The
-//! host that gets it answers or refuses it. Hosts may disagree for a moment about which one has a shard, or the shard
-//! may be moving. Then nothing was done, and the call is tried again on the new host: the caller only sees a delay. If
-//! the outcome is unknown, only calls that change nothing are tried again. The caller has to repeat others, and knows
-//! their request ids.
+//! As between clusters, a forwarded call sends the same bytes to the same method, with the caller's remaining timeout.
+//! The receiving host serves or rejects it. Hosts may briefly disagree about the owner of a shard, or the shard may be
+//! moving. In that case the call had no effect and is retried on the new owner: the caller only sees a delay. If the
+//! outcome is unknown, only calls that change nothing are retried. Other calls must be retried by the caller, which
+//! knows their request ids.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,7 +34,7 @@ use crate::{
 };
 
 impl Caller {
-    /// Add to the call's trace what the call is about.
+    /// Records the call's namespace and workflow id in its trace span.
     pub(crate) fn follow(&self, namespace: Option<&Namespace>) {
         let Some(namespace) = namespace.filter(|_| calls::are_followed()) else { return };
         let span = Span::current();
@@ -46,7 +46,7 @@ impl Caller {
 }
 
 impl Frontend {
-    /// Have a call answered by its host.
+    /// Serves a call on its owning host.
     pub(crate) async fn at_home(
         &self,
         hosts: &Hosts,
@@ -66,13 +66,13 @@ impl Frontend {
             let owner = wanted.take().and_then(|host| hosts.of_life(host));
             let outcome = match owner.unwrap_or_else(|| what.owner(hosts, partition)) {
                 Owner::Here => self.at_service(caller, Some(namespace)).await,
-                // A poll that has waited long enough ends without work.
+                // A poll that has waited long enough returns empty.
                 Owner::There(_) if caller.rpc.is_poll && self.stops() => return Ok(Bytes::new()),
                 Owner::There(host) if caller.rpc.is_poll => select! {
                     biased;
                     outcome = self.pass(&host, caller) => outcome,
-                    // The other host ends the poll as soon as it learns that this one stops. This is for the case that
-                    // it does not learn it.
+                    // The other host ends the poll as soon as it learns that this one is shutting down. This is the
+                    // fallback in case it does not learn of it.
                     () = self.has_stopped_for(LAST_WORD) => return Ok(Bytes::new()),
                 },
                 Owner::There(host) => self.pass(&host, caller).await,
@@ -80,7 +80,7 @@ impl Frontend {
             };
             wanted = outcome.as_ref().err().and_then(sent_to);
             match outcome {
-                // No time is left to wait on another host, so the poll ends without work.
+                // No time is left to wait on another host, so the poll returns empty.
                 Err(_) if wanted.is_some() && !self.has_time(caller) => return Ok(Bytes::new()),
                 Err(_) if wanted.is_some() => {}
                 Err(error) if is_elsewhere(&error) && self.now() < give_up_at => sleep(PAUSE).await,
@@ -94,7 +94,7 @@ impl Frontend {
         caller.deadline.is_some_and(|deadline| SHORTEST_WAIT <= deadline.since(self.now()))
     }
 
-    /// Forward a call to a host.
+    /// Forwards a call to a host.
     pub(crate) async fn pass(&self, host: &Host, caller: &Caller) -> Result<Bytes, Error> {
         let mut headers = keep(&caller.headers, &[&KEPT[..], &PLACE[..]].concat());
         if let Some(hosts) = &self.hosts {
@@ -117,17 +117,17 @@ impl Frontend {
     }
 }
 
-/// What a call is about, as far as that decides its host.
+/// The target of a call, which determines its owning host.
 enum What {
     Workflow(WorkflowKey),
-    /// A whole task queue, or what is in its root.
+    /// A whole task queue, or its root partition.
     Queue(NamespaceId, String),
-    /// Any part of a task queue.
+    /// Any partition of a task queue.
     Part(NamespaceId, String),
 }
 
 impl What {
-    /// `None` when any host can answer the call, or refuse it.
+    /// Returns `None` if any host can serve or reject the call.
     fn of(caller: &Caller, namespace: NamespaceId) -> Result<Option<Self>, Error> {
         let request = &caller.request;
         let workflow = |id: String| Self::Workflow(WorkflowKey { namespace, workflow: id.as_str().into() });
@@ -191,7 +191,7 @@ fn workflow_at(path: &[u32], request: &Bytes) -> Result<Option<String>, Error> {
     Ok(Some(text(&named, *id)?).filter(|id| !id.is_empty()))
 }
 
-/// The process that wants a poll which waited here without work.
+/// The process to which a poll that found no task is redirected.
 fn sent_to(error: &Error) -> Option<Uuid> {
     match error {
         Error::Wanted(host) => Some(*host),
@@ -200,7 +200,7 @@ fn sent_to(error: &Error) -> Option<Uuid> {
     }
 }
 
-/// Whether nothing was done because another host has to do it.
+/// Whether the call had no effect because another host owns its target.
 fn is_elsewhere(error: &Error) -> bool {
     match error {
         Error::Refused(Failure::Moved) => true,
@@ -209,12 +209,12 @@ fn is_elsewhere(error: &Error) -> bool {
     }
 }
 
-/// Whether a call may be repeated, though it may have been carried out.
+/// Whether a call may be retried even though it may have been executed.
 fn changes_nothing(rpc: &Rpc) -> bool {
     rpc.is_poll || ["Get", "Describe", "Query", "Poll"].iter().any(|verb| rpc.name.starts_with(verb))
 }
 
-/// Another host's refusal, as the caller gets it.
+/// Converts another host's error to the status that the caller gets.
 fn as_it_was(status: &Status) -> Status {
     let (code, details) = (status.code(), Bytes::copy_from_slice(status.details()));
     let mut told = Status::with_details(code, status.message(), details);
@@ -223,14 +223,14 @@ fn as_it_was(status: &Status) -> Status {
     told
 }
 
-/// How long a forwarded poll may take to end after this host began to stop. Whoever cuts off calls at the end has to
-/// wait longer than this, or clients get no answer.
+/// How long a forwarded poll may take to end after this host has begun to shut down. The shutdown must wait longer than
+/// this before it aborts calls, or clients get no response.
 pub const LAST_WORD: Duration = Duration::from_secs(1);
 
-/// Headers that say in which cluster a call is to be answered.
+/// Headers that determine which cluster serves a call.
 const PLACE: [&str; 4] = [REDIRECTION, FORWARDED, FORWARDED_BY, FORWARDED_VERSION];
 
-/// The field of every task token and query token.
+/// Field number of the task token or query token in every request that has one.
 const TOKEN: u32 = 1;
 
 /// `TaskQueue.name`.
@@ -239,13 +239,13 @@ const QUEUE_NAME: u32 = 1;
 /// `TaskQueue.normal_name`.
 const NORMAL_NAME: u32 = 3;
 
-/// How long to wait before trying again. Something that moves arrives within a few of these.
+/// Delay between retries. A shard or queue moves within a few of these intervals.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// If no host has something for so long, it is not moving.
+/// How long a call is retried. If no host owns its target for this long, the target is not merely moving.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A poll with less time is not sent to another host, because that would refuse it.
+/// A poll with less time left is not redirected, because the other host would reject it.
 const SHORTEST_WAIT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]

@@ -1,96 +1,96 @@
-//! What has to be known of a method before its request is decoded. The table of all methods is in `rpcs`.
+//! The metadata of a method that is needed before its request is decoded. The table of all methods is in `rpcs`.
 
 use authorization::Role;
 
 /// A method.
 #[derive(Debug)]
 pub(crate) struct Rpc {
-    /// Its name.
+    /// The method's name.
     pub(crate) name: &'static str,
-    /// The cluster that answers it.
+    /// Which cluster serves the method.
     pub(crate) place: Place,
-    /// How it names its namespace.
+    /// How the request names its namespace.
     pub(crate) scope: Scope,
-    /// The host of the cluster that answers it.
+    /// Which host of the cluster serves the method.
     pub(crate) home: Home,
-    /// The role that its caller needs, in the namespace or, if it names none, in the whole cluster; `None`: anybody may
-    /// call it.
+    /// The role that the caller needs in the namespace or, if the request names none, in the whole cluster. `None` if
+    /// anybody may call the method.
     pub(crate) role: Option<Role>,
-    /// Whether workers wait for work with it.
+    /// Whether the method is a worker's poll for tasks.
     pub(crate) is_poll: bool,
-    /// Whether other clusters call it, too.
+    /// Whether other clusters call the method too.
     pub(crate) is_for_peers: bool,
-    /// Whether witnesses call it. They are no clusters, but share a secret with this one.
+    /// Whether witnesses call the method. They are not clusters, but share a secret with this one.
     pub(crate) is_for_witnesses: bool,
 }
 
 impl Rpc {
-    /// Whether it is about one shard of the cluster.
+    /// Whether the method addresses a single shard.
     pub(crate) fn is_of_shard(&self) -> bool {
         self.home == Home::Shard
     }
 }
 
-/// Which cluster answers a call when the namespace is active in another one.
+/// Which cluster serves a call when the namespace is active in another one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Place {
-    /// The one that received it.
+    /// The cluster that received the call.
     Here,
-    /// The active one, if all calls are forwarded.
+    /// The active cluster, if the policy forwards all APIs.
     Active,
-    /// The active one, unless no calls are forwarded.
+    /// The active cluster, if the policy forwards the selected APIs or all APIs.
     ActiveFirst,
-    /// The active one in any case: the caller cannot know which one that is.
+    /// The active cluster under any policy, because the caller cannot know which one is active.
     Always,
-    /// Both at the same time: this one and the active one may have work. The handler does that.
+    /// Both this cluster and the active one, since either may have tasks. The handler does the forwarding.
     Wherever,
 }
 
 /// How a request names its namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Scope {
-    /// Not at all.
+    /// The request names no namespace.
     Cluster,
-    /// In this field. The handler looks for it: it may be new, or not exist.
+    /// In this field. The handler looks the namespace up itself, because it may be new or not exist.
     Name(u32),
     /// In this field; the namespace may be deprecated.
     Field(u32),
-    /// In this field. The namespace must not be deprecated, because something new begins.
+    /// In this field. The namespace must not be deprecated, because the call creates something.
     Begins(u32),
-    /// In the token, and once more in this field, which may be empty.
+    /// In the token, and optionally also in this field.
     Token(u32),
 }
 
-/// Which host of a cluster answers a call.
+/// Which host of a cluster serves a call.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Home {
-    /// Any host. It asks the others, if it has to.
+    /// Any host. It calls the others if necessary.
     Any,
-    /// The one that has the shard that is named.
+    /// The owner of the shard that the request names.
     Shard,
-    /// The one that has the shard of the workflow whose id is in the last of these fields. Each is a field of the one
-    /// before it.
+    /// The owner of the workflow whose id is at this path of nested field numbers.
     Workflow(&'static [u32]),
-    /// The one that has the shard of the schedule whose id is in this field.
+    /// The owner of the schedule whose id is in this field.
     Schedule(u32),
-    /// The one that has the shard of the standalone activity whose id is in this field.
+    /// The owner of the standalone activity whose id is in this field.
     Activity(u32),
-    /// The same for the second of these fields, unless the first has the id of a workflow: then the activity is of that.
+    /// The owner of the workflow whose id is in the first field or, if that is empty, of the standalone activity whose
+    /// id is in the second.
     ActivityOf(u32, u32),
-    /// The one that has the shard of the standalone Nexus operation whose id is in this field.
+    /// The owner of the standalone Nexus operation whose id is in this field.
     Operation(u32),
-    /// The one that has the shard of the batch job whose id is in this field.
+    /// The owner of the batch job whose id is in this field.
     Batch(u32),
-    /// The one that has the shard of the workflow of the task token.
+    /// The owner of the workflow in the task token.
     Task,
-    /// The one that has the task queue in this field.
+    /// The owner of the task queue in this field.
     Queue(u32),
-    /// The one that sent the query of the query token.
+    /// The host that dispatched the query in the query token.
     Question,
-    /// The one that has the root of the task queue in this field. Requests to Nexus handlers wait there.
+    /// The owner of the root partition of the task queue in this field. Nexus requests wait there.
     Root(u32),
-    /// The one that gave out the Nexus task whose token is in this field.
+    /// The host that dispatched the Nexus task whose token is in this field.
     NexusTask(u32),
-    /// The one that has the reports of the namespace's workers.
+    /// The host that keeps the heartbeats of the namespace's workers.
     Workers,
 }

@@ -1,6 +1,7 @@
-//! Every method of the services at the public port: what has to be known of it before its request is decoded, and its handler.
+//! The table of all methods on the public port, with the metadata that is needed before a request is decoded, and the
+//! handlers.
 //!
-//! Whoever builds a method adds a row. A method without a row answers UNIMPLEMENTED with its name, which clients
+//! To implement a method, add a row. A method without a row returns `UNIMPLEMENTED` with its name, which clients
 //! understand.
 
 use authorization::Role;
@@ -22,48 +23,48 @@ use crate::{
 #[derive(Debug)]
 struct Row {
     rpc: Rpc,
-    /// `None`: a service outside the frontend answers it.
+    /// `None` if a service outside the frontend handles the method.
     handler: Option<Handler>,
 }
 
 impl Row {
-    /// The same, answered by this handler.
+    /// Sets the handler.
     const fn by(self, handler: Handler) -> Self {
         Self { handler: Some(handler), ..self }
     }
 
-    /// The same, but workers wait for work with it.
+    /// Marks the method as a worker's poll for tasks.
     const fn for_work(self) -> Self {
         Self { rpc: Rpc { is_poll: true, ..self.rpc }, ..self }
     }
 
-    /// The same, but other clusters call it, too.
+    /// Marks the method as also called by other clusters.
     const fn and_peers(self) -> Self {
         Self { rpc: Rpc { is_for_peers: true, ..self.rpc }, ..self }
     }
 
-    /// The same, but other members of the quorum call it, too.
+    /// Marks the method as also called by other members of the quorum.
     const fn and_members(self) -> Self {
         Self { rpc: Rpc { is_for_peers: true, is_for_witnesses: true, ..self.rpc }, ..self }
     }
 }
 
-/// A service at the public port.
+/// A service on the public port.
 #[derive(Debug)]
 pub(crate) struct Service {
-    /// Its full name.
+    /// The service's full name.
     pub(crate) name: &'static str,
-    /// What is built of it.
+    /// The implemented methods.
     rows: &'static [Row],
 }
 
 impl Service {
-    /// The method of this name, if it is built.
+    /// The method with this name, if it is implemented.
     pub(crate) fn find(&self, name: &str) -> Option<&'static Rpc> {
         self.rpcs().find(|rpc| rpc.name == name)
     }
 
-    /// Its methods that are built.
+    /// The implemented methods.
     pub(crate) fn rpcs(&self) -> impl Iterator<Item = &'static Rpc> + use<> {
         self.rows.iter().map(|row| &row.rpc)
     }
@@ -79,13 +80,13 @@ const fn rpc(name: &'static str, place: Place, scope: Scope, home: Home, role: O
     Row { rpc, handler: None }
 }
 
-/// A method that the host answers that is called.
+/// A method that is served by the host that receives it.
 const fn here(name: &'static str, scope: Scope, role: Option<Role>) -> Row {
     rpc(name, Place::Here, scope, Home::Any, role)
 }
 
-/// The handler of a method on a namespace. Each has a box of its own. Otherwise every call would take, and copy, the memory
-/// of the largest one.
+/// The handler of a method on a namespace. Each handler boxes its own future. Otherwise every call would allocate and
+/// copy as much memory as the largest one.
 macro_rules! handler {
     ($module:ident::$name:ident) => {
         Handler::Namespace(|frontend, call| {
@@ -94,7 +95,7 @@ macro_rules! handler {
     };
 }
 
-/// The handler of a method that needs no existing namespace. With a second argument it is given the caller, too.
+/// The handler of a method that needs no existing namespace. With a second argument, it also receives the caller.
 macro_rules! on_cluster {
     ($module:ident::$name:ident $(, $caller:ident)?) => {
         Handler::Cluster(|frontend, caller| {
@@ -109,7 +110,7 @@ macro_rules! on_cluster {
 /// Meridian starts no workers.
 const NO_COMPUTE: Handler = Handler::Namespace(|_, _| Box::pin(async { Err(Error::invalid(deployment::NO_COMPUTE)) }));
 
-/// The service of applications.
+/// The service that applications call.
 pub(crate) static WORKFLOW: Service = Service {
     name: "temporal.api.workflowservice.v1.WorkflowService",
     rows: {
@@ -277,7 +278,7 @@ pub(crate) static WORKFLOW: Service = Service {
     },
 };
 
-/// The services of operators and of other clusters.
+/// The services that operators and other clusters call.
 pub(crate) static OTHERS: [Service; 15] = {
     use Scope::{Cluster, Name};
     const fn of_shard(name: &'static str) -> Row {
@@ -316,7 +317,7 @@ pub(crate) static OTHERS: [Service; 15] = {
         Service {
             name: "temporal.server.api.adminservice.v1.AdminService",
             rows: &[
-                // Clusters ask this of each other before either knows the other.
+                // Clusters call this on each other before either knows the other.
                 here("DescribeCluster", Cluster, ANYBODY),
                 here("ListClusters", Cluster, ADMIN),
                 here("AddOrUpdateRemoteCluster", Cluster, ADMIN),
@@ -413,23 +414,23 @@ pub(crate) fn handled(name: &str) -> Option<&'static Rpc> {
     WORKFLOW.find(name).or_else(|| service(NEXUS)?.find(name).filter(|rpc| handler_of(rpc).is_some()))
 }
 
-/// A method's name, after the full name of its service.
+/// The method's path: the full name of its service, then its own name.
 pub(crate) fn path(rpc: &'static Rpc) -> String {
     format!("{}/{}", row_of(rpc).map_or("", |(service, _)| service.name), rpc.name)
 }
 
-/// What answers a method; `None`: a service outside the frontend does.
+/// The handler of a method; `None` if a service outside the frontend handles it.
 pub(crate) fn handler_of(rpc: &'static Rpc) -> Option<Handler> {
     row_of(rpc)?.1.handler
 }
 
-/// Where a method is in the table. Addresses are compared, because services have methods of the same name.
+/// Finds a method in the table. Compares addresses, because different services have methods with the same name.
 fn row_of(rpc: &'static Rpc) -> Option<(&'static Service, &'static Row)> {
     let mut services = [&WORKFLOW].into_iter().chain(&OTHERS);
     services.find_map(|service| Some((service, service.rows.iter().find(|row| std::ptr::eq(&row.rpc, rpc))?)))
 }
 
-/// The service of this name, among those of operators and of other clusters.
+/// The service with this name, among those for operators and other clusters.
 pub(crate) fn service(name: &str) -> Option<&'static Service> {
     OTHERS.iter().find(|service| service.name == name)
 }
@@ -525,11 +526,11 @@ mod tests {
         }
     }
 
-    /// What the descriptors say.
+    /// The API according to the protobuf descriptors.
     struct Api {
         /// Methods by their names, by the full name of their service.
         services: BTreeMap<String, BTreeMap<String, MethodDescriptorProto>>,
-        /// By their full names, with a dot before.
+        /// Messages by their full names, with a leading dot.
         messages: BTreeMap<String, DescriptorProto>,
     }
 

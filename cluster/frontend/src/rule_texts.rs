@@ -1,4 +1,4 @@
-//! Turns the query and the predicate of a workflow rule into the test that shards carry out.
+//! Compiles the query and the predicate of a workflow rule to the test that shards evaluate.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use store::visibility::filter::{self, Attribute, Comparison, Condition, Query, V
 
 use crate::errors::Error;
 
-/// Names, each with its fact, and with its field if lists of workflows do not have it.
+/// Attribute names, each with its fact and, if workflow visibility has no such attribute, a field to parse it as.
 type Vocabulary = &'static [(&'static str, Fact, Option<&'static str>)];
 
 const OF_WORKFLOWS: Vocabulary = &[
@@ -21,7 +21,7 @@ const OF_WORKFLOWS: Vocabulary = &[
     ("ExecutionStatus", Fact::ExecutionStatus, None),
 ];
 
-/// Temporal's server and its documents differ in two names. Both count.
+/// Temporal's server and its documentation differ in two names. Both variants are accepted.
 const OF_ACTIVITIES: Vocabulary = &[
     ("TaskQueue", Fact::TaskQueue, None),
     ("ActivityId", Fact::ActivityId, Some("Keyword01")),
@@ -101,5 +101,5 @@ fn not(test: Test) -> Test {
     Test { is_negated: !test.is_negated, ..test }
 }
 
-/// Messages that are much deeper cannot be decoded.
+/// Maximum nesting depth. Messages that are nested much deeper cannot be decoded.
 const DEEPEST: usize = 20;

@@ -47,7 +47,7 @@ impl NamedService for WorkflowService {
     const NAME: &'static str = WORKFLOW.name;
 }
 
-/// A response, later.
+/// The future of an HTTP response.
 pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 impl Service<Request<Body>> for WorkflowService {
@@ -74,7 +74,7 @@ impl Service<Request<Body>> for WorkflowService {
     }
 }
 
-/// The same methods for the other hosts of the cluster. Forwarded calls are answered here, or refused.
+/// The same methods for the other hosts of the cluster. Forwarded calls are served here or rejected.
 #[derive(Clone)]
 pub struct InsideService {
     frontend: Frontend,
@@ -146,7 +146,7 @@ pub(crate) fn method(request: &Request<Body>) -> &str {
     request.uri().path().rsplit('/').next().unwrap_or_default()
 }
 
-/// Refuse a request.
+/// Rejects a request.
 pub(crate) fn refuse(status: Status, request: Request<Body>) -> Answer {
     Box::pin(async move {
         receive(request).await;
@@ -154,23 +154,23 @@ pub(crate) fn refuse(status: Status, request: Request<Body>) -> Answer {
     })
 }
 
-/// Receive a request that is about to be refused. HTTP/2 counts what comes after an answer as an error, and ends connections
-/// that have many of them.
+/// Drains the body of a request that is about to be rejected. HTTP/2 counts data that arrives after the response as an
+/// error, and closes connections with many such errors.
 pub(crate) async fn receive(request: Request<Body>) {
-    // Whoever sends a stream may wait for the answer before it goes on.
+    // A streaming client may wait for the response before it continues.
     let _received = timeout(PATIENCE, Limited::new(request.into_body(), MAX_REQUEST).collect()).await;
 }
 
-/// A request that is too large is refused before any handler. Client libraries recognise gRPC's own text for that, and
-/// stop repeating the request.
+/// Rewrites the error for an oversized request, which is rejected before any handler runs. Client libraries recognise
+/// gRPC's own message for this, and stop retrying.
 fn as_grpc_says_it(response: Response<Body>) -> Response<Body> {
     let Some(size) = response.extensions().get::<Status>().and_then(refused_size) else { return response };
     let message = format!("grpc: received message larger than max ({size} vs. {MAX_REQUEST})");
     Status::resource_exhausted(message).into_http()
 }
 
-/// The size of the message, if it was refused for its size. For a compressed one it is not known, because unpacking was
-/// stopped.
+/// The size of the message, if it was rejected for its size. The size of a compressed message is unknown, because
+/// decompression was aborted.
 fn refused_size(status: &Status) -> Option<String> {
     match status.code() {
         Code::OutOfRange => {
@@ -184,10 +184,10 @@ fn refused_size(status: &Status) -> Option<String> {
     }
 }
 
-/// How long a refusal waits for the end of its request.
+/// How long a rejection waits for the end of its request.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// Largest request.
+/// Maximum size of a request.
 pub(crate) const MAX_REQUEST: usize = 4 * 1024 * 1024;
 
 #[cfg(test)]

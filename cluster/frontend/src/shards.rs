@@ -1,4 +1,4 @@
-//! What the frontend needs of the shards: [`History`], or a stand-in in tests.
+//! The frontend's interface to the shards: [`History`], or a fake in tests.
 
 use futures_util::{FutureExt, future::BoxFuture};
 use history::{Ended, Events, History, RunWatch};
@@ -7,12 +7,12 @@ use replicator::{
     io::{Failure, Notification, Reply, Request, RunView},
 };
 
-/// Speaks to the shards. See [`History`] for what each call promises.
+/// Calls the shards. See [`History`] for the guarantees of each call.
 pub trait Shards: Send + Sync + 'static {
-    /// Send a request to the workflow's shard.
+    /// Sends a request to the workflow's shard.
     fn call(&self, request: Request) -> BoxFuture<'_, Reply>;
 
-    /// Batches with the events `first` to before `end`, oldest first.
+    /// Batches with the events from `first` up to but excluding `end`, oldest first.
     fn events<'a>(
         &'a self,
         view: &'a RunView,
@@ -29,17 +29,17 @@ pub trait Shards: Send + Sync + 'static {
         max_events: usize,
     ) -> BoxFuture<'a, Result<Events, Failure>>;
 
-    /// Watch a run from now on.
+    /// Subscribes to future changes of a run.
     fn watch(&self, run: &RunKey) -> Box<dyn Watch>;
 }
 
 /// Waits for changes of one run.
 pub trait Watch: Send {
-    /// The next durable change.
+    /// Waits for the next durable change.
     ///
     /// # Errors
     ///
-    /// [`Ended`] when this host gets no more news of the run.
+    /// [`Ended`] when this host receives no more notifications for the run.
     fn changed(&mut self) -> BoxFuture<'_, Result<Notification, Ended>>;
 }
 

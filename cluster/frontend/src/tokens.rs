@@ -1,4 +1,4 @@
-//! Tokens: bytes that callers return to us and do not read.
+//! Tokens: opaque bytes that callers send back to the server.
 //!
 //! ```text
 //!   ┌────────┬──────┬──────────────────────────┬──────────┐
@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A token is valid wherever the run is: in another process, under another owner of the shard, in another cluster. A
-//! token that was changed is [`Malformed`]. A caller that makes one up can do nothing that it could not do without it.
+//! modified token is [`Malformed`]. Forging a token lets a caller do nothing that it could not do without one.
 
 use bytes::Bytes;
 use prost::Message;
@@ -20,7 +20,7 @@ use replicator::{
     version::{FailoverVersion, VersionHistory, VersionHistoryItem},
 };
 
-/// What a worker holds while it works on a task.
+/// Identifies the task that a worker is processing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TaskToken {
     /// The workflow.
@@ -44,17 +44,17 @@ pub enum TaskOf {
         attempt: i32,
         /// Version under which the attempt was started.
         version: FailoverVersion,
-        /// When it was started. Tokens of earlier releases do not say.
+        /// When the attempt was started. Absent in tokens of earlier releases.
         started_time: Option<Timestamp>,
-        /// The caller's name for the activity.
+        /// The activity id that the caller chose.
         activity_id: String,
     },
 }
 
-/// What a worker holds while it answers a query.
+/// Identifies the query that a worker is answering.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct QueryToken {
-    /// Namespace of the workflow that is asked.
+    /// Namespace of the queried workflow.
     pub namespace: NamespaceId,
     /// Queue through which the query came.
     pub task_queue: String,
@@ -65,26 +65,26 @@ pub struct QueryToken {
 /// Where the next page of a history begins.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HistoryToken {
-    /// The run. Later pages are of the same run, whatever becomes of the workflow.
+    /// The run. Later pages are of the same run, whatever happens to the workflow.
     pub run: RunId,
-    /// First event of the next page; in reverse the event before which it ends.
+    /// First event of the next page; in reverse, the exclusive upper bound of the next page.
     pub first: EventId,
-    /// The end for this reader: after the last event that existed when it began.
+    /// The exclusive end for this reader: the id after the last event that existed when it started.
     pub end: EventId,
-    /// Whether the run was open then.
+    /// Whether the run was open at that time.
     pub is_open: bool,
     /// The branch, as the bytes of its token.
     pub branch: Bytes,
-    /// Versions of the branch then. The branch may have grown since, but is otherwise the same.
+    /// The version history of the branch at that time. The branch may have grown since, but is otherwise the same.
     pub versions: VersionHistory,
 }
 
-/// Bytes that are no token of Meridian, or one of another kind.
+/// Bytes that are not a Meridian token, or are a token of another kind.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Malformed;
 
 impl TaskToken {
-    /// The bytes a worker gets.
+    /// Encodes the token for a worker.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut token = wire::TaskToken {
@@ -112,7 +112,7 @@ impl TaskToken {
         seal(Kind::Task, &token)
     }
 
-    /// Read the token of a worker.
+    /// Decodes a worker's token.
     ///
     /// # Errors
     ///
@@ -143,7 +143,7 @@ impl TaskToken {
         Ok(Self { workflow, run, task })
     }
 
-    /// The attempt of an activity that the token stands for, if it stands for one.
+    /// The activity attempt that the token identifies, if it is an activity token.
     #[must_use]
     pub fn activity(&self) -> Option<ActivityClaim> {
         match self.task {
@@ -156,7 +156,7 @@ impl TaskToken {
 }
 
 impl QueryToken {
-    /// The bytes a worker gets.
+    /// Encodes the token for a worker.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let token = wire::QueryToken {
@@ -168,7 +168,7 @@ impl QueryToken {
         seal(Kind::Query, &token)
     }
 
-    /// Read the token of a worker.
+    /// Decodes a worker's token.
     ///
     /// # Errors
     ///
@@ -181,7 +181,7 @@ impl QueryToken {
 }
 
 impl HistoryToken {
-    /// The bytes for a reader that goes on in this direction.
+    /// Encodes the token for a reader that continues in this direction.
     #[must_use]
     pub fn encode(&self, direction: Direction) -> Bytes {
         let items = self.versions.items().iter();
@@ -199,7 +199,7 @@ impl HistoryToken {
         seal(direction.kind(), &token)
     }
 
-    /// Read the token of a reader.
+    /// Decodes a reader's token.
     ///
     /// # Errors
     ///
@@ -242,7 +242,7 @@ impl Direction {
     }
 }
 
-/// Namespace of the task or query that a token stands for.
+/// The namespace of the task or query that a token identifies.
 ///
 /// # Errors
 ///
@@ -254,7 +254,7 @@ pub fn namespace_of(bytes: &[u8]) -> Result<NamespaceId, Malformed> {
     }
 }
 
-/// What a token is for. Callers have these values, so they must not change.
+/// The kind of a token. Callers hold tokens with these values, so they must not change.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 enum Kind {
@@ -283,7 +283,7 @@ fn open<M: Message + Default>(kind: Kind, bytes: &[u8]) -> Result<M, Malformed> 
     }
 }
 
-/// FNV-1a: finds tokens that were damaged or cut off. It is no signature.
+/// FNV-1a, to detect corrupted or truncated tokens. It is not a signature.
 fn checksum(bytes: &[u8]) -> [u8; 4] {
     bytes.iter().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)).to_be_bytes()
 }
@@ -291,7 +291,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 /// First byte of every token: the version of the layout.
 const FORMAT: u8 = 1;
 
-/// Bytes around the message.
+/// Size of the framing around the message, in bytes.
 const FRAME: usize = 6;
 
 #[cfg(test)]

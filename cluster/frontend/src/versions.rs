@@ -2,8 +2,8 @@
 
 use crate::{caller::Caller, errors::Error};
 
-/// The version of Temporal's server that this one behaves like. Client libraries decide by it. Meridian's own version
-/// is reported elsewhere.
+/// The version of Temporal's server that this server behaves like. Client libraries base decisions on it. Meridian's
+/// own version is reported elsewhere.
 pub const SERVER_VERSION: &str = "1.32.0";
 
 /// The versions of client libraries that support this API, where that is known. Other libraries are not checked.
@@ -50,7 +50,7 @@ pub(crate) fn check(caller: &Caller) -> Result<(), Error> {
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Version {
     numbers: [u64; 3],
-    /// Identifiers after a hyphen. A version that has some comes before the same one without.
+    /// The identifiers after a hyphen. A pre-release sorts before the release with the same numbers.
     pre_release: Option<String>,
 }
 
@@ -84,7 +84,7 @@ impl Version {
     }
 }
 
-/// Alternatives, of which each is a list of bounds that all hold: `>=1.0.0 <2.0.0 || >3.0.0`.
+/// Alternatives, each a list of bounds that must all hold: `>=1.0.0 <2.0.0 || >3.0.0`.
 #[derive(Clone, Debug)]
 struct Range(Vec<Vec<(Bound, Version)>>);
 
@@ -192,7 +192,7 @@ mod tests {
             Some("Unable to parse client version: No Major.Minor.Patch elements found"),
         );
         check(&[("client-name", "temporal-python"), ("client-version", "abc")], None);
-        // Alone it does not count.
+        // This header is ignored without a client name and version.
         check(&[("supported-server-versions", ">=2.0.0")], None);
         let python = [("client-name", "temporal-python"), ("client-version", "1.0.0")];
         let with = |range| [python[0], python[1], ("supported-server-versions", range)];

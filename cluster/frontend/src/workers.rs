@@ -1,5 +1,5 @@
-//! The workers that have reported lately, and those that are shutting down. Both are only in memory: workers report
-//! every minute.
+//! The workers that sent a heartbeat recently, and those that are shutting down. Both are kept only in memory, since
+//! workers send a heartbeat every minute.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -14,14 +14,14 @@ use replicator::{ids::NamespaceId, time::Timestamp};
 /// A namespace and a worker's instance key.
 pub(crate) type Key = (NamespaceId, String);
 
-/// Those that this host knows.
+/// The workers known to this host.
 pub(crate) struct Workers {
     reports: Mutex<Reports>,
-    /// The last ones that said that they shut down.
+    /// The workers that most recently announced their shutdown.
     leaving: watch::Sender<VecDeque<Key>>,
 }
 
-/// `by_age` has each of `by_key` once.
+/// `by_age` has exactly one entry for each entry of `by_key`.
 #[derive(Default)]
 struct Reports {
     by_key: BTreeMap<Key, (Timestamp, Arc<WorkerHeartbeat>)>,
@@ -36,7 +36,7 @@ impl Default for Workers {
 }
 
 impl Workers {
-    /// A worker reports.
+    /// Records a worker's heartbeat.
     pub(crate) fn hear(&self, now: Timestamp, namespace: NamespaceId, heartbeat: WorkerHeartbeat) {
         let (mut reports, key) = (self.fresh(now), (namespace, heartbeat.worker_instance_key.clone()));
         reports.remove(&key);
@@ -47,12 +47,12 @@ impl Workers {
         }
     }
 
-    /// The last report of a worker.
+    /// The last heartbeat of a worker.
     pub(crate) fn get(&self, now: Timestamp, key: &Key) -> Option<Arc<WorkerHeartbeat>> {
         self.fresh(now).by_key.get(key).map(|(_, heartbeat)| heartbeat.clone())
     }
 
-    /// The workers of a namespace from this one on.
+    /// The workers of a namespace, starting at the given key.
     pub(crate) fn list(&self, now: Timestamp, first: &Key) -> Vec<Arc<WorkerHeartbeat>> {
         let reports = self.fresh(now);
         let ours = reports.by_key.range(first..).take_while(|((namespace, _), _)| *namespace == first.0);
@@ -69,7 +69,7 @@ impl Workers {
         reports
     }
 
-    /// A worker says that it shuts down.
+    /// Records that a worker is shutting down.
     pub(crate) fn see_off(&self, key: Key) {
         self.leaving.send_modify(|leaving| {
             leaving.truncate(MOST_LEAVING);
@@ -77,9 +77,9 @@ impl Workers {
         });
     }
 
-    /// Wait until a worker has said so.
+    /// Waits until a worker has announced its shutdown.
     pub(crate) async fn leaves(&self, key: &Key) {
-        // The sender lives as long as this does.
+        // The sender lives as long as `self`.
         let _ = self.leaving.subscribe().wait_for(|leaving| leaving.contains(key)).await;
     }
 }
@@ -97,13 +97,13 @@ fn weight(heartbeat: &WorkerHeartbeat) -> usize {
     size_of::<WorkerHeartbeat>() + heartbeat.encoded_len()
 }
 
-/// How long a report counts.
+/// How long a heartbeat is kept.
 const MEMORY: Duration = Duration::from_secs(300);
 
-/// Beyond this the oldest reports are forgotten.
+/// Above this total size, the oldest heartbeats are evicted.
 const MOST_BYTES: usize = 128 << 20;
 
-/// They are remembered only for polls that were on their way.
+/// How many shutdowns are remembered. They are needed only for polls that were in flight.
 const MOST_LEAVING: usize = 256;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! What a batch job does to one workflow: the call that a client would make. Its request id names the job and the run, so a page
-//! that is done again counts once.
+//! Applies a batch job's operation to one workflow, by making the call that a client would make. The request id is
+//! derived from the job and the run, so the calls of a repeated page are deduplicated.
 
 use std::sync::Arc;
 
@@ -183,7 +183,7 @@ impl Frontend {
         self.call(namespace, method, request.into()).await.map(drop)
     }
 
-    /// Call a method as a client of this cluster would whom nobody has to ask who he is.
+    /// Calls a method as a client of this cluster would, but without authorization.
     async fn call(&self, namespace: &Arc<Namespace>, method: &str, request: Bytes) -> Result<Bytes, Error> {
         let rpc = WORKFLOW.find(method).ok_or_else(|| Error::Internal(format!("{method} is not built")))?;
         let (headers, origin) = (MetadataMap::new(), Origin::default());
@@ -192,7 +192,7 @@ impl Frontend {
         self.here(&caller, namespace).await
     }
 
-    /// The event to which a run is reset.
+    /// Returns the id of the event to which a run is reset.
     async fn reset_point(
         &self,
         namespace: &Arc<Namespace>,
@@ -230,5 +230,5 @@ impl Frontend {
     }
 }
 
-/// How long a call may take.
+/// Timeout of a single call.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);

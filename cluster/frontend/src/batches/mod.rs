@@ -1,5 +1,5 @@
-//! Carries out batch jobs. A shard of this host offers a job for as long as it is open and its namespace is active here. What the
-//! job remembers is in its run, so after a crash or a failover another host goes on where it was.
+//! Executes batch jobs. A shard of this host offers a job while the job is open and its namespace is active here. The
+//! job's progress is stored in its run, so after a crash or a failover another host resumes it.
 
 mod deeds;
 pub(crate) mod request;
@@ -36,31 +36,31 @@ use crate::{
     frontend::Frontend,
 };
 
-/// An open job, as its run has it.
+/// An open job, as stored in its run.
 struct Job {
     request: StartBatchOperationRequest,
     progress: Progress,
     began: Timestamp,
 }
 
-/// What came of one part of a job.
+/// The result of processing one page of a job.
 enum Step {
-    /// Another one follows.
+    /// Another page follows.
     Done,
-    /// Nothing is left to do here.
+    /// Nothing is left to do on this host.
     Over,
     /// The namespace is active in another cluster.
     Away,
 }
 
-/// What came of one workflow.
+/// The result for one workflow.
 enum Outcome {
     Complete,
     Failed,
 }
 
 impl Frontend {
-    /// Carry out the jobs that shards of this host offer, until nobody can offer any.
+    /// Executes the jobs that this host's shards offer, until the channel is closed.
     pub async fn carry_out_batches(self, mut offers: mpsc::UnboundedReceiver<WorkflowKey>) {
         let (mut known, mut work) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
@@ -80,7 +80,7 @@ impl Frontend {
     }
 
     async fn carry_out(&self, key: WorkflowKey) -> WorkflowKey {
-        // Shards and hosts hear of a failover one after the other, and a job is offered only once.
+        // Shards and hosts learn of a failover at different times, and a job is offered only once.
         let mut away = 0;
         while !self.stops() {
             match self.next_page(&key).await {
@@ -101,7 +101,7 @@ impl Frontend {
         key
     }
 
-    /// Do the next part of a job.
+    /// Processes the next page of a job.
     async fn next_page(&self, key: &WorkflowKey) -> Result<Step, Error> {
         let Some(namespace) = self.namespaces.by_id(key.namespace) else { return Ok(Step::Over) };
         let Some(job) = self.open_job(key).await? else { return Ok(Step::Over) };
@@ -134,7 +134,7 @@ impl Frontend {
         Ok(if is_over { Step::Over } else { Step::Done })
     }
 
-    /// The job, if it is open.
+    /// Returns the job if it is open.
     async fn open_job(&self, key: &WorkflowKey) -> Result<Option<Job>, Error> {
         let Response::Described(described) = self.ask(key.clone(), None, Call::Describe).await? else {
             return Ok(None);
@@ -146,7 +146,7 @@ impl Frontend {
         Ok(job.filter(|_| run.status() == Status::Running))
     }
 
-    /// The next workflows, how far the job has come when they are done with, and whether it is over then.
+    /// Returns the next page of workflows, the job's progress after that page, and whether the page is the last.
     async fn targets(
         &self,
         key: &WorkflowKey,
@@ -162,18 +162,18 @@ impl Frontend {
             return Ok((targets, progress, is_over));
         }
         let mut query = matching(&job.request, Names::new(aliases))?;
-        // What the job itself has begun is not treated.
+        // Exclude runs that the job itself has started.
         let is_older =
             Condition::Compare(Attribute::Column(Column::StartTime), Comparison::Less, Value::Number(job.began.0));
         query.condition = Some(Condition::All(query.condition.into_iter().chain([is_older]).collect()));
-        // A run keeps its place in this order when it closes, so it comes exactly once.
+        // A run keeps its position in this order when it closes, so it is listed exactly once.
         let by = |column| Order { attribute: Attribute::Column(column), descending: true };
         query.order_by = [Column::StartTime, Column::RunId].map(by).into();
-        // No index has this order, so a fast job takes larger pages.
+        // No index has this order, so a fast job reads larger pages.
         let size = (2.0 * per_second(&job.request)) as usize;
         let page = self.lists.list(key.namespace, &query, size.clamp(PAGE, MAX_PAGE_SIZE), &progress.next_page).await;
         let page = page.map_err(|error| Failure::Unavailable(error.to_string()))?;
-        // A standalone activity goes by its own id.
+        // A standalone activity is addressed by its activity id.
         let prefix = if target_type(&job.request) == ExecutionType::Activity { activity::PREFIX } else { "" };
         let targets = page.records.into_iter().map(|record| WorkflowExecution {
             workflow_id: record.run.workflow.workflow.as_str().strip_prefix(prefix).unwrap_or_default().to_owned(),
@@ -184,7 +184,7 @@ impl Frontend {
         Ok((targets.collect(), progress, is_over))
     }
 
-    /// Do to one workflow what the job is for. A workflow that is not there any more is done with.
+    /// Applies the job's operation to one workflow. A workflow that is not found counts as complete.
     async fn treat(
         &self,
         namespace: &std::sync::Arc<replicator::namespace::Namespace>,
@@ -215,21 +215,22 @@ fn per_second(request: &StartBatchOperationRequest) -> f64 {
     }
 }
 
-/// Workflows that are treated between two notes of how far a job has come, at least.
+/// Minimum page size: the number of workflows processed between two progress reports.
 const PAGE: usize = 200;
 
-/// The rate of a job whose caller wants no other one, and the highest that a caller gets.
+/// The default and the maximum rate of a job, in operations per second.
 const PER_SECOND: f64 = 500.0;
 const MOST_PER_SECOND: f64 = 10_000.0;
 
-/// How often a fast job looks whether it was stopped.
+/// How often per second a fast job checks whether it was stopped.
 const LOOKS_PER_SECOND: f64 = 50.0;
 
-/// So often a workflow is tried.
+/// Maximum number of attempts per workflow.
 const TRIES: usize = 6;
 
-/// So many pauses a host waits for a namespace that is active elsewhere. When it returns later, the job is offered again.
+/// Maximum number of retries while the namespace is active in another cluster. If the namespace fails back later, the
+/// job is offered again.
 const LONGEST_AWAY: u32 = 60;
 
-/// Until a job is tried again that could not go on.
+/// Delay before retrying a job that could not proceed.
 const PAUSE: Duration = Duration::from_secs(1);

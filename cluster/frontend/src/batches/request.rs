@@ -1,4 +1,4 @@
-//! What the request that starts a batch job asks for.
+//! Accessors for the request that starts a batch job.
 
 use proto::temporal::api::{
     batch::v1::BatchOperationReset,
@@ -11,7 +11,7 @@ use store::visibility::filter::{self, Query};
 
 use crate::errors::Error;
 
-/// The runs that a job's query means.
+/// Parses the visibility query that selects the job's targets.
 pub(crate) fn matching(request: &StartBatchOperationRequest, names: Names<'_>) -> Result<Query, Error> {
     let query = &request.visibility_query;
     let parsed = match target_type(request) {
@@ -21,7 +21,7 @@ pub(crate) fn matching(request: &StartBatchOperationRequest, names: Names<'_>) -
     parsed.map_err(Error::invalid)
 }
 
-/// Whether a job is about workflows, or about standalone activities.
+/// Whether a job targets workflows or standalone activities.
 pub(crate) fn target_type(request: &StartBatchOperationRequest) -> ExecutionType {
     match request.operation {
         Some(
@@ -33,7 +33,7 @@ pub(crate) fn target_type(request: &StartBatchOperationRequest) -> ExecutionType
     }
 }
 
-/// The workflows that a job names, if it names some.
+/// The executions that the request lists explicitly, if any.
 pub(crate) fn named(request: &StartBatchOperationRequest) -> Vec<WorkflowExecution> {
     #[allow(deprecated, reason = "clients still send `executions`")]
     let older = request.executions.iter().cloned();

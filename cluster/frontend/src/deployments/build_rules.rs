@@ -1,4 +1,4 @@
-//! Changes the build-id rules of a task queue. The caller drops the record after a refusal.
+//! Changes the build-id rules of a task queue. After an error the caller discards the record.
 
 use proto::{
     meridian::routing::v1::BuildIds,
@@ -57,7 +57,7 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -
     Ok(())
 }
 
-/// Refuse rules and sets that do not fit together.
+/// Rejects inconsistent rules and version sets.
 pub(crate) fn check(ids: &BuildIds) -> Result<(), Error> {
     if MOST_RULES < ids.assignments.len().max(ids.redirects.len()) {
         return Err(refusal(format!("a task queue may have {MOST_RULES} rules of each kind")));

@@ -1,4 +1,4 @@
-//! Changes the sets of compatible builds of a task queue. The last set is the default, and so is the last build of a set.
+//! Changes the version sets of a task queue. The last set is the default, and so is the last build of a set.
 
 use proto::{
     meridian::routing::v1::BuildIds,
@@ -12,7 +12,7 @@ use replicator::routing::build_ids::set_of;
 use super::changes::refusal;
 use crate::{errors::Error, validation};
 
-/// An operation that is repeated changes nothing.
+/// Applies an operation. Operations are idempotent.
 pub(crate) fn change(ids: &mut BuildIds, operation: Operation) -> Result<(), Error> {
     match operation {
         Operation::AddNewBuildIdInNewDefaultSet(build) => {

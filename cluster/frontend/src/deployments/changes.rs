@@ -1,4 +1,4 @@
-//! What operators and workers do to deployments. A record that was refused a change is thrown away.
+//! Changes that operators and workers make to deployments. If a change fails, the record is discarded.
 
 use bytes::Bytes;
 use proto::{
@@ -19,12 +19,12 @@ use crate::errors::Error;
 #[derive(Clone)]
 pub(crate) struct Author {
     pub(crate) identity: String,
-    /// How the author saw the deployment; empty: that does not matter.
+    /// The conflict token of the deployment as the author read it. If empty, it is not checked.
     pub(crate) token: Bytes,
     pub(crate) now: Timestamp,
 }
 
-/// What a version is to get.
+/// The routing role to which a version is promoted.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Role {
     Current,
@@ -58,14 +58,14 @@ pub(crate) fn build<'r>(record: &'r mut Record, version: &Version) -> Result<&'r
     builds.get_mut(version.build()).filter(|found| found.exists()).ok_or_else(|| no_version(version))
 }
 
-/// Refuse one more of something of which there are enough.
+/// Rejects an addition if `count` has reached the limit.
 fn check_room(count: usize, what: &str) -> Result<(), Error> {
     let cause = ResourceExhaustedCause::WorkerDeploymentLimits.into();
     let full = || Failure::ResourceExhausted { message: format!("there may be {MOST} {what} at most"), cause }.into();
     if count < MOST { Ok(()) } else { Err(full()) }
 }
 
-/// Create a deployment and a build of it, unless they exist.
+/// Creates a deployment and one of its builds, unless they exist.
 pub(crate) fn admit(record: &mut Record, name: &str, build: Option<&str>, now: Timestamp) -> Result<(), Error> {
     if deployment(record, name).is_err() {
         check_room(record.deployments.values().filter(|found| found.exists()).count(), "deployments in a namespace")?;
@@ -78,7 +78,7 @@ pub(crate) fn admit(record: &mut Record, name: &str, build: Option<&str>, now: T
     Ok(())
 }
 
-/// A worker polls a task queue that its version has not polled before.
+/// Registers a task queue that a version polls for the first time.
 pub(crate) fn enrol(
     record: &mut Record,
     version: &Version,
@@ -95,7 +95,7 @@ pub(crate) fn enrol(
     Ok(())
 }
 
-/// Remove a version that gets no new runs.
+/// Removes a version that is neither current nor ramping.
 pub(crate) fn remove(deployment: &mut Deployment, version: &Version) -> Result<(), Error> {
     if active(deployment).contains(&Some(version.clone())) {
         return Err(refusal(format!("version '{version}' cannot be deleted since it is current or ramping")));
@@ -131,7 +131,7 @@ impl Author {
         (build.stamp, build.modifier) = (build.next_stamp(self.now), self.identity.clone());
     }
 
-    /// Answers the conflict token.
+    /// Creates a deployment and returns its conflict token.
     pub(crate) fn create(&self, record: &mut Record, name: &str, request_id: &str) -> Result<Bytes, Error> {
         match deployment(record, name) {
             Ok(known) if known.request_id == request_id && !request_id.is_empty() => return Ok(token(known)),
@@ -157,7 +157,7 @@ impl Author {
         Ok(())
     }
 
-    /// Give a role to a version, or to the workers without one. A ramp of 0 % to those is none.
+    /// Gives a role to a version, or to unversioned workers. A ramp of 0 % to unversioned workers means no ramp.
     pub(crate) fn promote(
         &self,
         deployment: &mut Deployment,
@@ -207,5 +207,5 @@ impl Author {
     }
 }
 
-/// Deployments of a namespace, versions of a deployment, and task queues of a version.
+/// Maximum number of deployments per namespace, versions per deployment, and task queues per version.
 pub(crate) const MOST: usize = 100;

@@ -1,5 +1,5 @@
-//! Worker deployments as the API has them: what callers may change of a namespace's record, and what they see of it.
-//! Nothing here waits. The record itself is in [`replicator::routing`].
+//! The API's model of worker deployments: the changes that callers may make to a namespace's record, and the views that
+//! they get of it. Nothing here is asynchronous. The record itself is in [`replicator::routing`].
 
 #![allow(deprecated, reason = "tools still read versions as texts")]
 
@@ -8,5 +8,5 @@ pub(crate) mod build_sets;
 pub(crate) mod changes;
 pub(crate) mod views;
 
-/// Stands for workers without a version where versions are texts.
+/// Denotes unversioned workers in fields that hold a version as a string.
 pub(crate) const UNVERSIONED: &str = "__unversioned__";

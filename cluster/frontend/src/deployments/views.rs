@@ -1,4 +1,4 @@
-//! What callers see of deployments.
+//! API representations of deployments.
 
 use std::cmp::Reverse;
 
@@ -23,12 +23,12 @@ use replicator::{
 
 use super::UNVERSIONED;
 
-/// It changes whenever an operator changes the deployment, and is the same in every cluster.
+/// The conflict token. It changes whenever an operator changes the deployment, and is the same in every cluster.
 pub(crate) fn token(deployment: &Deployment) -> Bytes {
     deployment.stamp().encode_to_vec().into()
 }
 
-/// A version in the older fields of the API.
+/// Formats a version for the deprecated string fields of the API.
 pub(crate) fn text(version: Option<&Version>) -> String {
     version.map_or_else(|| UNVERSIONED.into(), Version::dotted)
 }
@@ -107,7 +107,7 @@ pub(crate) fn info(deployment: &Deployment, build: &Build, summary: Summary) -> 
     }
 }
 
-/// Who gets the new work of a task queue.
+/// The versions to which new tasks of a task queue are routed.
 pub(crate) fn of_queue(split: Option<&Split>) -> TaskQueueVersioningInfo {
     let Split { current, ramp, since } = split.cloned().unwrap_or_default();
     TaskQueueVersioningInfo {

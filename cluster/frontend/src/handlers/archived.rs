@@ -1,4 +1,4 @@
-//! Runs that only the archives still have.
+//! Reads archived runs.
 
 use archive::Wanted;
 use proto::temporal::api::{
@@ -13,10 +13,10 @@ use replicator::{ids::RunKey, io::Failure};
 use super::{Call, history, visibility};
 use crate::{answer::HistoryPage, errors::Error, frontend::Frontend, validation};
 
-/// How the tokens of archived histories begin.
+/// Prefix of the page tokens of archived histories.
 const MARK: &str = "archived ";
 
-/// A history from the store, or else from the archive.
+/// Reads a history from the store, falling back to the archive.
 pub(crate) async fn history(
     frontend: &Frontend,
     call: Call<'_>,
@@ -30,7 +30,7 @@ pub(crate) async fn history(
     let missing = match from {
         Some(_) => Failure::NotFound("the archive has no such history".into()),
         None => match history::forward(frontend, call, &request).await {
-            // A reader that has some pages from the store would get them again.
+            // Only for the first page: a reader that already has pages from the store would get them again.
             Err(Error::Refused(missing @ Failure::NotFound(_))) if request.next_page_token.is_empty() => missing,
             answer => return answer,
         },

@@ -1,4 +1,4 @@
-//! Batch jobs. The core keeps each as a run, and `batches` carries them out.
+//! Batch jobs. The core stores each as a run, and `batches` executes them.
 
 use prost::Message;
 use proto::{
@@ -224,5 +224,5 @@ fn identity(request: &StartBatchOperationRequest) -> &str {
     }
 }
 
-/// Jobs of a namespace that may be open at the same time.
+/// Maximum number of concurrently open jobs per namespace.
 const MOST_OPEN: i64 = 1;

@@ -1,4 +1,4 @@
-//! The build ids of a task queue and the dynamic settings about them, as updates and reachability both read them.
+//! The build ids of a task queue and the related dynamic settings, shared by updates and reachability.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ pub(super) fn of_queue(frontend: &Frontend, call: Call<'_>, queue: &str) -> Resu
     Ok(frontend.namespaces.routing(call.id()).build_ids(queue).cloned().unwrap_or_default())
 }
 
-/// Lists may lack runs of a build that got new ones after this time.
+/// The start of the grace period. Visibility may lack runs of a build that was assigned new runs after this time.
 pub(super) fn lately(frontend: &Frontend, call: Call<'_>) -> Timestamp {
     let grace = (frontend.limits)(Setting::ReachabilityGrace, &call.namespace.name);
     frontend.now() - grace.map_or(GRACE, |millis| Duration::from_millis(millis.into()))
 }
 
-/// A setting, and what callers hear while it is off.
+/// A feature flag, and the error message that callers get while it is off.
 pub(super) struct Switch(Setting, &'static str);
 
 impl Switch {

@@ -1,4 +1,4 @@
-//! The build-id rules and sets of task queues. They came before worker deployments, and are off unless configured.
+//! The build-id rules and version sets of task queues. They predate worker deployments, and are disabled by default.
 
 use bytes::Bytes;
 use proto::{
@@ -91,7 +91,7 @@ pub(crate) async fn update_sets(
     Ok(api::UpdateWorkerBuildIdCompatibilityResponse::default())
 }
 
-/// Refuse the poll of a build that another one of its set has replaced.
+/// Rejects a poll from a build that a newer build of its set has replaced.
 pub(super) fn admit(frontend: &Frontend, call: Call<'_>, queue: &str, build: &str) -> Result<(), Error> {
     match frontend
         .namespaces

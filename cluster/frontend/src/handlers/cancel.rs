@@ -1,4 +1,4 @@
-//! Asks open runs to cancel themselves.
+//! Requests the cancellation of open runs.
 
 use proto::temporal::api::workflowservice::v1::{
     RequestCancelWorkflowExecutionRequest, RequestCancelWorkflowExecutionResponse,

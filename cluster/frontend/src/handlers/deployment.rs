@@ -31,7 +31,7 @@ use crate::{
     validation,
 };
 
-/// Change the record of the namespace. Answers what `decide` said last.
+/// Changes the namespace's routing record. Returns the result of the last call of `decide`.
 pub(super) async fn change<T: Send + 'static>(
     frontend: &Frontend,
     call: Call<'_>,
@@ -39,7 +39,7 @@ pub(super) async fn change<T: Send + 'static>(
 ) -> Result<T, Error> {
     let (say, said) = mpsc::channel();
     let decide = move |record: &mut Record| {
-        // The caller may have gone.
+        // The caller may have been cancelled.
         let _ = say.send(decide(record)?);
         Ok(())
     };
@@ -52,7 +52,7 @@ fn author(frontend: &Frontend, call: Call<'_>, identity: String, token: Bytes) -
     Ok(Author { identity, token, now: frontend.now() })
 }
 
-/// A worker polls. The first time, that creates its deployment and its version.
+/// Registers a worker's poll. The first poll creates the deployment and the version.
 pub(super) async fn enrol(
     frontend: &Frontend,
     call: Call<'_>,
@@ -68,7 +68,7 @@ pub(super) async fn enrol(
     change(frontend, call, move |record| changes::enrol(record, &version, kind, &queue, now)).await
 }
 
-/// If a deployment has no room for a new version, delete the oldest one that nobody needs.
+/// If a deployment is at its version limit, deletes the oldest unused version.
 async fn make_room(frontend: &Frontend, call: Call<'_>, new: &Version) -> Result<(), Error> {
     let routing = frontend.namespaces.routing(call.id());
     let Some(deployment) = routing.deployment(new.deployment()).filter(|_| routing.build(new).is_none()) else {
@@ -278,7 +278,7 @@ pub(crate) async fn set_ramping(
     })
 }
 
-/// The version of a deployment that is named by its build, or by an older text; `None`: workers without a version.
+/// The version of a deployment that a build id or a deprecated version string names; `None` for unversioned workers.
 fn chosen(name: &str, build: &str, text: &str) -> Result<Option<Version>, Error> {
     validation::deployment_name(name)?;
     match (build, text) {
@@ -291,7 +291,7 @@ fn chosen(name: &str, build: &str, text: &str) -> Result<Option<Version>, Error>
     }
 }
 
-/// A version is to get new runs.
+/// A request to make a version current or ramping.
 struct Promotion {
     name: String,
     version: Option<Version>,
@@ -302,7 +302,7 @@ struct Promotion {
 }
 
 impl Promotion {
-    /// Answers the routing before, and the conflict token after.
+    /// Returns the previous routing configuration and the new conflict token.
     async fn carry_out(self, frontend: &Frontend, call: Call<'_>) -> Result<(RoutingConfig, Bytes), Error> {
         self.check_queues(frontend, call).await?;
         if let Some(new) = self.version.as_ref().filter(|_| self.may_be_new) {
@@ -322,7 +322,7 @@ impl Promotion {
         change(frontend, call, promote).await
     }
 
-    /// Refuse a version that does not poll a task queue on which the current one has work.
+    /// Rejects a version that does not poll a task queue on which the current version has tasks.
     async fn check_queues(&self, frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
         let routing = frontend.namespaces.routing(call.id());
         let new = self.version.as_ref().filter(|new| !self.may_lack_queues && routing.build(new).is_some());

@@ -1,4 +1,4 @@
-//! Everything an operator sees of a run.
+//! Describes runs.
 
 use proto::temporal::api::workflowservice::v1::{DescribeWorkflowExecutionRequest, DescribeWorkflowExecutionResponse};
 use replicator::io::{self, Response};

@@ -124,7 +124,7 @@ pub(crate) async fn list(
     Ok(page)
 }
 
-/// The version that a request names, in the newer field or in the older one.
+/// The version that a request names, in the structured field or in the deprecated string field.
 pub(super) fn named(version: Option<&WorkerDeploymentVersion>, text: &str) -> Result<Version, Error> {
     let (name, build) = match version {
         Some(version) => (version.deployment_name.as_str(), version.build_id.as_str()),
@@ -146,7 +146,8 @@ async fn summary(
     Ok(views::summary(deployment, version, drainage))
 }
 
-/// Whether runs still need a version that gets no new ones. Lists are written with the runs, so nothing is kept for this.
+/// Whether runs still need a version that gets no new runs. Visibility records are written with the runs, so no extra
+/// state is kept for this.
 pub(super) async fn drainage(
     frontend: &Frontend,
     call: Call<'_>,
@@ -162,7 +163,7 @@ pub(super) async fn drainage(
         is("TemporalWorkflowVersioningBehavior", "Pinned".into()),
     ];
     let query = Query { condition: Some(Condition::All(pinned)), ..Query::default() };
-    // Open runs come first, then the one that closed last.
+    // Open runs sort first, then the most recently closed run.
     let last = frontend.lists.list(call.id(), &query, 1, &[]).await.map_err(refused)?.records.pop();
     let deactivated =
         deployment.careers.get(version.build()).and_then(|career| career.last_deactivated).map(Timestamp::from);
@@ -181,5 +182,5 @@ pub(super) async fn drainage(
     }))
 }
 
-/// A run is pinned only when its first workflow task is completed, and that may take two minutes.
+/// A run is pinned only when its first workflow task completes, which may take two minutes.
 const GRACE: Duration = Duration::from_secs(180);

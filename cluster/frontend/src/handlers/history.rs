@@ -1,8 +1,8 @@
-//! Histories of runs, forward and in reverse.
+//! Reads the histories of runs, forward and in reverse.
 //!
-//! A reader gets all events that exist when it begins. Its tokens contain the run, the last event and the branch, so
-//! the pages fit together whatever happens meanwhile. A reader that waits for more begins anew each time it has read
-//! everything.
+//! A reader gets all events that exist when it starts. Its page tokens contain the run, the last event and the branch,
+//! so the pages are consistent whatever happens meanwhile. A long-polling reader starts a new range each time it has
+//! read everything.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ pub(crate) async fn reverse(
     Ok(GetWorkflowExecutionHistoryReverseResponse { history: Some(History { events }), next_page_token })
 }
 
-/// The first page of a run for a worker, from `first` on, and the token of the next page if there is one.
+/// Returns the first page of history for a worker, starting at `first`, and the token of the next page if there is one.
 pub(super) async fn first_page(
     frontend: &Frontend,
     view: &RunView,
@@ -88,7 +88,7 @@ pub(super) async fn first_page(
         .map(|(history, next)| (history, next.map_or_else(Bytes::new, |token| token.encode(Direction::Forward))))
 }
 
-/// An event of the view's branch, which is in the batch that begins with another one.
+/// Returns one event of the view's branch. `batch` is the first event id of the batch that contains it.
 pub(super) async fn event(
     frontend: &Frontend,
     view: &RunView,
@@ -113,7 +113,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Every event, in pages.
+    /// Returns a page of all events.
     async fn all_events(
         &self,
         run: Option<RunId>,
@@ -128,7 +128,7 @@ impl Reader<'_> {
                 view = on_branch(view, token)?;
                 (token.first, token.end.min(view.next_event_id))
             }
-            // Everything was read. A reader that waits begins anew from there.
+            // Everything has been read. A long-polling reader starts a new range from there.
             Some(token) => {
                 let is_news = |view: &RunView| !view.is_open || token.end < view.next_event_id;
                 if self.waits && !is_news(&view) {
@@ -139,7 +139,7 @@ impl Reader<'_> {
             }
         };
         let (mut history, next) = page(self.frontend, &view, first, end, size).await?;
-        // The caller has waited before, without news, and has seen the last events.
+        // A follow-up poll without new events: the caller has already seen the transient events.
         let is_in_vain = token.is_some() && first == end;
         if next.is_none() && end == view.next_event_id && !is_in_vain && !self.call.caller.shows_history_to_people() {
             history.extend(&view.transient);
@@ -154,7 +154,7 @@ impl Reader<'_> {
         Ok(HistoryPage { history, next_page_token, archived: false })
     }
 
-    /// The event that closed the run, and no events while the run is open.
+    /// Returns the event that closed the run, or no events while the run is open.
     async fn close_event(&self, run: Option<RunId>) -> Result<HistoryPage, Error> {
         let mut view = self.frontend.view(self.workflow.clone(), run).await?;
         if self.waits && view.is_open {
@@ -177,12 +177,12 @@ impl Reader<'_> {
         Ok(HistoryPage { history, ..Default::default() })
     }
 
-    /// Wait until the run has the state that is wanted, but not too long. Answers its state then.
+    /// Waits until the run satisfies the predicate or the long poll times out. Returns the run's state at that point.
     async fn wait(&self, seen: RunView, is_wanted: impl Fn(&RunView) -> bool) -> Result<RunView, Error> {
         let frontend = self.frontend;
         let _waiting = frontend.long_polls.enter(self.call.namespace, self.call.caller.rpc.name)?;
         let until = until(frontend.now(), self.call.caller.deadline);
-        // Begin to watch before looking, so that no change is missed in between.
+        // Subscribe before reading, so that no change is missed in between.
         let mut watch = frontend.shards.watch(&seen.run);
         let timeout = sleep(until.since(frontend.now()));
         let mut timeout = std::pin::pin!(timeout);
@@ -195,7 +195,7 @@ impl Reader<'_> {
             select! {
                 biased;
                 changed = watch.changed() => if changed.is_err() {
-                    // The shard may come back to this host. Otherwise it says where to ask.
+                    // The shard may return to this host. Otherwise the next read reports that it has moved.
                     watch = frontend.shards.watch(&seen.run);
                 },
                 () = &mut timeout => return Ok(view),
@@ -204,7 +204,7 @@ impl Reader<'_> {
     }
 }
 
-/// When a reader is answered without news: before it gives up.
+/// When a long poll returns without new events: before the caller's deadline.
 pub(super) fn until(now: Timestamp, deadline: Option<Timestamp>) -> Timestamp {
     let longest = now + LONGEST_WAIT;
     match deadline {
@@ -213,7 +213,7 @@ pub(super) fn until(now: Timestamp, deadline: Option<Timestamp>) -> Timestamp {
     }
 }
 
-/// Batches from `first` to before `end`, and the token of the next page.
+/// Returns the batches from `first` up to but excluding `end`, and the token of the next page.
 async fn page(
     frontend: &Frontend,
     view: &RunView,
@@ -229,7 +229,7 @@ async fn page(
     Ok((RawHistory(events.batches), next))
 }
 
-/// A token of this run and branch. The caller fills in the place.
+/// A token for this run and branch. The caller fills in the position.
 fn at(view: &RunView) -> HistoryToken {
     let current = view.histories.current();
     HistoryToken {
@@ -242,7 +242,7 @@ fn at(view: &RunView) -> HistoryToken {
     }
 }
 
-/// The token of a request. It must be of the run that the request names.
+/// Decodes a request's page token, which must belong to the run that the request names.
 fn token(direction: Direction, bytes: &[u8], run: Option<RunId>) -> Result<Option<HistoryToken>, Error> {
     if bytes.is_empty() {
         return Ok(None);
@@ -254,8 +254,8 @@ fn token(direction: Direction, bytes: &[u8], run: Option<RunId>) -> Result<Optio
     Ok(Some(token))
 }
 
-/// The run with the token's branch as the current one. Another branch may have won since, but a reader continues on the
-/// branch on which it began.
+/// Returns the view with the token's branch as the current one. Another branch may have won since, but a reader stays
+/// on the branch on which it started.
 fn on_branch(view: RunView, token: &HistoryToken) -> Result<RunView, Error> {
     let all = view.histories.all();
     let last = token.versions.last();
@@ -270,7 +270,7 @@ fn on_branch(view: RunView, token: &HistoryToken) -> Result<RunView, Error> {
     Ok(RunView { histories, next_event_id, transient: Vec::new(), ..view })
 }
 
-/// A reader that waits for new events must not wait on a branch that has lost: it gets none.
+/// Rejects a long poll on a losing branch, which gets no new events.
 fn check_on_branch(histories: &VersionHistories, token: &HistoryToken) -> Result<(), Error> {
     let current = histories.current();
     let is_it = current.branch.token() == token.branch && current.versions.contains(token.versions.last());
@@ -285,10 +285,10 @@ fn decode(batch: &Bytes) -> Result<History, Error> {
     History::decode(batch.clone()).map_err(|cause| Error::Internal(format!("a stored batch is no history: {cause}")))
 }
 
-/// The longest wait of a reader.
+/// Maximum duration of a long poll.
 const LONGEST_WAIT: Duration = Duration::from_secs(20);
 
-/// A reader is answered so long before its deadline.
+/// A long poll returns this long before the caller's deadline.
 const MARGIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ async fn the_tail_of_a_transient_task_is_for_workers() {
         assert_eq!(ids(&page.history), expected, "{client}");
     }
     check(&world, request().size(1), &["1 2 3", "4 5 6"]).await;
-    // Waiting: once, and not again while nothing happens.
+    // A long poll returns the transient events once, and not again while nothing happens.
     let first = page(&world, request().waiting()).await.unwrap();
     assert_eq!(ids(&first.history), "1 2 3 4 5 6");
     let second = page(&world, request().waiting().token(&first)).await.unwrap();
@@ -128,7 +128,7 @@ async fn a_reading_stays_on_its_branch_and_a_wait_does_not_outlive_it() {
     assert_eq!(ids(&second.history), "4");
     let refused = page(&world, request().waiting().token(&waiting)).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::InvalidArgument, "Invalid NextPageToken."));
-    // Who only waits for the end does not care.
+    // A poll for the close event is not affected by the branch.
     let closing = request().closing().waiting().token(&waiting);
     world.shards.put(FakeRun { branch: 1, is_closed: true, ..run("1-3 4-4") });
     assert_eq!(ids(&page(&world, closing).await.unwrap().history), "4");
@@ -197,7 +197,7 @@ fn run(batches: &str) -> FakeRun {
     FakeRun { batches: batches.into(), ..Default::default() }
 }
 
-/// Read page after page.
+/// Reads all pages and compares their event ids.
 async fn check(world: &World, mut request: Asked, expected: &[&str]) {
     for (index, expected_ids) in expected.iter().enumerate() {
         let page = page(world, Asked(request.0.clone())).await.unwrap();

@@ -1,4 +1,5 @@
-//! A handler for each method, in a file for each family: check, ask, answer.
+//! One handler per method, in one file per family. A handler validates the request, executes it and builds the
+//! response.
 
 pub(crate) mod archived;
 pub(crate) mod batch;
@@ -53,7 +54,7 @@ use crate::{caller::Caller, claim::undecodable, errors::Error, frontend::Fronten
 pub(crate) struct Call<'a> {
     pub(crate) caller: &'a Caller,
     namespace: &'a Arc<Namespace>,
-    /// How large parts of a request may be.
+    /// Size limits for parts of the request.
     sizes: Sizes,
 }
 
@@ -63,19 +64,19 @@ impl Call<'_> {
     }
 }
 
-/// What a handler will answer.
+/// The future that a handler returns.
 type Answering<'a> = Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send + 'a>>;
 
-/// Decodes the request of a method and answers it.
+/// Decodes the request of a method and handles it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Handler {
-    /// The method needs no namespace, or looks for it itself.
+    /// For a method that needs no namespace, or looks it up itself.
     Cluster(for<'a> fn(&'a Frontend, &'a Caller) -> Answering<'a>),
-    /// Its namespace exists.
+    /// For a method on an existing namespace.
     Namespace(for<'a> fn(&'a Frontend, Call<'a>) -> Answering<'a>),
 }
 
-/// Call the handler of the caller's method.
+/// Runs the handler of the called method.
 pub(crate) async fn run(
     handler: Option<Handler>,
     frontend: &Frontend,

@@ -1,4 +1,4 @@
-//! Several operations on one workflow in one transaction. The only list there is starts a workflow and updates it.
+//! Several operations on one workflow in one transaction. The only supported combination is update-with-start.
 
 use proto::temporal::api::workflowservice::v1::{
     ExecuteMultiOperationRequest, ExecuteMultiOperationResponse, UpdateWorkflowExecutionRequest,
@@ -38,7 +38,7 @@ pub(crate) async fn execute(
         other => other,
     })?;
     if started.link.is_none() {
-        // The update was known before, and nothing is linked.
+        // The update already existed, so nothing is linked.
         updated.link = None;
     }
     let answers = [Operation::StartWorkflow(*started), Operation::UpdateWorkflow(updated)];

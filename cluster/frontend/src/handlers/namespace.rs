@@ -1,5 +1,5 @@
-//! Calls about namespaces, which go to the crate `metadata`. Answers about a namespace also contain the size limits of
-//! requests, because workers observe them.
+//! Namespace methods, which are delegated to the crate `metadata`. Responses that describe a namespace also contain the
+//! request size limits, because workers enforce them.
 
 use proto::temporal::api::{
     namespace::v1::{NamespaceInfo, namespace_info},
@@ -51,7 +51,7 @@ pub(crate) async fn deprecate(
     Ok(frontend.namespaces.deprecate(request).await?)
 }
 
-/// Add the present limits.
+/// Adds the current limits.
 fn announce(frontend: &Frontend, info: Option<&mut NamespaceInfo>) {
     let Some(info) = info else { return };
     let sizes = Sizes::of(&frontend.limits, &info.name);

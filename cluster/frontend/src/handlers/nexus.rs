@@ -1,4 +1,4 @@
-//! Requests to Nexus handlers, the workers that take and answer them, and their callbacks.
+//! Nexus requests, the polls and responses of the workers that handle them, and completion callbacks.
 
 #![allow(deprecated, reason = "older workers still send these fields")]
 
@@ -55,7 +55,7 @@ pub(crate) async fn dispatch(
     request.scheduled_time = Some(now.into());
     let patience = call.caller.deadline.map_or(Duration::ZERO, |deadline| deadline.since(now));
     let name = wanted.task_queue.unwrap_or_default().name;
-    // Each request has its own place in a ramp.
+    // A fresh id gives each request its own percentile in a ramp.
     let version = frontend.namespaces.routing(call.id()).version_for(
         QueueKind::Nexus.into(),
         &name,
@@ -63,7 +63,7 @@ pub(crate) async fn dispatch(
         &Affinity::Target,
     );
     let queue = QueueKey::new(call.id(), QueueKind::Nexus, name.as_str()).for_version(version);
-    // A little is left for the way back.
+    // Reserve some time for returning the response.
     let answer = match frontend.matching.dispatch(queue, request, now + patience * 19 / 20).await {
         Ok(answer) => answer,
         Err(QueryError::NoPoller) => Answer::Silence(format!("upstream timeout: no worker polls task queue {name}")),
@@ -100,7 +100,7 @@ pub(crate) async fn poll(
     let Question::Nexus(request, deadline) = task.question() else { return astray() };
     let mut request = request.as_ref().clone();
     request.header.insert("request-timeout".into(), format!("{}ms", deadline.since(frontend.now()).as_millis()));
-    // The caller waits in this cluster, even if the namespace moves before the worker answers.
+    // The caller waits in this cluster, even if the namespace fails over before the worker responds.
     let query = format!("{}@{}", task.id().0, frontend.about.cluster);
     let task_token = QueryToken { namespace: call.id(), task_queue, query }.encode();
     task.taken();
@@ -143,7 +143,7 @@ pub(crate) async fn failed(
     answer(frontend, call, &request.task_token, said).await.map(|()| Default::default())
 }
 
-/// Give a worker's answer to the caller that waits for it.
+/// Delivers a worker's response to the waiting caller.
 async fn answer(frontend: &Frontend, call: Call<'_>, token: &[u8], answer: Answer) -> Result<(), Error> {
     let malformed = || Error::invalid("Error deserializing task token.");
     let token = QueryToken::decode(token).map_err(|_| malformed())?;

@@ -1,5 +1,5 @@
-//! What operators do to pending activities. There are two methods for each thing: an older one, which finds several by
-//! their type, too, and a newer one, which knows activities without a workflow, too.
+//! Operator commands on pending activities. Each has two methods: the older one can also select several activities by
+//! type, and the newer one also supports standalone activities.
 
 use proto::temporal::api::{
     common::v1::WorkflowExecution,
@@ -137,7 +137,7 @@ pub(crate) async fn update_options_of_one(
     Ok(UpdateActivityExecutionOptionsResponse { activity_options })
 }
 
-/// The workflow that scheduled the activity, or the run of one without a workflow.
+/// The workflow that scheduled the activity, or the run of a standalone activity.
 fn workflow_of(workflow_id: String, run_id: String, activity_id: &str) -> Result<WorkflowExecution, Error> {
     if activity_id.is_empty() {
         let status = Status::invalid_argument("activity ID is required");

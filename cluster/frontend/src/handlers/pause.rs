@@ -1,4 +1,4 @@
-//! Pauses open runs, and lets them go on.
+//! Pauses and unpauses open runs.
 
 use proto::temporal::api::{
     common::v1::WorkflowExecution,

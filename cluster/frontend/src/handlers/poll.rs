@@ -1,4 +1,4 @@
-//! The common part of both polls of workers: they wait here and wherever else there may be work.
+//! Code shared by the polls of workers, which wait both locally and wherever else there may be tasks.
 
 use std::time::Duration;
 
@@ -22,17 +22,17 @@ use crate::{caller::PASSED_BY, errors::Error, frontend::Frontend};
 
 type HostClient = HostServiceClient<Channel>;
 
-/// Where work was found.
+/// The result of waiting for a task.
 pub(super) enum Work {
-    /// In a queue of this cluster.
+    /// A match in a queue of this cluster.
     Here(Match),
-    /// In the cluster where the namespace is active: the encoded answer.
+    /// The encoded response of the cluster where the namespace is active.
     There(Bytes),
-    /// There is none, and the worker may poll again.
+    /// No task. The worker may poll again.
     Nowhere,
 }
 
-/// When a poll ends without work: before its caller gives up, so that a task never goes to a worker that has gone.
+/// When a poll returns empty: before the caller's deadline, so that a task is never sent to a worker that has given up.
 pub(super) fn until(frontend: &Frontend, call: Call<'_>) -> Result<Timestamp, Error> {
     let deadline = call.caller.deadline.ok_or_else(|| Error::invalid("Context timeout is not set."))?;
     let now = frontend.now();
@@ -44,13 +44,13 @@ pub(super) fn until(frontend: &Frontend, call: Call<'_>) -> Result<Timestamp, Er
     Ok((now + longest).min(deadline - MARGIN))
 }
 
-/// Wait for work.
+/// Waits for a task.
 ///
-/// A worker stays connected to the cluster that it chose, whichever is active. Its poll waits in the queue of this
-/// cluster all the time. While another cluster is active, it waits there as well. So a failover begins or ends only the
-/// second wait: no poll is answered for it, no task is late, and workers do not notice.
+/// A worker stays connected to the cluster that it chose, whichever is active. Its poll always waits in this cluster's
+/// queue. While another cluster is active, the poll waits there as well. So a failover only starts or ends the second
+/// wait: no poll returns because of it, no task is delayed, and workers do not notice.
 ///
-/// If the other cluster hands out a task just when that wait ends, the task is offered again there.
+/// If the other cluster dispatches a task just as that wait ends, the task is offered again there.
 pub(super) async fn wait(
     frontend: &Frontend,
     call: Call<'_>,
@@ -92,7 +92,7 @@ pub(super) async fn wait(
     }
 }
 
-/// Wait until the worker with this instance key says that it shuts down, if that ends polls.
+/// Waits until the worker with this instance key announces its shutdown, if polls are cancelled on shutdown.
 async fn shuts_down(frontend: &Frontend, call: Call<'_>, instance: &str) {
     if instance.is_empty() || !worker::ends_polls(frontend, &call.namespace.name) {
         return std::future::pending().await;
@@ -100,9 +100,9 @@ async fn shuts_down(frontend: &Frontend, call: Call<'_>, instance: &str) {
     frontend.workers.leaves(&(call.id(), instance.into())).await;
 }
 
-/// If another host forwarded the poll: wait until that host is about to stop, or is gone. It must not end the poll by
-/// itself: if a task were on its way to it just then, no worker would have the task until it times out. And if a host
-/// dies, its connections may stay open for long, and a task that was sent to it would wait as long.
+/// If another host forwarded the poll, waits until that host is shutting down or gone. The forwarding host must not
+/// cancel the poll itself: if a task were in flight to it, no worker would have the task until it times out. And the
+/// connections of a dead host may stay open for a long time, which would delay a task sent to it just as long.
 async fn called_back(frontend: &Frontend, call: Call<'_>) {
     let passer = Uuid::parse_str(call.caller.header(PASSED_BY)).ok().filter(|_| call.caller.is_inside);
     match frontend.hosts.as_ref().zip(passer) {
@@ -111,8 +111,8 @@ async fn called_back(frontend: &Frontend, call: Call<'_>) {
     }
 }
 
-/// Wait in the active cluster whenever it is another one. Errors there are no reason to answer: the worker could only
-/// poll again.
+/// Polls the active cluster whenever that is a different one. Errors from there are not returned, since the worker
+/// could only poll again.
 async fn wait_elsewhere(frontend: &Frontend, call: Call<'_>) -> Bytes {
     if !frontend.may_forward(call.caller, call.namespace) {
         return std::future::pending().await;
@@ -146,7 +146,7 @@ async fn wait_elsewhere(frontend: &Frontend, call: Call<'_>) -> Bytes {
     }
 }
 
-/// Wait in another cluster for as long as it takes.
+/// Polls another cluster until it returns a task.
 async fn wait_there(frontend: &Frontend, call: Call<'_>, cluster: &ClusterName) -> Bytes {
     let caller = call.caller;
     loop {
@@ -156,7 +156,7 @@ async fn wait_there(frontend: &Frontend, call: Call<'_>, cluster: &ClusterName) 
         }
         match frontend.forward(caller, cluster, call.id()).await {
             Ok(answer) if has_task(&answer) => return answer,
-            // Its wait ended a little before ours, or it is shutting down.
+            // The remote poll ended slightly before this one, or that cluster is shutting down.
             Ok(_) => {}
             Err(status) => tracing::debug!(%cluster, %status, "a poll did not wait in the active cluster"),
         }
@@ -164,12 +164,12 @@ async fn wait_there(frontend: &Frontend, call: Call<'_>, cluster: &ClusterName) 
     }
 }
 
-/// Whether an encoded answer to a poll has a task token, its first field.
+/// Whether an encoded poll response has a task token, which is its first field.
 fn has_task(answer: &Bytes) -> bool {
     answer.first() == Some(&TASK_TOKEN_KEY)
 }
 
-/// Advice to the worker whether to poll more or less.
+/// The poller scaling suggestion for the worker.
 pub(super) fn scaling(handed: &HandedTask, now: Timestamp) -> Option<PollerScalingDecision> {
     let delta = if handed.is_sync && IDLE <= handed.waited {
         -1
@@ -181,17 +181,17 @@ pub(super) fn scaling(handed: &HandedTask, now: Timestamp) -> Option<PollerScali
     Some(PollerScalingDecision { poll_request_delta_suggestion: delta })
 }
 
-/// The other hosts, if one of them has the shard of a task.
+/// Returns the cluster's hosts if the task's shard is not on this host.
 pub(super) fn is_there<'a>(frontend: &'a Frontend, task: &MatchedTask) -> Option<&'a Hosts> {
     let hosts = frontend.hosts.as_ref()?;
     (!matches!(hosts.of_workflow(&task.run().workflow), Owner::Here)).then_some(hosts)
 }
 
-/// Have the host that has the task's shard start it for the worker. Answers what the worker gets; `None` when the task
-/// can no longer be started.
+/// Starts the task for the worker on the host that owns its shard. Returns the response for the worker, or `None` if
+/// the task can no longer be started.
 ///
-/// If the outcome is unknown, the call is repeated under the same id. Otherwise no worker would have the task until it
-/// times out.
+/// If the outcome is unknown, the call is retried with the same request id. Otherwise no worker would have the task
+/// until it times out.
 pub(super) async fn start_there(
     frontend: &Frontend,
     hosts: &Hosts,
@@ -243,18 +243,18 @@ pub(super) async fn start_there(
     }
 }
 
-/// An encoded answer with more fields added.
+/// Merges further fields into an encoded response.
 pub(super) fn merged(answer: &Bytes, rest: &impl Message) -> Bytes {
     [answer.clone(), rest.encode_to_vec().into()].concat().into()
 }
 
-/// Give a task back after its shard refused to start it.
+/// Returns a task to matching after its shard refused to start it.
 pub(super) fn give_up(task: MatchedTask, failure: Failure) {
     match failure {
-        // The shard is busy or away. The task is still good.
+        // The shard is busy or unavailable. The task is still valid.
         Failure::Moved | Failure::Unavailable(_) | Failure::ResourceExhausted { .. } => task.put_off(BUSY),
-        // The task is over, started by another worker, scheduled anew, or active elsewhere. If it is still needed, the
-        // shard offers it again.
+        // The task is finished, started by another worker or rescheduled, or its namespace is active elsewhere. If the
+        // task is still needed, the shard offers it again.
         Failure::NotFound(_) | Failure::NotActive { .. } => task.stale(),
         failure => {
             tracing::warn!(?failure, run = ?task.run(), "a task could not be started");
@@ -263,34 +263,34 @@ pub(super) fn give_up(task: MatchedTask, failure: Failure) {
     }
 }
 
-/// SDKs poll such a queue for each process. It belongs to no version.
+/// Prefix of the per-process queues that SDKs poll. These queues belong to no version.
 const OF_SDKS: &str = "temporal-sys/";
 
-/// The longest wait of a poll.
+/// Default maximum duration of a poll.
 const LONGEST_POLL: Duration = Duration::from_secs(60);
 
-/// A poll with less time is refused.
+/// A poll with a shorter timeout is rejected.
 const SHORTEST_POLL: Duration = Duration::from_secs(2);
 
-/// A poll is answered so long before its deadline.
+/// A poll returns this long before the caller's deadline.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// How long to wait before trying another cluster again.
+/// Delay before polling another cluster again.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long to wait before asking another host again to start a task.
+/// Delay before asking another host again to start a task.
 const PAUSE_HERE: Duration = Duration::from_millis(50);
 
 /// How long another host may take to start a task. By default, tasks time out after ten seconds.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// When a task is offered again whose shard was busy.
+/// Delay before a task whose shard was busy is offered again.
 const BUSY: Duration = Duration::from_millis(100);
 
-/// If a poll waited so long for a task, the worker polls too much.
+/// A poll that waited this long for a task means that the worker has too many pollers.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// If a task waited so long for a poll, the worker polls too little.
+/// A task that waited this long for a poll means that the worker has too few pollers.
 const LATE: Duration = Duration::from_millis(200);
 
 /// Key of field 1, length-delimited.

@@ -67,7 +67,7 @@ pub(crate) async fn poll(
     }
 }
 
-/// Start an activity for the worker; `None` when it can no longer be started.
+/// Starts an activity for the worker. Returns `None` if it can no longer be started.
 async fn start(
     frontend: &Frontend,
     task: MatchedTask,
@@ -87,7 +87,7 @@ async fn start(
     }
 }
 
-/// The same for an activity whose shard is on another host.
+/// Like `start`, for an activity whose shard is on another host.
 async fn start_there(
     frontend: &Frontend,
     hosts: &Hosts,
@@ -102,7 +102,7 @@ async fn start_there(
     }))
 }
 
-/// Start an activity for another host, where a worker waits for it.
+/// Starts an activity on behalf of another host, where a worker is polling.
 pub(crate) async fn start_for(
     frontend: &Frontend,
     run: &RunKey,
@@ -114,7 +114,7 @@ pub(crate) async fn start_for(
     Ok(begun.map(Answer::into_bytes))
 }
 
-/// Have the shard start an activity.
+/// Asks the shard to start an activity.
 async fn begin(
     frontend: &Frontend,
     run: &RunKey,
@@ -132,7 +132,7 @@ async fn begin(
     }
 }
 
-/// What a worker gets: the shard's answer, with the token.
+/// Builds the worker's response: the shard's response plus the task token.
 pub(super) fn activity_task(run: &RunKey, started: StartedActivity) -> PollActivityTaskQueueResponse {
     let mut activity = started.poll;
     let token = TaskToken {

@@ -74,7 +74,7 @@ pub(crate) async fn poll(
     }
 }
 
-/// An answer that is already encoded.
+/// A response that is already encoded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Raw(pub Bytes);
 
@@ -84,7 +84,7 @@ impl Answer for Raw {
     }
 }
 
-/// Start a task for the worker; `None` when it can no longer be started.
+/// Starts a task for the worker. Returns `None` if it can no longer be started.
 async fn start(
     frontend: &Frontend,
     task: MatchedTask,
@@ -101,14 +101,14 @@ async fn start(
     let is_partial = is_partial(&started, task.queue().kind);
     let answer = workflow_task(frontend, started, is_partial).await;
     let handed = task.handed().clone();
-    // Not earlier: from here on nothing waits, so the poll cannot break off before it has the answer.
+    // Only here: no await point follows, so the poll cannot be cancelled before it has the response.
     task.taken();
     let mut answer = answer?;
     say_of_queue(frontend, &handed, &mut answer.response);
     Ok(Some(answer))
 }
 
-/// The same for a task whose shard is on another host.
+/// Like `start`, for a task whose shard is on another host.
 async fn start_there(
     frontend: &Frontend,
     hosts: &Hosts,
@@ -124,7 +124,7 @@ async fn start_there(
     }))
 }
 
-/// Start a task for another host, where a worker waits for it.
+/// Starts a task on behalf of another host, where a worker is polling.
 pub(crate) async fn start_for(
     frontend: &Frontend,
     run: &RunKey,
@@ -141,7 +141,7 @@ pub(crate) async fn start_for(
     Ok(Ok(workflow_task(frontend, started, is_partial).await?.into_bytes()))
 }
 
-/// Have the shard start a task.
+/// Asks the shard to start a task.
 async fn begin(
     frontend: &Frontend,
     run: &RunKey,
@@ -158,19 +158,19 @@ async fn begin(
     }
 }
 
-/// Whether the worker needs only new events: it has the run cached and polls its own queue. Any other worker needs the
-/// whole history.
+/// Whether the worker needs only new events: it has the run cached and polls its sticky queue. Any other worker needs
+/// the whole history.
 fn is_partial(started: &StartedWorkflowTask, from: QueueKind) -> bool {
     started.sticky && from == QueueKind::Sticky
 }
 
-/// Fill in what the queue knows and the shard does not.
+/// Fills in the fields that come from the queue rather than the shard.
 fn say_of_queue(frontend: &Frontend, handed: &HandedTask, response: &mut PollWorkflowTaskQueueResponse) {
     response.backlog_count_hint = i64::try_from(handed.backlog).unwrap_or(i64::MAX);
     response.poller_scaling_decision = poll::scaling(handed, frontend.now());
 }
 
-/// What a worker gets for a started task. Its history ends with the start of the task.
+/// Builds the worker's response for a started task. The history ends with the task's started event.
 pub(super) async fn workflow_task(
     frontend: &Frontend,
     started: StartedWorkflowTask,
@@ -199,7 +199,7 @@ pub(super) async fn workflow_task(
     Ok(WorkflowTask { response, history: Some(history) })
 }
 
-/// What a worker gets for a query.
+/// Builds the worker's response for a query.
 async fn ask(frontend: &Frontend, task: QueryTask) -> Result<Raw, Error> {
     let normal = task.question().normal().to_owned();
     let token = QueryToken { namespace: task.queue().namespace, task_queue: normal, query: task.id().0.to_string() };
@@ -210,11 +210,11 @@ async fn ask(frontend: &Frontend, task: QueryTask) -> Result<Raw, Error> {
         Question::Nexus(..) => return Err(Error::Internal("a Nexus task came through a workflow queue".into())),
     };
     task.taken();
-    // The token comes first. Another cluster checks for it to see whether there is a task (see `poll::has_task`).
+    // The token comes first, because a forwarding cluster detects a task by it (see `poll::has_task`).
     Ok(Raw([token.encode_to_vec().into(), response].concat().into()))
 }
 
-/// What a worker gets for a query, without the token. A worker that has the run cached needs no history.
+/// Encodes the worker's response for a query, without the token. A worker that has the run cached needs no history.
 pub(super) async fn question(
     frontend: &Frontend,
     query: &WorkflowQuery,
@@ -251,10 +251,10 @@ fn of_run(view: &RunView, workflow_type: String, task_queue: String) -> PollWork
     }
 }
 
-/// The first page from `first` on, and the token of the next one if there is one.
+/// Returns the first page of history, starting at `first`, and the token of the next page if there is one.
 ///
-/// The task is started. If no worker gets it, the workflow waits until the task times out. So if the store does not
-/// answer for a moment, try again.
+/// The task is already started. If no worker gets it, the workflow waits until the task times out. So the read is
+/// retried if the store is briefly unavailable.
 async fn first_page(frontend: &Frontend, view: &RunView, first: EventId) -> Result<(RawHistory, Bytes), Error> {
     let give_up_at = frontend.now() + PATIENCE;
     loop {
@@ -268,5 +268,5 @@ async fn first_page(frontend: &Frontend, view: &RunView, first: EventId) -> Resu
 /// How long to wait before reading the history again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long to try to read the history. By default, tasks time out after ten seconds.
+/// How long the history read is retried. By default, tasks time out after ten seconds.
 const PATIENCE: Duration = Duration::from_secs(5);

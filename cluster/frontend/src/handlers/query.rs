@@ -1,4 +1,4 @@
-//! Queries, and workers' answers to them.
+//! Queries, and the workers' responses to them.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ pub(crate) async fn query(
     }
 }
 
-/// Send the query to a worker: to the one that has the run cached if there is one, else to any.
+/// Sends the query to a worker: to the one that has the run cached if there is one, otherwise to any.
 async fn directly(
     frontend: &Frontend,
     call: Call<'_>,
@@ -87,8 +87,8 @@ async fn directly(
     }
 }
 
-/// Send the query to the workers of a queue, on whichever host that is. A query may be sent twice, because it changes
-/// nothing.
+/// Sends the query to the workers of a queue, on whichever host owns the queue. A query may be sent twice, because it
+/// is read-only.
 async fn put(
     frontend: &Frontend,
     queue: QueueKey,
@@ -146,7 +146,7 @@ async fn put_there(
     }
 }
 
-/// The worker that had the run cached does not answer. Other workers may answer the query.
+/// Resets the sticky queue of a run whose worker does not respond, so that other workers may answer the query.
 async fn forget_sticky(frontend: &Frontend, direct: &DirectQuery) {
     if direct.view.is_open {
         let run = &direct.view.run;
@@ -157,7 +157,7 @@ async fn forget_sticky(frontend: &Frontend, direct: &DirectQuery) {
     }
 }
 
-/// The worker's answer, for the caller.
+/// Converts the worker's result to the caller's response.
 fn told(answer: QueryAnswer) -> Result<QueryWorkflowResponse, Error> {
     match answer.completed_type() {
         QueryResultType::Answered => {
@@ -171,8 +171,8 @@ fn told(answer: QueryAnswer) -> Result<QueryWorkflowResponse, Error> {
     }
 }
 
-/// A worker answers a query, perhaps through another cluster than the one that sent it. So if the query is not known
-/// here, the answer is forwarded.
+/// Handles a worker's query result, which may arrive through a different cluster than the one that sent the query. So
+/// if the query is unknown here, the result is forwarded.
 pub(crate) async fn completed(
     frontend: &Frontend,
     call: Call<'_>,
@@ -197,7 +197,7 @@ pub(crate) async fn completed(
     }
 }
 
-/// If an answer is too large, the caller gets an error instead.
+/// Replaces an oversized query result with an error for the caller.
 fn fitting(mut request: RespondQueryTaskCompletedRequest, sizes: Sizes) -> QueryAnswer {
     let size = request.query_result.as_ref().map_or(0, Message::encoded_len);
     let most = sizes.blob;
@@ -209,13 +209,13 @@ fn fitting(mut request: RespondQueryTaskCompletedRequest, sizes: Sizes) -> Query
     Box::new(request)
 }
 
-/// How long to wait before a query is sent to its queue's new host.
+/// Delay before a query is sent to its queue's new host.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How much longer than the worker another host may take, because its answer has a longer way.
+/// Extra time for a call to another host, beyond the worker's, to allow for the additional hop.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// Default time for a query.
+/// Timeout of a query whose caller has no deadline.
 const LONGEST_QUERY: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

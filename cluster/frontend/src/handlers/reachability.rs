@@ -1,4 +1,4 @@
-//! Whether the workers of a build of rules or sets can still get tasks.
+//! Task reachability: whether the workers of a build can still get tasks under build-id rules or version sets.
 
 use proto::temporal::api::{
     enums::v1::{BuildIdTaskReachability, TaskReachability},
@@ -14,7 +14,7 @@ use store::visibility::filter::{Attribute, Column, Comparison, Condition, Field,
 use super::{Call, build_id_state, visibility::refused};
 use crate::{errors::Error, frontend::Frontend};
 
-/// Which runs of a task queue can come to a build.
+/// Which runs of a task queue can reach a build.
 #[derive(Default)]
 struct Reach {
     new: bool,
@@ -22,7 +22,7 @@ struct Reach {
     closed: bool,
 }
 
-/// The empty build stands for workers without a version.
+/// An empty build id denotes unversioned workers.
 async fn reach(frontend: &Frontend, call: Call<'_>, queue: &str, build: &str) -> Result<Reach, Error> {
     let ids = build_id_state::of_queue(frontend, call, queue)?;
     if successor(&ids, build) != build {
@@ -50,7 +50,7 @@ async fn reach(frontend: &Frontend, call: Call<'_>, queue: &str, build: &str) ->
     Ok(Reach { new: was_active || active(&ids).contains(&build), open: found[0], closed: found[1] })
 }
 
-/// What descriptions of task queues say.
+/// The reachability that `DescribeTaskQueue` reports.
 pub(super) async fn of_build(
     frontend: &Frontend,
     call: Call<'_>,
@@ -109,6 +109,6 @@ impl Reach {
     }
 }
 
-/// One call looks at so many builds, each in so many task queues.
+/// Maximum number of builds per call, and of task queues checked per build.
 const MOST_BUILDS: usize = 5;
 const MOST_QUEUES: usize = 20;

@@ -149,7 +149,7 @@ impl Activity {
         frontend.tell(self.workflow, self.run, call).await
     }
 
-    /// Record a failure. Answers which parts of it were changed before that.
+    /// Records a failure. Returns a failure for each part that was replaced for being too large.
     async fn fail(
         self,
         frontend: &Frontend,
@@ -183,7 +183,7 @@ impl Activity {
         frontend.tell(self.workflow, self.run, call).await
     }
 
-    /// Record a heartbeat. Answers whether the activity should stop, and why.
+    /// Records a heartbeat. Returns whether the activity should stop, and why.
     async fn heartbeat(
         self,
         frontend: &Frontend,

@@ -1,4 +1,5 @@
-//! Schedules. The core keeps each as a run, and what it remembers in the run's memo. This turns that into answers.
+//! Schedules. The core stores each as a run, with its state in the run's memo. This module converts that to API
+//! responses.
 
 use std::time::Duration;
 
@@ -80,8 +81,8 @@ fn acts_now(patch: &SchedulePatch) -> bool {
     patch.trigger_immediately.is_some() || !patch.backfill_request.is_empty()
 }
 
-/// Wait a moment for the actions that are starting, so that the caller's next description counts them. The request is
-/// durable already, so nothing here fails it.
+/// Waits briefly for the actions that are starting, so that the caller's next `DescribeSchedule` counts them. The
+/// request is already durable, so nothing here fails it.
 async fn await_starts(frontend: &Frontend, call: Call<'_>, id: &str) {
     let started = async {
         let mut pause = Duration::from_millis(2);
@@ -149,7 +150,7 @@ pub(crate) async fn delete(
     Ok(DeleteScheduleResponse::default())
 }
 
-/// What is known of a schedule.
+/// A schedule as read from its run.
 struct Known {
     schedule: Schedule,
     state: State,
@@ -195,7 +196,7 @@ pub(crate) async fn describe(
     })
 }
 
-/// What callers gave a schedule, without what it remembers.
+/// The memo that callers set, without the scheduler's state.
 fn own_memo(mut memo: Memo) -> Memo {
     SchedulerState::remove_from(&mut memo.fields);
     memo
@@ -243,11 +244,11 @@ pub(crate) async fn count(
     Ok(CountSchedulesResponse { count: counted.total, groups: Vec::new() })
 }
 
-/// A schedule in a list.
+/// Converts a visibility record to a schedule list entry.
 fn entry(record: VisibilityRecord, call: Call<'_>, now: Timestamp) -> ScheduleListEntry {
     let memo = Memo::decode(record.memo).unwrap_or_default();
     let SchedulerState { schedule, state } = SchedulerState::decode(&memo.fields).unwrap_or_default();
-    // A list does not say which run was the first. So times of schedules that spread their actions are the nominal ones.
+    // A visibility record lacks the first run id, which seeds the jitter. So the nominal times are reported.
     let spec = ScheduleSpec { jitter: None, ..schedule.spec.clone().unwrap_or_default() };
     let plain = Schedule { spec: Some(spec), ..schedule.clone() };
     let future = decide::future(&plain, &state, 0, now, FEW);
@@ -275,14 +276,14 @@ fn entry(record: VisibilityRecord, call: Call<'_>, now: Timestamp) -> ScheduleLi
     }
 }
 
-/// Times that one answer has.
+/// Maximum number of matching times in one response.
 const MOST_TIMES: usize = 1000;
 
-/// Past and future actions of a schedule in a list.
+/// Number of recent actions, and of future actions, in a list entry.
 const FEW: usize = 5;
 
-/// Bytes.
+/// Maximum length of pause and unpause notes, in bytes.
 const LONGEST_NOTES: usize = 1000;
 
-/// How long a caller waits for the actions that it has asked for.
+/// How long a caller waits for the actions that it triggered to start.
 const LONGEST_START: Duration = Duration::from_secs(2);

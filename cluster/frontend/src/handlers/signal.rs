@@ -39,7 +39,7 @@ pub(crate) async fn signal(
     }
 }
 
-/// A link to the event of a signal. The event may have no id yet, so it is found by the request.
+/// A link to the event of a signal. The event may have no id yet, so the link refers to it by request id.
 fn link_to_signal(namespace: String, workflow_id: String, run: RunId, request_id: String) -> Link {
     let event_type = EventType::WorkflowExecutionSignaled.into();
     let reference = Reference::RequestIdRef(RequestIdReference { request_id, event_type });

@@ -1,4 +1,4 @@
-//! What the handlers of standalone activities and of standalone Nexus operations share.
+//! Code shared by the handlers of standalone activities and standalone Nexus operations.
 
 use proto::temporal::api::workflowservice::v1::{CountWorkflowExecutionsResponse, StartWorkflowExecutionResponse};
 use replicator::{
@@ -18,7 +18,7 @@ use crate::{
     frontend::{Frontend, unexpected},
 };
 
-/// Send the request that starts an execution. `reword` puts a refusal into the terms of its kind.
+/// Sends the request that starts an execution. `reword` converts an error to the one for this kind of execution.
 pub(super) async fn start(
     frontend: &Frontend,
     workflow: WorkflowKey,
@@ -52,27 +52,27 @@ pub(super) async fn count(
     frontend.lists.count(call.id(), query).await.map(counts).map_err(refused)
 }
 
-/// A run id that may be left out.
+/// Parses an optional run id.
 pub(super) fn run_id(text: &str) -> Result<Option<RunId>, Error> {
     let given = (!text.is_empty()).then(|| RunId::parse(text));
     given.transpose().map_err(|_| Error::invalid("invalid run id: must be a valid UUID"))
 }
 
-/// What callers may know of a run without a workflow.
+/// The description of a standalone execution.
 pub(super) trait Described: Sized + Send {
-    /// Asks for it.
+    /// The shard call that returns the description.
     const CALL: io::Call;
 
-    /// Take it from the answer.
+    /// Extracts the description from the shard's response.
     fn of(response: Response) -> Result<Self, Error>;
 
     /// The id of the run.
     fn run_id(&self) -> &str;
 
-    /// How often the run has changed.
+    /// The run's state transition count.
     fn transitions(&self) -> i64;
 
-    /// Names what a caller has seen.
+    /// The long-poll token, which identifies the state that a caller has seen.
     fn token(&self) -> bytes::Bytes {
         bytes::Bytes::copy_from_slice(&self.transitions().to_be_bytes())
     }
@@ -82,7 +82,7 @@ async fn read<D: Described>(frontend: &Frontend, workflow: WorkflowKey, run: Opt
     D::of(frontend.ask(workflow, run, D::CALL).await?)
 }
 
-/// The same, once it is not what the caller has `seen`, if that is anything. `None`: that took too long.
+/// Reads the description. If `seen` is not empty, waits until the token differs from it. Returns `None` on timeout.
 pub(super) async fn read_news<D: Described>(
     frontend: &Frontend,
     call: Call<'_>,
@@ -100,7 +100,7 @@ pub(super) async fn read_news<D: Described>(
     wait(frontend, call, RunKey { workflow, run }, described, |described: &D| described.token() != seen).await
 }
 
-/// Read a run, and wait until that same run is as it is wanted. `None`: that took too long.
+/// Reads a run and waits until that same run satisfies the predicate. Returns `None` on timeout.
 pub(super) async fn read_when<D: Described>(
     frontend: &Frontend,
     call: Call<'_>,
@@ -112,7 +112,7 @@ pub(super) async fn read_when<D: Described>(
     wait(frontend, call, RunKey { workflow, run }, described, is_wanted).await
 }
 
-/// Wait until such a run is as it is wanted. `None`: that took too long.
+/// Waits until the run satisfies the predicate. Returns `None` on timeout.
 async fn wait<D: Described>(
     frontend: &Frontend,
     call: Call<'_>,
@@ -125,7 +125,7 @@ async fn wait<D: Described>(
     }
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
     let until = until(frontend.now(), call.caller.deadline);
-    // Begin to watch before looking, so that no change is missed in between.
+    // Subscribe before reading, so that no change is missed in between.
     let mut watch = frontend.shards.watch(&run);
     let timeout = sleep(until.since(frontend.now()));
     let mut timeout = std::pin::pin!(timeout);

@@ -1,4 +1,4 @@
-//! Activities without a workflow. The core keeps each as a run of its own.
+//! Standalone activities, which have no workflow. The core stores each as a run of its own.
 
 use prost::Message;
 use proto::temporal::api::{
@@ -82,7 +82,7 @@ pub(crate) async fn describe(
     Ok(described)
 }
 
-/// Wait until it is over.
+/// Waits until the activity has an outcome.
 pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
@@ -186,13 +186,13 @@ impl Described for DescribeActivityExecutionResponse {
     }
 }
 
-/// An activity in a list.
+/// Converts a visibility record to an activity list entry.
 fn entry(record: VisibilityRecord, call: Call<'_>) -> ActivityExecutionListInfo {
     let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
     let status = match WorkflowExecutionStatus::try_from(record.status).unwrap_or_default() {
         WorkflowExecutionStatus::TimedOut => ActivityExecutionStatus::TimedOut,
         WorkflowExecutionStatus::Paused => ActivityExecutionStatus::Paused,
-        // The others have the same numbers.
+        // The other statuses have the same numbers in both enums.
         status => ActivityExecutionStatus::try_from(i32::from(status)).unwrap_or_default(),
     };
     ActivityExecutionListInfo {

@@ -1,4 +1,4 @@
-//! Nexus operations without a workflow. The core keeps each as a run of its own.
+//! Standalone Nexus operations, which have no workflow. The core stores each as a run of its own.
 
 use prost::Message;
 use proto::{
@@ -64,7 +64,7 @@ pub(crate) async fn describe(
     Ok(described)
 }
 
-/// Wait until it has started, or is over.
+/// Waits until the operation has started or closed.
 pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
@@ -178,7 +178,7 @@ impl Described for Description {
     }
 }
 
-/// An operation in a list.
+/// Converts a visibility record to an operation list entry.
 fn entry(record: VisibilityRecord, call: Call<'_>) -> NexusOperationExecutionListInfo {
     let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
     NexusOperationExecutionListInfo {

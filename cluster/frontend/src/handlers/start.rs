@@ -1,4 +1,4 @@
-//! Starts of runs.
+//! Starts runs.
 
 use proto::temporal::api::workflowservice::v1::{
     SignalWithStartWorkflowExecutionRequest, SignalWithStartWorkflowExecutionResponse, StartWorkflowExecutionRequest,
@@ -23,7 +23,7 @@ pub(crate) async fn start(
 ) -> Result<Started, Error> {
     validation::start(&mut request, call.sizes)?;
     validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
-    // SDKs send the links of a callback twice, for servers that know only one of the places.
+    // SDKs send a callback's links twice, for servers that read only one of the two fields.
     request.links.retain(|link| !request.completion_callbacks.iter().any(|callback| callback.links.contains(link)));
     if request.request_id.is_empty() {
         request.request_id = frontend.fresh_id();

@@ -1,4 +1,4 @@
-//! What this cluster is and supports.
+//! Information about this cluster and its capabilities.
 
 use proto::temporal::api::workflowservice::v1::{
     GetClusterInfoRequest, GetClusterInfoResponse, GetSearchAttributesRequest, GetSearchAttributesResponse,
@@ -27,7 +27,7 @@ pub(crate) async fn get_cluster_info(
         supported_clients: SUPPORTED_CLIENTS.iter().map(|(name, range)| ((*name).into(), (*range).into())).collect(),
         server_version: SERVER_VERSION.into(),
         cluster_id: about.cluster_id.to_string(),
-        // Empty: otherwise the Web UI would look for newer versions of Temporal's server.
+        // Left empty, or the Web UI would check for newer versions of Temporal's server.
         version_info: None,
         cluster_name: about.cluster.to_string(),
         history_shard_count: i32::try_from(about.shard_count).unwrap_or(i32::MAX),

@@ -1,4 +1,4 @@
-//! Task queues: their pollers, what waits in them, and which queue a run prefers.
+//! Task queues: their pollers and backlogs, and the sticky queues of runs.
 
 #![allow(deprecated, reason = "tools still ask in the older ways")]
 
@@ -45,7 +45,7 @@ pub(crate) async fn describe(
     let mut whole = parts.into_iter().fold(here, task_queue_parts::merged);
     if with_reachability {
         let routing = frontend.namespaces.routing(call.id());
-        // Versions of deployments have their drainage instead.
+        // Deployment versions report drainage instead.
         for (build, info) in &mut whole.versions_info {
             if deployed(&routing, build).is_none() {
                 info.task_reachability = reachability::of_build(frontend, call, &queue.name, build).await?.into();
@@ -55,7 +55,7 @@ pub(crate) async fn describe(
     Ok(whole)
 }
 
-/// The pollers and the tasks of one version of workers.
+/// Describes the pollers and the backlog of one worker version.
 pub(super) async fn of_version(
     frontend: &Frontend,
     call: Call<'_>,
@@ -74,7 +74,7 @@ pub(super) async fn of_version(
     describe(frontend, call, request).await
 }
 
-/// The versions of a queue that a request selects, by the names that it gives them. Without a selection that is all.
+/// The versions of a queue that a request selects, with the names that it uses for them. The default is all versions.
 fn selected(
     frontend: &Frontend,
     key: &QueueKey,
@@ -94,12 +94,12 @@ fn name_of(version: &Version) -> String {
     if version.deployment().is_empty() { version.build().into() } else { version.to_string() }
 }
 
-/// The version of a deployment that has this name. A build of rules or sets may look like one: `1.0`.
+/// The deployment version with this name, if any. A build id of rules or sets, such as `1.0`, may look like one.
 fn deployed(routing: &Routing, name: &str) -> Option<Version> {
     Version::parse(name).filter(|version| routing.deployment(version.deployment()).is_some())
 }
 
-/// The part of a queue that this host has.
+/// Describes this host's partitions of a queue.
 fn as_one(
     frontend: &Frontend,
     call: Call<'_>,
@@ -131,7 +131,7 @@ fn effective(rate: f64, source: RateLimitSource) -> EffectiveRateLimit {
     EffectiveRateLimit { requests_per_second: rate as f32, rate_limit_source: source.into() }
 }
 
-/// The same in the form that the API calls enhanced.
+/// Describes this host's partitions of a queue in the API's enhanced mode.
 fn by_version(
     frontend: &Frontend,
     call: Call<'_>,

@@ -1,4 +1,4 @@
-//! Operators set the rates and the fairness weights of task queues.
+//! Sets the rate limits and fairness weights of task queues.
 
 use matching::QueueKind;
 use proto::{

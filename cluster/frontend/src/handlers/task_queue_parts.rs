@@ -1,4 +1,4 @@
-//! Descriptions of task queues that several hosts have parts of.
+//! Describes task queues whose partitions are spread over several hosts.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,8 +21,8 @@ use crate::{
     validation,
 };
 
-/// The partitions of a queue and their hosts, by the addresses that `meridian cluster members` shows. If there is only
-/// one host, it has all of them.
+/// Lists the partitions of a queue and their hosts, by the addresses that `meridian cluster members` shows. A single
+/// host owns all partitions.
 pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,
@@ -46,7 +46,8 @@ pub(crate) async fn list(
     })
 }
 
-/// The other hosts' descriptions of their parts of a queue. Empty when this host was asked only for its own part.
+/// Collects the other hosts' descriptions of their partitions of a queue. Empty if this host was asked only for its own
+/// partitions.
 pub(super) async fn of_others(
     frontend: &Frontend,
     call: Call<'_>,
@@ -73,7 +74,7 @@ pub(super) async fn of_others(
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// One answer for a queue, from those for two parts of it.
+/// Merges two hosts' descriptions of a queue.
 #[allow(deprecated, reason = "tools still ask in both ways")]
 pub(super) fn merged(one: DescribeTaskQueueResponse, other: DescribeTaskQueueResponse) -> DescribeTaskQueueResponse {
     let mut versions_info = one.versions_info;
@@ -93,7 +94,7 @@ pub(super) fn merged(one: DescribeTaskQueueResponse, other: DescribeTaskQueueRes
         let sum = stats_by_priority_key.entry(priority).or_default();
         *sum = stats(*sum, part);
     }
-    // What an operator says comes before what workers say, and that before the default.
+    // An operator's limit takes precedence over the workers' limit, which takes precedence over the default.
     let limits = one.effective_rate_limit.into_iter().chain(other.effective_rate_limit);
     DescribeTaskQueueResponse {
         stats_by_priority_key,
@@ -113,7 +114,7 @@ fn both<T>(one: Option<T>, other: Option<T>, merge: impl FnOnce(T, T) -> T) -> O
     }
 }
 
-/// By identity. If two parts know a poller, the later poll counts.
+/// Merges pollers by identity. If both hosts know a poller, the later poll wins.
 fn pollers(one: Vec<PollerInfo>, other: Vec<PollerInfo>) -> Vec<PollerInfo> {
     let mut all = BTreeMap::<String, PollerInfo>::new();
     let seen = |poller: &PollerInfo| poller.last_access_time.map(Timestamp::from);
@@ -140,16 +141,16 @@ fn stats(one: TaskQueueStats, other: TaskQueueStats) -> TaskQueueStats {
 fn status(one: TaskQueueStatus, other: TaskQueueStatus) -> TaskQueueStatus {
     TaskQueueStatus {
         backlog_count_hint: one.backlog_count_hint.saturating_add(other.backlog_count_hint),
-        // Each part reports the limit of the whole queue, if one of its pollers named one.
+        // Each host reports the limit of the whole queue, if one of its pollers set one.
         rate_per_second: one.rate_per_second.min(other.rate_per_second),
         ..one
     }
 }
 
-/// Header by which a host asks another one only for its own part of a queue.
+/// Header by which a host asks another one only for that host's own partitions of a queue.
 const PART: &str = "meridian-part";
 
-/// How long a host may take to describe its part.
+/// How long a host may take to describe its partitions.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

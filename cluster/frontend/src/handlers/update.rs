@@ -1,7 +1,7 @@
-//! Updates of open runs, and what became of them.
+//! Workflow updates, and polls for their outcomes.
 //!
-//! A caller says how far the update has to come before it is answered. If that takes too long, it learns how far the
-//! update has come, and asks again.
+//! A caller names the stage that the update must reach before the call returns. If that takes too long, the caller gets
+//! the current stage and polls again.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ pub(crate) async fn poll(
     Ok(PollWorkflowExecutionUpdateResponse { outcome: told.outcome, stage: told.stage, update_ref: told.update_ref })
 }
 
-/// Check the callbacks of an update, and give one that has no id an id of its own.
+/// Validates the callbacks of an update, and generates an update id if it has none.
 pub(super) fn prepare(
     frontend: &Frontend,
     call: Call<'_>,
@@ -79,21 +79,21 @@ pub(super) fn prepare(
     validation::callbacks(&mut asked.completion_callbacks, &frontend.allowed, &call.namespace.name)
 }
 
-/// The names that a caller gave.
+/// The update id and the request id that a caller gave.
 pub(super) struct Named {
     update: String,
     request: String,
 }
 
 impl Named {
-    /// Those in a request.
+    /// Reads the ids from a request.
     pub(super) fn of(request: &UpdateWorkflowExecutionRequest) -> Self {
         let asked = request.request.clone().unwrap_or_default();
         Self { update: asked.meta.unwrap_or_default().update_id, request: asked.request_id }
     }
 }
 
-/// Ask with the first call and wait. After a time ask with the second one, which does not wait.
+/// Sends the first call, which waits for the stage. If that times out, sends the second one, which does not wait.
 pub(super) async fn ask(
     frontend: &Frontend,
     call: Call<'_>,
@@ -126,8 +126,8 @@ pub(super) async fn ask(
     }
 }
 
-/// The namespace has left while a caller waited. "Not active" says that nothing was written, so the caller of an update
-/// that was accepted is told that instead.
+/// Returns the update if it was accepted, for a caller whose namespace failed over while it waited. "Not active"
+/// implies that nothing was written, so the caller of an accepted update gets its stage instead.
 async fn accepted(
     frontend: &Frontend,
     workflow: &WorkflowKey,
@@ -144,7 +144,7 @@ async fn accepted(
     }
 }
 
-/// What a caller is told of an update.
+/// Builds the response for an update.
 pub(super) async fn answer(
     frontend: &Frontend,
     call: Call<'_>,
@@ -201,5 +201,5 @@ fn outcome(attributes: Option<Attributes>) -> Result<Outcome, Error> {
     }
 }
 
-/// The longest wait for an update.
+/// Maximum time to wait for an update.
 const LONGEST_WAIT: Duration = Duration::from_secs(20);

@@ -1,4 +1,4 @@
-//! Lists and counts of runs.
+//! Visibility: lists and counts runs.
 
 use bytes::Bytes;
 use proto::temporal::api::{
@@ -98,7 +98,7 @@ async fn page(
     Ok((records.into_iter().map(|record| info(record, names)).collect(), next))
 }
 
-/// The search attributes of the namespace that is asked about.
+/// The search attribute names of the call's namespace.
 pub(super) fn names(call: Call<'_>) -> Names<'_> {
     Names::new(&call.namespace.carried.search_attribute_aliases)
 }
@@ -114,13 +114,13 @@ pub(super) fn refused(error: VisibilityError) -> Error {
     }
 }
 
-/// A run in a list.
+/// Converts a visibility record to an execution info.
 pub(super) fn info(record: VisibilityRecord, names: Names<'_>) -> WorkflowExecutionInfo {
     let info = store::visibility::info(record);
     WorkflowExecutionInfo { search_attributes: info.search_attributes.map(|all| shown(all, names)), ..info }
 }
 
-/// Counts, with the name of each group's status as a search attribute.
+/// Converts a count to a response, with each group's status name encoded as a search attribute.
 pub(super) fn counts(count: Count) -> CountWorkflowExecutionsResponse {
     let groups = count.groups.unwrap_or_default().into_iter().map(|(status, count)| {
         let name = Status::try_from(status).unwrap_or_default();
@@ -136,7 +136,7 @@ pub(super) fn counts(count: Count) -> CountWorkflowExecutionsResponse {
     CountWorkflowExecutionsResponse { count: count.total, groups: groups.collect() }
 }
 
-/// Open runs, as a list query.
+/// Translates a request for open runs to a visibility query.
 fn open_query(request: &ListOpenWorkflowExecutionsRequest) -> Result<String, Error> {
     let mut terms = vec!["ExecutionStatus = 'Running'".to_owned()];
     terms.extend(range("StartTime", request.start_time_filter.as_ref())?);
@@ -148,7 +148,7 @@ fn open_query(request: &ListOpenWorkflowExecutionsRequest) -> Result<String, Err
     Ok(terms.join(" AND "))
 }
 
-/// Closed runs, as a list query. What the API calls a filter by start time is one by close time.
+/// Translates a request for closed runs to a visibility query. The API's start time filter applies to the close time.
 fn closed_query(request: &ListClosedWorkflowExecutionsRequest) -> Result<String, Error> {
     let mut terms = vec!["ExecutionStatus != 'Running'".to_owned()];
     terms.extend(range("CloseTime", request.start_time_filter.as_ref())?);
@@ -200,7 +200,7 @@ fn of_status(filter: &StatusFilter) -> Result<String, Error> {
     }
 }
 
-/// A value between quotes. A quote is doubled, a backslash too.
+/// Quotes a value, doubling quotes and backslashes.
 fn literal(value: &str) -> Result<String, Error> {
     Ok(format!("'{}'", value.replace('\\', "\\\\").replace('\'', "''")))
 }

@@ -1,4 +1,4 @@
-//! Workers report how they are, and operators ask.
+//! Worker heartbeats and shutdown, and the methods that list and describe workers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -35,13 +35,13 @@ fn check(heartbeat: &WorkerHeartbeat) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether the polls of a worker end when it shuts down.
+/// Whether a worker's polls are cancelled when it shuts down.
 pub(super) fn ends_polls(frontend: &Frontend, namespace: &str) -> bool {
     frontend.is_enabled(Setting::EndPolls, namespace)
 }
 
-/// A worker shuts down. It has polled on any host, here and in the active cluster, so all are told. Its polls of normal queues
-/// here end last: a task may be on its way to them.
+/// Handles a worker's shutdown. The worker may have polled on any host, here and in the active cluster, so all are
+/// notified. Its polls of normal queues on this host are cancelled last, because a task may be in flight to them.
 pub(crate) async fn shutdown(
     frontend: &Frontend,
     call: Call<'_>,
@@ -132,7 +132,7 @@ fn find(
     Ok(found)
 }
 
-/// What queries know of workers beside times and `TaskQueue`.
+/// The string attributes that worker queries support, in addition to the times and `TaskQueue`.
 const TEXTS: [&str; 9] = [
     "WorkerInstanceKey",
     "WorkerIdentity",
@@ -186,5 +186,5 @@ fn short(worker: WorkerHeartbeat) -> WorkerListInfo {
     }
 }
 
-/// Bytes of one report.
+/// Maximum size of one heartbeat, in bytes.
 const LARGEST: usize = 64 << 10;

@@ -1,4 +1,4 @@
-//! Workflow rules: operators say which activities of a namespace are to be paused.
+//! Workflow rules, by which operators select the activities of a namespace that are to be paused.
 
 use config::Setting;
 use prost::Message;
@@ -107,7 +107,7 @@ pub(crate) async fn delete(
     change(frontend, call, delete).await
 }
 
-/// The code is that of Temporal's server.
+/// The error for an unknown rule, with the same status code as Temporal's server.
 fn unknown() -> Error {
     Error::invalid("no workflow rule has this rule_id")
 }
@@ -120,8 +120,8 @@ fn require(frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
     Err(Failure::Unimplemented(format!("{method} is disabled: set frontend.workflowRulesAPIsEnabled")).into())
 }
 
-/// Rules of a namespace.
+/// Maximum number of rules per namespace.
 const MOST: usize = 10;
 
-/// Bytes of a rule.
+/// Maximum size of a rule, in bytes.
 const LARGEST: usize = 8 << 10;

@@ -1,7 +1,7 @@
 //! Outcomes of activities.
 //!
-//! A worker whose result is too large cannot do anything about an error, so it gets none. Instead, the activity fails
-//! for a reason that its workflow can see.
+//! A worker whose result is too large could not act on an error, so it gets none. Instead, the activity fails with a
+//! reason that its workflow can see.
 
 use prost::Message;
 use proto::temporal::api::{
@@ -25,7 +25,7 @@ use super::{
 };
 use crate::errors::Error;
 
-/// The activity that a caller without its token names.
+/// Validates the ids by which a caller without a token names an activity.
 pub(crate) fn by_id(
     namespace: NamespaceId,
     workflow_id: &str,
@@ -42,7 +42,7 @@ pub(crate) fn by_id(
         return Err(Error::invalid("ActivityId is not set on request."));
     }
     identity(who, sizes)?;
-    // Without a workflow it is a standalone one.
+    // No workflow id means a standalone activity.
     let workflow = match workflow_id {
         "" => activity::workflow_id(activity_id).as_str().into(),
         id => id.into(),
@@ -50,7 +50,7 @@ pub(crate) fn by_id(
     Ok((WorkflowKey { namespace, workflow }, run))
 }
 
-/// The start of an activity without a workflow. The core checks the rest.
+/// Validates the start of a standalone activity. The core checks the rest.
 pub(crate) fn standalone_activity(request: &StartActivityExecutionRequest, sizes: Sizes) -> Check {
     if request.activity_id.is_empty() {
         return refuse("activityId is not set");
@@ -78,14 +78,14 @@ pub(crate) fn standalone_activity(request: &StartActivityExecutionRequest, sizes
     blob(request.header.as_ref(), sizes)
 }
 
-/// Who wants something of a standalone activity, in which request, and why.
+/// Validates the request id, identity and reason of a command on a standalone activity.
 pub(crate) fn order(request: &str, who: &str, reason: &str, sizes: Sizes) -> Check {
     request_id(request, sizes)?;
     identity(who, sizes)?;
     if sizes.id < reason.len() { refuse("reason exceeds length limit.") } else { Ok(()) }
 }
 
-/// A failure must be one of an application.
+/// A failure must be an application failure.
 pub(crate) fn activity_failure(failure: Option<&Failure>) -> Check {
     match failure.map(|failure| &failure.failure_info) {
         None | Some(Some(FailureInfo::ApplicationFailureInfo(_))) => Ok(()),
@@ -93,12 +93,12 @@ pub(crate) fn activity_failure(failure: Option<&Failure>) -> Check {
     }
 }
 
-/// The failure that replaces payloads that are too large; `None` when they are not.
+/// The failure that replaces oversized payloads; `None` if they are within the limit.
 pub(crate) fn fail_too_large(text: &str, payloads: Option<&Payloads>, sizes: Sizes) -> Option<Failure> {
     payloads.filter(|payloads| sizes.blob < payloads.encoded_len()).map(|_| too_large(text, None))
 }
 
-/// The failure that replaces one that is too large; `None` when it is not.
+/// The failure that replaces an oversized failure; `None` if it is within the limit.
 pub(crate) fn shrink(failure: Option<&Failure>, sizes: Sizes) -> Option<Failure> {
     let failure = failure.filter(|failure| sizes.blob < failure.encoded_len())?;
     let mut message = failure.message.clone();
@@ -116,16 +116,16 @@ fn too_large(text: &str, cause: Option<Failure>) -> Failure {
     }
 }
 
-/// Text of the failure in place of a result.
+/// Message of the failure that replaces an oversized result.
 pub(crate) const RESULT_TOO_LARGE: &str = "Complete result exceeds size limit.";
 
-/// Text of the failure in place of progress.
+/// Message of the failure that replaces oversized heartbeat details.
 pub(crate) const HEARTBEAT_TOO_LARGE: &str = "Heartbeat details exceed size limit.";
 
-/// Text of the failure in place of what a cancelled activity leaves.
+/// Message of the failure that replaces oversized cancellation details.
 pub(crate) const CANCEL_TOO_LARGE: &str = "Cancel details exceed size limit.";
 
-/// How much of the text of an oversized failure is kept.
+/// How many bytes of an oversized failure's message are kept.
 const KEPT_TEXT: usize = 4096;
 
 #[cfg(test)]

@@ -21,8 +21,8 @@ pub(crate) fn execution(
     Ok((WorkflowKey { namespace, workflow: execution.workflow_id.as_str().into() }, run))
 }
 
-/// The same for a caller that may name the first run of a chain. Then the run itself does not matter. If the first run
-/// is no run id, no chain has it.
+/// Like `execution`, for a caller that may name the first run of a chain. If it does, the run id is ignored. A first
+/// run id that is not a valid UUID matches no chain.
 pub(crate) fn chain(
     namespace: NamespaceId,
     named: Option<&WorkflowExecution>,

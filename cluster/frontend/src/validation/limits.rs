@@ -7,18 +7,18 @@ use proto::temporal::api::common::v1::{Link, Memo, link::Variant};
 use super::{Check, refuse};
 use crate::rates::Limits;
 
-/// How long and large parts of a request may be, in bytes.
+/// Size limits for the parts of a request, in bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Sizes {
     /// Ids and names.
     pub(crate) id: usize,
     /// Payloads of one call.
     pub(crate) blob: usize,
-    /// Payloads of one call that cause a warning in the log.
+    /// Payload size above which a warning is logged.
     pub(crate) blob_warning: usize,
     /// A memo.
     pub(crate) memo: usize,
-    /// A memo that causes a warning in the log.
+    /// Memo size above which a warning is logged.
     pub(crate) memo_warning: usize,
 }
 
@@ -29,7 +29,7 @@ impl Default for Sizes {
 }
 
 impl Sizes {
-    /// The present limits of a namespace, with defaults for those that are not set.
+    /// The current limits of a namespace, with defaults for those that are not set.
     pub(crate) fn of(limits: &Limits, namespace: &str) -> Self {
         let usual = Self::default();
         let said = |setting, usual| limits(setting, namespace).map_or(usual, |size| size as usize);
@@ -43,13 +43,13 @@ impl Sizes {
     }
 }
 
-/// Default of the longest id or name.
+/// Default maximum length of an id or name.
 const MAX_ID: usize = 1000;
 
-/// Default of the largest payloads of one call.
+/// Default maximum size of the payloads of one call.
 const MAX_BLOB: usize = 2 * 1024 * 1024;
 
-/// The most events or runs on a page, and also the default.
+/// Maximum and default number of events or runs per page.
 const MAX_EVENTS: usize = 256;
 
 const MAX_LINKS: usize = 10;
@@ -66,7 +66,7 @@ pub(crate) fn request_id(id: &str, sizes: Sizes) -> Check {
     if sizes.id < id.len() { refuse("RequestId length exceeds limit.") } else { Ok(()) }
 }
 
-/// Payloads, or whatever holds some.
+/// Payloads, or a message that contains payloads.
 pub(crate) fn blob(message: Option<&impl Message>, sizes: Sizes) -> Check {
     let size = message.map_or(0, Message::encoded_len);
     if sizes.blob < size {
@@ -90,7 +90,7 @@ pub(super) fn memo(memo: Option<&Memo>, sizes: Sizes) -> Check {
     Ok(())
 }
 
-/// Links to other things.
+/// The links attached to a request.
 pub(super) fn links(links: &[Link]) -> Check {
     if MAX_LINKS < links.len() {
         return refuse(format!("cannot attach more than {MAX_LINKS} links per request, got {}", links.len()));
@@ -121,7 +121,7 @@ pub(super) fn links(links: &[Link]) -> Check {
     Ok(())
 }
 
-/// How many events go on a page. Any number is accepted.
+/// The effective page size. Any requested number is accepted.
 pub(crate) fn page_size(asked: i32) -> usize {
     match usize::try_from(asked) {
         Ok(size @ 1..=MAX_EVENTS) => size,

@@ -1,7 +1,6 @@
-//! Checks of requests that need nothing but the request. Each family of checks has a file, and the first mistake is
-//! refused.
+//! Validation that needs only the request. Each family of checks has a file, and the first error is returned.
 //!
-//! The core checks what depends on the run. It also refuses by name what is not built yet. Texts are those of
+//! The core checks what depends on the run, and rejects unimplemented features by name. The messages are those of
 //! Temporal's server, because people search for them.
 
 mod activity;
@@ -50,7 +49,7 @@ fn refuse(message: impl Into<String>) -> Check {
     Err(Error::invalid(message))
 }
 
-/// The text of the refusal, for tests.
+/// The error message, for tests.
 #[cfg(test)]
 fn text(check: Check) -> Option<String> {
     check.err().map(|error| {

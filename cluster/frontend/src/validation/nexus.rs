@@ -1,4 +1,4 @@
-//! Callbacks, and Nexus operations without a workflow.
+//! Callbacks and standalone Nexus operations.
 
 use prost::Message;
 use proto::temporal::api::{
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::frontend::Allowed;
 
-/// Callbacks of a namespace. The names of their headers are put in lower case.
+/// Validates callbacks for a namespace, and lowercases their header names.
 pub(crate) fn callbacks(callbacks: &mut [Callback], allowed: &Allowed, namespace: &str) -> Check {
     for callback in callbacks {
         links(&callback.links)?;
@@ -39,7 +39,7 @@ pub(crate) fn callbacks(callbacks: &mut [Callback], allowed: &Allowed, namespace
     Ok(())
 }
 
-/// What a handler calls an operation.
+/// The token by which a handler identifies an operation.
 pub(crate) fn operation_token(token: &str) -> Check {
     if token.len() <= LONGEST_TOKEN {
         return Ok(());
@@ -47,7 +47,7 @@ pub(crate) fn operation_token(token: &str) -> Check {
     refuse(format!("operation token length exceeds allowed limit ({}/{LONGEST_TOKEN})", token.len()))
 }
 
-/// The id of an operation without a workflow. It has to fit into a workflow id.
+/// The id of a standalone operation. It has to fit into a workflow id.
 pub(crate) fn operation_id(id: &str, sizes: Sizes) -> Check {
     let most = sizes.id.saturating_sub(PREFIX.len());
     match id.len() {
@@ -57,7 +57,7 @@ pub(crate) fn operation_id(id: &str, sizes: Sizes) -> Check {
     }
 }
 
-/// The start of one.
+/// The start of a standalone operation.
 pub(crate) fn standalone_operation(request: &StartNexusOperationExecutionRequest, sizes: Sizes) -> Check {
     for (field, name) in
         [("endpoint", &request.endpoint), ("service", &request.service), ("operation", &request.operation)]
@@ -84,6 +84,6 @@ pub(crate) fn standalone_operation(request: &StartNexusOperationExecutionRequest
     blob(request.input.as_ref(), sizes)
 }
 
-/// Bytes of the URL of a callback, and of all its headers.
+/// Maximum size of a callback's URL, and of all its headers, in bytes.
 const LONGEST_URL: usize = 1000;
 const LARGEST_HEADER: usize = 8192;

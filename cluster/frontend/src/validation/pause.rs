@@ -1,4 +1,4 @@
-//! What operators say when they pause a workflow, or let it go on.
+//! Requests to pause and unpause a workflow.
 
 use proto::temporal::api::common::v1::WorkflowExecution;
 use replicator::ids::{NamespaceId, RunId, WorkflowKey};

@@ -26,7 +26,7 @@ pub(crate) fn poll(
     identity(who, sizes)?;
     deployment(deployment_options)?;
     match version {
-        // Some SDKs say it in both ways.
+        // Some SDKs set both fields.
         _ if Version::of_worker(deployment_options).is_some() => Ok(()),
         Some(version) if version.use_versioning && version.build_id.is_empty() => {
             refuse("WorkerVersionStamp must be present if UseVersioning is true.")
@@ -57,7 +57,7 @@ pub(crate) fn deployment_name(name: &str) -> Check {
     part_of_version("deployment_name", name)
 }
 
-/// The id of a build of workers.
+/// A worker build id.
 pub(crate) fn build_id(id: &str) -> Check {
     part_of_version("build_id", id)
 }

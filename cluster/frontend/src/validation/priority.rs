@@ -4,7 +4,7 @@ use proto::temporal::api::common::v1::Priority;
 
 use super::{Check, refuse};
 
-/// How urgent something is, and for whom.
+/// The priority key and the fairness settings.
 pub(crate) fn priority(priority: Option<&Priority>) -> Check {
     let Some(priority) = priority else { return Ok(()) };
     if priority.priority_key < 0 {

@@ -13,7 +13,7 @@ pub(super) fn retry_policy(policy: Option<&RetryPolicy>) -> Check {
         return Ok(());
     }
     time::interval("InitialInterval", policy.initial_interval.as_ref())?;
-    // Zero is filled in later.
+    // Zero is replaced by the default later.
     if policy.backoff_coefficient != 0.0 && policy.backoff_coefficient < 1.0 {
         return refuse("BackoffCoefficient cannot be less than 1 on retry policy.");
     }

@@ -1,4 +1,4 @@
-//! Schedules: [`schedule`] checks one and writes it as it is kept.
+//! Schedules: [`schedule`] validates one and normalizes it to its stored form.
 
 use proto::temporal::api::{
     enums::v1::{TaskQueueKind, WorkflowIdReusePolicy as Reuse},
@@ -35,7 +35,7 @@ pub(crate) fn schedule(schedule: &mut Schedule, sizes: Sizes) -> Check {
         if !matches!(workflow.workflow_id_reuse_policy(), Reuse::Unspecified | Reuse::AllowDuplicate) {
             return refuse("Scheduled workflow must not contain WorkflowIDReusePolicy");
         }
-        // Its id gets the time of the action.
+        // The time of the action is appended to the workflow id.
         let mut request = StartWorkflowExecutionRequest {
             workflow_id: format!("{}-{}", workflow.workflow_id, decide::text_of(replicator::time::Timestamp::ZERO)),
             workflow_type: workflow.workflow_type.clone(),

@@ -112,7 +112,7 @@ fn timeouts(timeouts: Timeouts<'_>) -> Check {
     timeout("WorkflowStartDelaySeconds", timeouts.delay)
 }
 
-/// The cron schedule itself is read where it is carried out. This only checks that it is not combined with a delay.
+/// Only checks that a cron schedule is not combined with a delay. The cron expression is parsed where it is evaluated.
 fn schedule(cron: &str, delay: Option<&Duration>) -> Check {
     if !cron.is_empty() && delay.is_some() {
         return refuse("CronSchedule and WorkflowStartDelay may not be used together.");
@@ -120,7 +120,7 @@ fn schedule(cron: &str, delay: Option<&Duration>) -> Check {
     Ok(())
 }
 
-/// What to do about a run of the same id: `conflict` when it is open, `reuse` when it is closed.
+/// Normalizes the policies for an existing run with the same id: `conflict` if it is open, `reuse` if it is closed.
 fn policies(default: Conflict, reuse: &mut i32, conflict: &mut i32) -> Check {
     // A number that this release does not know counts as unset.
     let known_reuse = Reuse::try_from(*reuse).unwrap_or_default();
@@ -149,7 +149,7 @@ fn policies(default: Conflict, reuse: &mut i32, conflict: &mut i32) -> Check {
     Ok(())
 }
 
-/// Fill in the defaults of a retry policy.
+/// Fills in the defaults of a retry policy.
 fn fill_in(policy: Option<&mut RetryPolicy>) {
     let Some(policy) = policy else { return };
     let initial = policy.initial_interval.get_or_insert(Duration { seconds: 1, nanos: 0 });

@@ -12,8 +12,8 @@ use super::{
 };
 use crate::errors::Error;
 
-/// What an update asks for. Its workflow is checked with the execution. A caller that names no stage waits for the
-/// outcome.
+/// The contents of an update request. Its workflow is checked with the execution. A caller that names no stage waits
+/// for the outcome.
 pub(crate) fn update(request: &mut UpdateWorkflowExecutionRequest, sizes: Sizes) -> Check {
     let Some(asked) = &request.request else { return refuse("Update request is not set on request.") };
     let Some(meta) = &asked.meta else { return refuse("Update meta is not set on request.") };
@@ -41,7 +41,7 @@ pub(crate) fn update(request: &mut UpdateWorkflowExecutionRequest, sizes: Sizes)
     Ok(())
 }
 
-/// An update that a caller asks about.
+/// The reference to an update that a caller polls.
 pub(crate) fn update_ref(named: Option<&UpdateRef>, sizes: Sizes) -> Result<&UpdateRef, Error> {
     let named = named.ok_or_else(|| Error::invalid("UpdateRef is not set on request."))?;
     if sizes.id < named.update_id.len() {

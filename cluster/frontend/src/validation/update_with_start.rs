@@ -9,7 +9,8 @@ use replicator::io::Failure;
 use super::{limits::Sizes, start::start, update::update};
 use crate::errors::Error;
 
-/// The two halves of the request, with their defaults filled in. A refusal of one half names it.
+/// Returns the two operations of the request, with their defaults filled in. An error names the operation that caused
+/// it.
 pub(crate) fn update_with_start(
     request: ExecuteMultiOperationRequest,
     namespace: &str,
