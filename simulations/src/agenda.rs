@@ -1,4 +1,4 @@
-//! What is yet to happen, in the order in which it will.
+//! The queue of future events, ordered by time.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -7,7 +7,7 @@ use std::{
 
 use replicator::time::Timestamp;
 
-/// Things to come. Two at the same moment happen in the order in which they were put down.
+/// A priority queue of events. Events at the same time are taken in insertion order.
 #[derive(Debug)]
 pub(crate) struct Agenda<T> {
     entries: BinaryHeap<Reverse<Entry<T>>>,
@@ -28,13 +28,13 @@ impl<T> Default for Agenda<T> {
 }
 
 impl<T> Agenda<T> {
-    /// Put down what happens at a moment.
+    /// Schedules an event.
     pub(crate) fn put(&mut self, at: Timestamp, what: T) {
         self.entries.push(Reverse(Entry { at, order: self.next, what }));
         self.next += 1;
     }
 
-    /// What happens next.
+    /// Removes and returns the next event.
     pub(crate) fn take(&mut self) -> Option<(Timestamp, T)> {
         self.entries.pop().map(|Reverse(entry)| (entry.at, entry.what))
     }

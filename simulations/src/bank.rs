@@ -1,5 +1,5 @@
-//! A bank outside of all clusters, for activities that move money. Whoever asks it again is not served again: it knows its
-//! orders by run and step, as services do that activities call.
+//! A bank outside all clusters, for activities that move money. Like the services that real activities call, it is
+//! idempotent: it deduplicates requests by run and step.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use replicator::ids::RunKey;
 
 use crate::program::Errand;
 
-/// What was booked.
+/// The booked transactions.
 #[derive(Debug, Default)]
 pub(crate) struct Bank {
     receipts: BTreeMap<(RunKey, String), u64>,
 }
 
 impl Bank {
-    /// Book what an activity is for, once for each step of a run. Its receipt, and whether it is a new one.
+    /// Books an activity's transaction, once per step of a run. Returns the receipt and whether it is new.
     pub(crate) fn book(&mut self, run: &RunKey, activity_id: &str) -> (u64, bool) {
-        // An activity that is tried again in another one has another last part.
+        // An activity that is scheduled again for the same step differs only in the last part of its id.
         let step = activity_id.rsplit_once('.').map_or(activity_id, |(step, _)| step);
         let (next, key) = (self.receipts.len() as u64 + 1, (run.clone(), step.to_owned()));
         let receipt = *self.receipts.entry(key).or_insert(next);
@@ -24,7 +24,7 @@ impl Bank {
     }
 }
 
-/// Whether the bank has anything to do with it.
+/// Whether this kind of activity calls the bank.
 pub(crate) fn is_booked(errand: Errand) -> bool {
     matches!(errand, Errand::Withdraw(_) | Errand::Deposit(_))
 }

@@ -1,4 +1,4 @@
-//! What a run exercised: faults and rare paths, counted.
+//! Counts the faults and rare paths that a run exercised.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,25 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// It happened.
+    /// Counts one occurrence.
     pub fn hit(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    /// Add what another run exercised.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         for (what, count) in &other.counts {
             *self.counts.entry(what).or_default() += count;
         }
     }
 
-    /// How often something happened.
+    /// The count for a name.
     #[must_use]
     pub fn of(&self, what: &str) -> u64 {
         self.counts.get(what).copied().unwrap_or(0)
     }
 
-    /// Everything that is counted, also what never happened, by name.
+    /// All counts by name, including the expected ones that are zero.
     pub fn table(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         let mut all: BTreeMap<&'static str, u64> = EXPECTED.iter().map(|what| (*what, 0)).collect();
         all.extend(&self.counts);
@@ -35,7 +35,7 @@ impl Coverage {
     }
 }
 
-/// What many runs together must exercise. One that stays at zero is a hole in the worlds that are drawn.
+/// What many runs together must exercise. A count that stays at zero is a gap in the generated worlds.
 pub const EXPECTED: &[&str] = &[
     "fault: clock drifts",
     "fault: clock jumps",

@@ -2,9 +2,8 @@
 //! depends on its seed alone.
 //!
 //! It runs many clusters in one thread. Their shards are real (`replicator::shard::Shard`), and everything else is
-//! simulated: network, stores, matching, workers, clients, operators and clocks. A [`plan::Plan`] drawn from a seed
-//! says how the world is and what goes wrong in it. Checkers watch from outside, with their own small model of the
-//! truth.
+//! simulated: network, stores, matching, workers, clients, operators and clocks. A [`plan::Plan`], generated from a
+//! seed, describes the world and its faults. Checkers observe from outside, each with its own small reference model.
 //!
 //! Modules in reading order.
 

@@ -1,5 +1,5 @@
-//! A cluster's matching, by its weak contract: it offers every task at least once, in any order, and forgets everything
-//! when its process ends.
+//! A cluster's matching service, reduced to its weak contract: it offers every task at least once, in any order, and
+//! loses everything when its process ends.
 
 use std::collections::BTreeMap;
 
@@ -19,17 +19,17 @@ pub struct Matching {
 struct Waiting {
     dispatch: Dispatch,
     ticket: u64,
-    /// Its shard has offered it again since a worker last asked to start it.
+    /// Whether the shard has offered the task again since a worker last tried to start it.
     is_renewed: bool,
 }
 
 impl Matching {
-    /// Forget all that waits.
+    /// Drops all waiting tasks.
     pub fn forget(&mut self) {
         self.waiting.clear();
     }
 
-    /// Take a task. Returns the ticket under which it waits; `None` when it waits already.
+    /// Adds a task. Returns its ticket; `None` if the task is already waiting.
     pub fn add(&mut self, dispatch: Dispatch) -> Option<u64> {
         let key = (dispatch.run.clone(), dispatch.scheduled);
         if let Some(waiting) = self.waiting.get_mut(&key).filter(|waiting| waiting.dispatch == dispatch) {
@@ -41,25 +41,25 @@ impl Matching {
         Some(self.next)
     }
 
-    /// A task is not wanted any more.
+    /// Withdraws a task that is no longer needed.
     pub fn withdraw(&mut self, run: &RunKey, scheduled: EventId) {
         self.waiting.remove(&(run.clone(), scheduled));
     }
 
-    /// The task of a ticket, if it still waits.
+    /// The task of a ticket, if it is still waiting.
     #[must_use]
     pub fn get(&self, run: &RunKey, scheduled: EventId, ticket: u64) -> Option<&Dispatch> {
         let waiting = self.waiting.get(&(run.clone(), scheduled))?;
         (waiting.ticket == ticket).then_some(&waiting.dispatch)
     }
 
-    /// Whether the task of a ticket was offered again since this was last asked.
+    /// Whether the task of a ticket was offered again since the last call.
     pub fn take_renewal(&mut self, run: &RunKey, scheduled: EventId, ticket: u64) -> bool {
         let waiting = self.waiting.get_mut(&(run.clone(), scheduled));
         waiting.is_some_and(|waiting| waiting.ticket == ticket && std::mem::take(&mut waiting.is_renewed))
     }
 
-    /// A task was taken, or is over: forget it unless it was replaced.
+    /// Removes a task that was started or is obsolete, unless it was replaced.
     pub fn remove(&mut self, run: &RunKey, scheduled: EventId, ticket: u64) {
         if self.get(run, scheduled, ticket).is_some() {
             self.waiting.remove(&(run.clone(), scheduled));

@@ -1,4 +1,4 @@
-//! Links between clusters, and what becomes of what is sent on them.
+//! Links between clusters, and their delays and losses.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,16 +6,16 @@ use replicator::time::Timestamp;
 
 use crate::{plan::NetworkShape, random::Random};
 
-/// What becomes of a message.
+/// The outcome of sending a message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// It arrives after this long.
+    /// The message arrives after this delay.
     Deliver(Duration),
-    /// It does not arrive, and neither does what follows it on its stream.
+    /// The message is lost, along with everything that follows it on its stream.
     Lose,
 }
 
-/// Every link, each in one direction.
+/// All links. Each is unidirectional.
 #[derive(Debug)]
 pub struct Network {
     shape: NetworkShape,
@@ -32,13 +32,13 @@ struct Link {
 }
 
 impl Network {
-    /// Links on which nothing is wrong.
+    /// A network without faults.
     #[must_use]
     pub fn new(seed: u64, shape: NetworkShape) -> Self {
         Self { shape, links: BTreeMap::new(), seed }
     }
 
-    /// What becomes of a message that is sent now. Within a cluster everything arrives, and soon.
+    /// Decides the outcome of a message that is sent now. Within a cluster, delivery is reliable and fast.
     pub fn send(&mut self, now: Timestamp, from: usize, to: usize) -> Verdict {
         if from == to {
             return Verdict::Deliver(WITHIN);
@@ -53,29 +53,29 @@ impl Network {
         Verdict::Deliver(link.clogged.since(now) + latency * times)
     }
 
-    /// Whether what is under way on a link arrives now.
+    /// Whether a link currently drops its in-flight messages.
     pub fn is_cut(&mut self, now: Timestamp, from: usize, to: usize) -> bool {
         from != to && now < self.link(from, to).cut
     }
 
-    /// Let nothing through until then.
+    /// Drops all messages until `until`.
     pub fn cut(&mut self, from: usize, to: usize, until: Timestamp) {
         let link = self.link(from, to);
         link.cut = link.cut.max(until);
     }
 
-    /// Hold everything back until then.
+    /// Holds back all messages until `until`.
     pub fn clog(&mut self, from: usize, to: usize, until: Timestamp) {
         let link = self.link(from, to);
         link.clogged = link.clogged.max(until);
     }
 
-    /// Let everything take so many times as long until then.
+    /// Multiplies the latency by `times` until `until`.
     pub fn slow(&mut self, from: usize, to: usize, times: u32, until: Timestamp) {
         self.link(from, to).slow = (until, times);
     }
 
-    /// Mend everything, and lose nothing from now on.
+    /// Ends all faults and all further message loss.
     pub fn heal(&mut self) {
         self.shape.loss = 0;
         for link in self.links.values_mut() {
@@ -96,5 +96,5 @@ impl Network {
     }
 }
 
-/// How long a message within a cluster takes.
+/// The latency within a cluster.
 const WITHIN: Duration = Duration::from_micros(150);

@@ -1,7 +1,7 @@
-//! A run before it runs: what the world is like, and what people and fate do in it.
+//! The input of a run: the world's parameters, and the requests, operator actions and faults that occur in it.
 //!
-//! A plan is drawn from a seed (`swarm/`), written by hand (`scenario/`), or what is left of one after shrinking. The
-//! rest of a run follows from the plan and its seed alone.
+//! A plan is generated from a seed (`swarm/`), written by hand (`scenario/`), or the result of shrinking. The rest of a
+//! run follows from the plan and its seed alone.
 
 use std::{fmt, time::Duration};
 
@@ -10,289 +10,291 @@ use serde::{Deserialize, Serialize};
 
 use crate::{program::Program, random::Range, trace::name, written};
 
-/// Everything that a run is made of.
+/// The complete input of a run.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Plan {
-    /// Feeds what the plan leaves to chance.
+    /// Seeds every random choice that the plan leaves open.
     pub seed: u64,
-    /// How namespaces may move.
+    /// How namespaces fail over.
     pub kind: Kind,
-    /// Shards of each cluster.
+    /// The shard count of each cluster.
     pub shards: Vec<u32>,
-    /// Whether each cluster speaks the wire without our newest fields, and so hears.
+    /// Whether each cluster sends and receives the wire format without our newest fields.
     pub old_wire: Vec<bool>,
-    /// The cluster in which each namespace begins.
+    /// The initial active cluster of each namespace.
     pub namespaces: Vec<usize>,
-    /// Clusters that come late: no namespace is in them before an operator adds them.
+    /// Clusters that join late: they are in no namespace until an operator adds them.
     #[serde(default)]
     pub late: Vec<usize>,
-    /// How long messages take.
+    /// Message latency and loss.
     pub network: NetworkShape,
     /// How stores behave.
     pub store: StoreShape,
     /// How workers behave.
     pub workers: WorkerShape,
-    /// Tasks that a shard keeps for a peer that is away; `None`: as many as there are.
+    /// The maximum number of tasks that a shard retains for an unreachable peer; `None` means unlimited.
     pub backlog: Option<u64>,
-    /// For so many milliseconds a run is kept after its end; `None`: for longer than the world lasts.
+    /// The retention of closed runs, in milliseconds; `None` means longer than the world lasts.
     #[serde(default)]
     pub retention: Option<u64>,
-    /// Whether the standby of two clusters has to confirm every write.
+    /// Whether the standby of two clusters is a synchronous replica, which must confirm every write.
     #[serde(default)]
     pub is_paired: bool,
-    /// Whether workers have versions, which are rolled out all the time.
+    /// Whether workers are versioned, with continuous rollouts.
     #[serde(default)]
     pub has_versions: bool,
-    /// Whether they go by build-id rules instead.
+    /// Whether workers are versioned by build-id rules instead.
     #[serde(default)]
     pub has_build_ids: bool,
-    /// Whether workers take activities with the completion that schedules them.
+    /// Whether workers request eager execution of activities.
     #[serde(default)]
     pub is_eager: bool,
     /// Whether a workflow rule pauses some activities for the first half minute.
     #[serde(default)]
     pub has_rule: bool,
-    /// Whether namespaces archive their closed runs, to an archive that often refuses.
+    /// Whether namespaces archive their closed runs, to an archive that often fails.
     #[serde(default)]
     pub archives: bool,
     /// Whether workers and operators use more of the API, and make mistakes with it.
     #[serde(default)]
     pub is_varied: bool,
-    /// Bytes that a shard may keep of workflows, and of tasks for peers; `None`: enough for all.
+    /// A shard's memory limit in bytes, for cached workflows and for replication tasks; `None` means enough for all.
     #[serde(default)]
     pub memory: Option<usize>,
-    /// How long faults and clients go on. Afterwards everything is healed, and must come to rest.
+    /// How long faults and client requests continue. Afterwards all faults are healed, and the world must become
+    /// quiescent.
     #[serde(with = "written::time")]
     pub duration: Duration,
-    /// What happens when, in order.
+    /// The steps, in chronological order.
     pub steps: Vec<Step>,
 }
 
-/// How namespaces move between clusters.
+/// How namespaces fail over between clusters.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Kind {
-    /// As operators are told to do it: the active cluster hands over what every peer has, whatever else goes wrong.
+    /// Gracefully, as operators are advised to: the active cluster hands over what every peer has, whatever other
+    /// faults occur.
     HandedOver,
-    /// By force, in a world in which clusters hear each other well within the time that a promoted one waits.
+    /// By force, in a world where replication is much faster than the time that a promoted cluster waits.
     Heard,
-    /// By force, whatever else goes wrong: both sides may write to one run, and what they wrote must come together again.
+    /// By force, whatever other faults occur: both sides may write to one run, and their writes must converge.
     Forced,
 }
 
-/// How long messages between clusters take, and how often one is lost.
+/// The latency and loss rate of messages between clusters.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub struct NetworkShape {
-    /// One way between two clusters.
+    /// The one-way latency between two clusters.
     pub latency: Range,
-    /// Of a million messages between clusters so many are lost; a stream that loses one breaks.
+    /// Lost messages between clusters, per million. A stream that loses a message breaks.
     pub loss: u32,
 }
 
-/// How a store behaves. Chances are in a million.
+/// How a store behaves. Probabilities are per million.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub struct StoreShape {
-    /// Until a write that a shard asked for waits in the group; what differs here makes writes of a shard change places.
+    /// The time from a shard's write until it joins the commit group. Variation here reorders a shard's writes.
     pub arrival: Range,
-    /// From the first write of a group until the group is durable.
+    /// The time from the first write of a group until the group is durable.
     pub sync: Range,
-    /// Until a read is served.
+    /// The time until a read is served.
     pub read: Range,
-    /// Until an answer is heard.
+    /// The time until the shard receives a response.
     pub answer: Range,
-    /// Writes that end in doubt.
+    /// The probability that a write has an unknown outcome.
     pub unknown: u32,
-    /// Reads that fail.
+    /// The probability that a read fails.
     pub failed: u32,
-    /// Batches of a history that are read at once.
+    /// The number of history batches per read.
     pub page: usize,
 }
 
-/// How workers behave. Chances are in a million.
+/// How workers behave. Probabilities are per million.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub struct WorkerShape {
-    /// Until a worker takes what is offered.
+    /// The time until a worker takes an offered task.
     pub poll: Range,
-    /// Until a workflow task is completed.
+    /// The time to process a workflow task.
     pub think: Range,
-    /// Until an activity is.
+    /// The time to run an activity.
     pub act: Range,
-    /// Tasks that are taken and never heard of again.
+    /// The probability that a worker takes a task and never responds.
     pub vanish: u32,
-    /// Tasks that fail.
+    /// The probability that a task fails.
     pub fail: u32,
-    /// Offers that are made twice.
+    /// The probability that a task is offered twice.
     pub repeat: u32,
-    /// Completions that ask for a sticky queue.
+    /// The probability that a completion requests a sticky queue.
     pub sticky: u32,
 }
 
-/// Something that happens at a moment.
+/// An action or a fault at a given time.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Step {
-    /// When, after the beginning.
+    /// The time since the world began.
     #[serde(with = "written::time")]
     pub at: Duration,
-    /// What.
+    /// What happens.
     pub what: What,
 }
 
-/// What may happen. Clusters, namespaces and workflows are named by their numbers; faults say how long they last.
+/// An action or a fault. Clusters, namespaces and workflows are identified by number; faults carry their duration.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub enum What {
     /// A namespace is registered in its first cluster.
     Register(usize),
-    /// A client wants something.
+    /// A client sends a request.
     Client(Wish),
-    /// An operator moves a namespace.
+    /// An operator fails a namespace over.
     FailOver {
-        /// Which one.
+        /// The namespace.
         namespace: usize,
-        /// Where to.
+        /// The new active cluster.
         to: usize,
-        /// The cluster that is told to do it.
+        /// The cluster that receives the command.
         by: usize,
     },
-    /// An operator lets the active cluster hand a namespace over.
+    /// An operator starts a handover in the active cluster.
     HandOver {
-        /// Which one.
+        /// The namespace.
         namespace: usize,
-        /// Where to.
+        /// The new active cluster.
         to: usize,
     },
-    /// An operator does not want a handover any more.
+    /// An operator aborts a handover.
     AbortHandover(usize),
-    /// In the moment in which the next handover of a namespace moves it, nothing passes between the two clusters any more.
+    /// The link between the two clusters is cut at the moment when the namespace's next handover switches.
     CutAtSwitch {
-        /// Which one.
+        /// The namespace.
         namespace: usize,
-        /// For so long.
+        /// The duration of the cut.
         #[serde(with = "written::time")]
         time: Duration,
     },
-    /// An operator of a cluster changes what a namespace says of itself.
+    /// An operator updates a namespace's settings in one cluster.
     Edit {
-        /// Which one.
+        /// The namespace.
         namespace: usize,
-        /// The cluster that is told to do it.
+        /// The cluster that receives the command.
         by: usize,
     },
     /// An operator removes a namespace.
     Remove(usize),
     /// Operators add a cluster to every namespace.
     Join(usize),
-    /// Operators take a cluster out of every namespace that is not active there.
+    /// Operators remove a cluster from every namespace that is not active there.
     Leave(usize),
-    /// Operators disconnect two clusters, and connect them again.
+    /// Operators disconnect two clusters, and later reconnect them.
     Disconnect(usize, usize, #[serde(with = "written::time")] Duration),
-    /// Every shard of a cluster ends at once; what was not synced is lost.
+    /// All shards of a cluster stop simultaneously; unsynced writes are lost.
     Crash(usize, #[serde(with = "written::time")] Duration),
-    /// An operator keeps a copy of a cluster's store.
+    /// An operator backs up a cluster's store.
     BackUp(usize),
-    /// A cluster's store is gone: it crashes, and starts with the last copy that was kept.
+    /// A cluster loses its store: it crashes, and restarts from the last backup.
     Restore(usize, #[serde(with = "written::time")] Duration),
-    /// A cluster does nothing, and then all that it missed.
+    /// A cluster freezes, and then processes everything that it missed.
     Pause(usize, #[serde(with = "written::time")] Duration),
-    /// Another host takes a shard, while the one that had it goes on for a while.
+    /// Another host acquires a shard, while the previous owner keeps running for a while.
     Move(usize, u32, #[serde(with = "written::time")] Duration),
-    /// Nothing that is sent from one cluster to another arrives.
+    /// All messages from one cluster to another are lost.
     Cut(usize, usize, #[serde(with = "written::time")] Duration),
-    /// What is sent waits until the link is free.
+    /// Messages are held back until the link is free.
     Clog(usize, usize, #[serde(with = "written::time")] Duration),
-    /// Messages take so many times as long.
+    /// The latency is multiplied by a factor.
     Slow(usize, usize, u32, #[serde(with = "written::time")] Duration),
     /// The streams between two clusters break.
     Break(usize, usize),
-    /// A cluster's clock jumps, by milliseconds.
+    /// A cluster's clock jumps by a number of milliseconds.
     Skew(usize, i64),
-    /// A cluster's clock runs so many millionths too fast, or too slow.
+    /// A cluster's clock runs fast or slow, by parts per million.
     Drift(usize, i64, #[serde(with = "written::time")] Duration),
-    /// A cluster's matching forgets all tasks, and asks the shards for them.
+    /// A cluster's matching loses all tasks, and asks the shards to offer them again.
     ForgetOffers(usize),
-    /// The host of a cluster's shards learns that others took it for dead.
+    /// The host of a cluster's shards learns that other hosts declared it dead.
     Doubt(usize),
-    /// A store takes long to sync.
+    /// A store is slow to sync.
     Stall(usize, #[serde(with = "written::time")] Duration),
-    /// A store can write nothing.
+    /// A store rejects all writes.
     Full(usize, #[serde(with = "written::time")] Duration),
 }
 
-/// What a client wants.
+/// A client's request.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Wish {
-    /// The cluster it asks first.
+    /// The cluster that the client tries first.
     pub from: usize,
-    /// Of which namespace.
+    /// The target namespace.
     pub namespace: usize,
-    /// Of which workflow.
+    /// The target workflow.
     pub workflow: u32,
-    /// What.
+    /// The call.
     pub call: Ask,
 }
 
 /// The calls of clients.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Ask {
-    /// Start it.
+    /// Start the workflow.
     Start(Program),
-    /// Signal it, or start it and signal it.
+    /// Signal the workflow, and start it first if necessary.
     SignalWithStart(Program),
-    /// Start it, or let its open run stand for the request.
+    /// Start the workflow, or attach to its open run.
     Join(Program),
-    /// Signal it.
+    /// Signal the workflow.
     Signal,
-    /// Update it, and wait until a worker has accepted that.
+    /// Update the workflow, and wait until a worker accepts the update.
     Update,
-    /// Ask it to cancel itself.
+    /// Request the workflow's cancellation.
     Cancel,
-    /// Close it.
+    /// Terminate the workflow.
     Terminate,
-    /// Begin it again from where a worker last decided.
+    /// Reset the workflow to its last completed workflow task.
     Reset,
-    /// Delete its current run.
+    /// Delete the workflow's current run.
     Delete,
-    /// Let none of its ordinary activities start.
+    /// Pause the workflow's ordinary activities.
     Pause,
-    /// Let them start again.
+    /// Unpause the workflow's activities.
     Unpause,
-    /// Begin their attempts anew.
+    /// Reset the workflow's activities.
     Anew,
-    /// Let workers get none of its tasks.
+    /// Pause the workflow.
     Rest,
-    /// Let it go on.
+    /// Unpause the workflow.
     GoOn,
-    /// Begin a schedule of that name. It has a few actions.
+    /// Create a schedule with this name and a few actions.
     Schedule,
     /// End the schedule.
     Unschedule,
-    /// Start an activity of that name, without a workflow.
+    /// Start a standalone activity with this name.
     Activity,
-    /// Ask that activity to stop.
+    /// Request the cancellation of that activity.
     CancelActivity,
-    /// Start a Nexus operation of that name without a workflow, at this one of the handlers of the first namespace.
+    /// Start a standalone Nexus operation with this name, at the given handler of the first namespace.
     Operation(u32),
-    /// End it.
+    /// Terminate that operation.
     TerminateOperation,
-    /// Pin it to this build of the workers, or take that back.
+    /// Pin the workflow to this worker build, or unpin it.
     Pin(Option<u32>),
-    /// Begin a batch job of that name. It signals several workflows.
+    /// Start a batch job with this name, which signals several workflows.
     Batch,
-    /// Update it, or start it and update it.
+    /// Update the workflow, and start it first if necessary.
     UpdateWithStart(Program),
-    /// Describe it.
+    /// Describe the workflow.
     Describe,
-    /// Ask it how many signals it has had.
+    /// Query how many signals the workflow has received.
     Query,
-    /// Update it, and wait for the outcome.
+    /// Update the workflow, and wait for the outcome.
     AwaitUpdate,
-    /// Send an update that its worker rejects.
+    /// Send an update that the worker rejects.
     BadUpdate,
-    /// Begin again after the first decision of the first run of its chain.
+    /// Reset the workflow to the first completed workflow task of the first run of its chain.
     ResetFirst,
-    /// Change the options of its activities, or take that back.
+    /// Update the options of the workflow's activities, or restore the original ones.
     Retune,
-    /// Change its priority.
+    /// Change the workflow's priority.
     Prioritize,
-    /// Make it forget the worker that has it cached.
+    /// Reset the workflow's sticky queue.
     Unstick,
 }
 
@@ -303,13 +305,13 @@ impl Plan {
         self.shards.len()
     }
 
-    /// Whether clusters have several hosts, so that one may take a shard from another that does not know.
+    /// Whether clusters have several hosts, so that one may acquire a shard without the previous owner's knowledge.
     #[must_use]
     pub fn has_rivals(&self) -> bool {
         self.steps.iter().any(|step| matches!(step.what, What::Move(..)))
     }
 
-    /// Whether nothing breaks and clusters are close. Then everything has to happen at once.
+    /// Whether there are no faults and latencies are low. Everything must then happen promptly.
     #[must_use]
     pub fn is_faultless(&self) -> bool {
         let is_plain = |step: &Step| match step.what {
@@ -333,7 +335,7 @@ impl Plan {
 }
 
 impl What {
-    /// What is counted of it.
+    /// The coverage name, if the step is a fault.
     #[must_use]
     pub fn fault(&self) -> Option<&'static str> {
         Some(match self {
@@ -351,7 +353,7 @@ impl What {
             Self::Doubt(_) => "fault: host taken for dead",
             Self::Stall(..) => "fault: store stalls",
             Self::Full(..) => "fault: store full",
-            // Counted when it happens.
+            // Counted when the fault takes effect.
             Self::CutAtSwitch { .. } | Self::Restore(..) => return None,
             Self::Register(_)
             | Self::Client(_)

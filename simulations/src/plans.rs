@@ -1,35 +1,35 @@
-//! All that a seed draws before its worlds run. In a file it keeps its meaning when the generator changes.
+//! Everything that a seed generates before its worlds run. A saved file keeps its meaning when the generator changes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{plan::Plan, quorum, swarm, written};
 
-/// The plan of a world, and what may go with it. Its file is that of a [`Plan`] with up to two more fields.
+/// The plan of a world and its optional additions. The file format is that of a [`Plan`] with up to two more fields.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Plans {
     /// The world of the shards.
     #[serde(flatten)]
     pub world: Plan,
-    /// The world of a quorum, which is played after it.
+    /// The world of a quorum, which runs afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum: Option<quorum::Plan>,
-    /// Why it is kept.
+    /// Why the plan is in the corpus.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
 
 impl Plans {
-    /// Those that a seed draws.
+    /// Generates the plans of a seed.
     #[must_use]
     pub fn of_seed(seed: u64) -> Self {
         Self { quorum: swarm::quorum(seed).map(quorum::Plan::draw), ..swarm::plan(seed).into() }
     }
 
-    /// Read what [`written::write`] wrote.
+    /// Parses the output of [`written::write`].
     ///
     /// # Errors
     ///
-    /// Says what is wrong with the text, or what it names that is not there.
+    /// Says what is wrong with the text, or which of its references is invalid.
     pub fn read(text: &str) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Additions {

@@ -1,7 +1,7 @@
-//! Chance, all of it from the seed.
+//! Randomness, derived entirely from the seed.
 //!
-//! Every concern draws from a sequence of its own, named after it. So a run in which one fault is left out draws the same
-//! latencies, delays and choices elsewhere, which is what makes a failing run shrink.
+//! Every concern has its own random stream, identified by name. A run with one fault removed therefore gets the same
+//! latencies, delays and choices elsewhere, which is what lets a failing run shrink.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::written;
 
-/// A sequence of draws.
+/// A stream of random numbers.
 #[derive(Clone, Debug)]
 pub struct Random {
     state: u64,
 }
 
 impl Random {
-    /// The sequence of a seed.
+    /// The stream of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { state: mix(seed) }
     }
 
-    /// A sequence of its own for a concern. What is drawn from it does not depend on what was drawn here.
+    /// The stream of one concern, independent of how much is taken from other streams.
     #[must_use]
     pub fn of(seed: u64, concern: &str, number: u64) -> Self {
         let named = concern.bytes().fold(seed, |state, byte| mix(state ^ u64::from(byte)));
@@ -38,21 +38,21 @@ impl Random {
     /// A number below `end`, which is not 0.
     pub fn below(&mut self, end: u64) -> u64 {
         assert!(end > 0, "there is no number below 0");
-        // The bias of a remainder is far below what any run could show.
+        // The modulo bias is far below what any run could show.
         self.number() % end
     }
 
-    /// A place in a list of `length`, which is not empty.
+    /// An index into a list of `length`, which is not empty.
     pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).expect("an index fits")
     }
 
-    /// One of several.
+    /// A random element.
     pub fn pick<'a, T>(&mut self, list: &'a [T]) -> &'a T {
         &list[self.index(list.len())]
     }
 
-    /// Whether something happens that happens so often in a million.
+    /// Returns `true` with the given probability per million.
     pub fn chance(&mut self, per_million: u32) -> bool {
         self.below(1_000_000) < u64::from(per_million)
     }
@@ -64,7 +64,7 @@ impl Random {
     }
 }
 
-/// From the shortest to the longest.
+/// An inclusive range of durations.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Range(#[serde(with = "written::time")] pub Duration, #[serde(with = "written::time")] pub Duration);
 
@@ -89,7 +89,7 @@ fn mix(mut z: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// The step of SplitMix64: odd, and without a pattern in its bits.
+/// The increment of SplitMix64: odd, and without a pattern in its bits.
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 #[cfg(test)]

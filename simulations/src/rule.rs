@@ -1,4 +1,5 @@
-//! The workflow rule of the worlds that have one: no attempt of the first workflow starts, and no retry of the next ones.
+//! The workflow rule of the worlds that have one: it blocks every attempt of the first workflow, and every retry of the
+//! next ones.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use replicator::time::Timestamp;
 
 use crate::plan::{BEGIN, workflow_name};
 
-/// Workflows, each with how many attempts it may make.
+/// The affected workflows, each with the number of attempts that it may make.
 fn allowed() -> impl Iterator<Item = (String, i64)> {
     (1..10).map(|number| (workflow_name(number), i64::from(1 < number)))
 }
@@ -22,12 +23,12 @@ fn end() -> Timestamp {
     BEGIN + Duration::from_secs(30)
 }
 
-/// Whether it forbids that an attempt starts.
+/// Whether the rule forbids an attempt to start.
 pub(crate) fn forbids(workflow: &str, attempt: i32, time: Timestamp) -> bool {
     time < end() && allowed().any(|(name, most)| name == workflow && most < attempt.into())
 }
 
-/// The same for shards.
+/// The same rule as a routing record, for shards.
 pub(crate) fn record() -> Record {
     let is = |fact: Fact, relation: Relation| Test { fact: fact.into(), relation: relation.into(), ..Test::default() };
     let not_all = |all| Test { is_negated: true, all, ..Test::default() };

@@ -1,4 +1,4 @@
-//! One run: a plan, a world, and what came of it.
+//! One run: a plan, its world, and the outcome.
 
 use std::{
     cell::Cell,
@@ -14,13 +14,14 @@ use crate::{
     world::{Outcome, World},
 };
 
-/// Run the worlds of a seed.
+/// Runs the worlds of a seed.
 #[must_use]
 pub fn seed(seed: u64, keeps_lines: bool) -> Outcome {
     plans(&Plans::of_seed(seed), keeps_lines)
 }
 
-/// Run the world of the shards, and perhaps one of a quorum. If a promise breaks, the answer is about the one in which it did.
+/// Runs the world of the shards, and that of a quorum if there is one. After a violation, returns the outcome of the
+/// world in which it occurred.
 #[must_use]
 pub fn plans(plans: &Plans, keeps_lines: bool) -> Outcome {
     let mut outcome = run(&plans.world, keeps_lines, None);
@@ -38,9 +39,9 @@ pub fn plans(plans: &Plans, keeps_lines: bool) -> Outcome {
     outcome
 }
 
-/// Run a plan to its end, or to a moment.
+/// Runs a plan to its end, or until the given time.
 ///
-/// An assertion of the core that fails is a broken promise like any other.
+/// A failed assertion in the core is a violation like any other.
 #[must_use]
 pub fn run(plan: &Plan, keeps_lines: bool, until: Option<Duration>) -> Outcome {
     let mut world = World::new(plan.clone(), keeps_lines);
@@ -53,7 +54,7 @@ pub fn run(plan: &Plan, keeps_lines: bool, until: Option<Duration>) -> Outcome {
     outcome
 }
 
-/// Play. Answers which assertion failed, if one did.
+/// Runs a closure. Returns the message of the assertion that failed, if one did.
 pub fn guarded(play: impl FnOnce()) -> Option<String> {
     IS_IN_WORLD.set(true);
     let ended = catch_unwind(AssertUnwindSafe(play));
@@ -67,7 +68,7 @@ fn broken(at: Duration, text: String) -> Violation {
     Violation { at, promise: "the core keeps its own invariants", finding: Finding::of_all(text) }
 }
 
-/// Whether this thread is in a world. An assertion that fails there is part of the outcome.
+/// Whether this thread is running a world. An assertion that fails there is part of the outcome.
 #[must_use]
 pub fn is_in_world() -> bool {
     IS_IN_WORLD.get()

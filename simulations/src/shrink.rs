@@ -1,7 +1,7 @@
-//! Makes a failing plan small: whatever can go goes, as long as the same promise breaks in the same way.
+//! Shrinks a failing plan: removes whatever it can, as long as the same invariant is violated in the same way.
 //!
-//! Steps go first, in ever smaller groups; then clusters, namespaces and shards, then noise, then what workflows do, then
-//! time. What went makes other things superfluous, so it begins again until nothing more goes.
+//! Steps are removed first, in ever smaller groups; then clusters, namespaces and shards, then noise, then program
+//! steps, then time. One removal can make others possible, so the passes repeat until nothing changes.
 
 use std::time::Duration;
 
@@ -14,21 +14,21 @@ use crate::{
     written::names,
 };
 
-/// What is left of a plan.
+/// The result of shrinking a plan.
 pub struct Shrunk {
     /// The plan.
     pub plan: Plan,
-    /// How it breaks the promise.
+    /// The violation that it causes.
     pub violation: Violation,
-    /// What happens until then.
+    /// The number of trace events up to the violation.
     pub happenings: u64,
-    /// Plans that were tried.
+    /// The number of plans tried.
     pub tries: u64,
 }
 
-/// Make a plan smaller. `None` when it breaks no promise.
+/// Shrinks a plan. Returns `None` if it violates no invariant.
 ///
-/// `goes_on` is asked before every try, with what there is so far; when it says no, that is the result.
+/// `goes_on` is called before every try, with the best plan so far; when it returns `false`, that plan is the result.
 pub fn shrink(plan: &Plan, goes_on: &mut dyn FnMut(&Plan, u64) -> bool) -> Option<Shrunk> {
     let outcome = run::run(plan, false, None);
     let (violation, happenings) = (outcome.violation?, outcome.happenings);
@@ -47,7 +47,7 @@ pub fn shrink(plan: &Plan, goes_on: &mut dyn FnMut(&Plan, u64) -> bool) -> Optio
     }
 }
 
-/// The promise, and the first words of what was found, without names and numbers.
+/// The invariant, and the first words of the finding without names and numbers.
 fn cause(violation: &Violation) -> (&'static str, Vec<&str>) {
     let words = violation.finding.text.split_whitespace();
     (violation.promise, words.filter(|word| 1 < word.len() && !word.contains(char::is_numeric)).take(6).collect())
@@ -60,7 +60,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Take the best plan, changed, if it still breaks the promise and no more happens until then. Whether it does.
+    /// Applies a change to the best plan, and keeps it if the violation still occurs after no more events than before.
+    /// Returns whether the change was kept.
     fn attempt(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
         let mut plan = self.best.plan.clone();
         change(&mut plan);
@@ -87,7 +88,7 @@ impl Search<'_> {
     }
 
     fn drop_steps(&mut self) {
-        // Nothing that lies behind the violation is of interest.
+        // Steps after the violation are irrelevant.
         let end = self.best.violation.at;
         self.attempt(|plan| plan.steps.retain(|step| step.at <= end));
         let mut size = self.best.plan.steps.len().div_ceil(2);
@@ -179,7 +180,7 @@ impl Search<'_> {
     }
 }
 
-/// Take a cluster away, and all that happens there.
+/// Removes a cluster and all of its steps.
 fn drop_cluster(plan: &mut Plan, gone: usize) {
     plan.shards.remove(gone);
     plan.old_wire.remove(gone);
@@ -227,7 +228,7 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
     }
 }
 
-/// Take a namespace away, and all that happens there.
+/// Removes a namespace and all of its steps.
 fn drop_namespace(plan: &mut Plan, gone: usize) {
     plan.namespaces.remove(gone);
     plan.steps.retain(|step| names(&step.what).1 != Some(gone));
@@ -246,7 +247,7 @@ fn drop_namespace(plan: &mut Plan, gone: usize) {
     }
 }
 
-/// What a workflow does that a step starts.
+/// The program of the workflow that a step starts.
 fn program(what: &mut What) -> Option<&mut Program> {
     match what {
         What::Client(wish) => match &mut wish.call {
@@ -297,7 +298,7 @@ fn rounded(time: Duration) -> Duration {
     Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX) / 10 * 10)
 }
 
-/// Always the same, and short.
+/// A short, constant latency.
 const QUICK: Range = Range(Duration::from_micros(200), Duration::from_micros(200));
 /// Faults are not made shorter than this.
 const SHORT: Duration = Duration::from_millis(20);

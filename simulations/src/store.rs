@@ -1,5 +1,5 @@
-//! A cluster's store, as a plain struct that answers at once. `world/storage.rs` decides when it is called, what is
-//! lost on the way, and which outcomes are unknown.
+//! A cluster's store, as a plain synchronous struct. `world/storage.rs` decides when it is called, what is lost on the
+//! way, and which outcomes are unknown.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,15 +17,15 @@ use replicator::{
 
 use crate::program;
 
-/// What is durable.
+/// A cluster's durable state.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
-    /// How often it was brought back from a copy.
+    /// How often the store was restored from a backup.
     restored: u8,
     shards: BTreeMap<ShardId, Owned>,
     current: BTreeMap<WorkflowKey, RunId>,
     runs: BTreeMap<RunKey, Row>,
-    /// Batches of a branch by their first event and the transaction that wrote them.
+    /// The batches of each branch, keyed by their first event and the transaction that wrote them.
     branches: BTreeMap<BranchId, BTreeMap<(EventId, TaskId), Node>>,
     tasks: BTreeMap<(ShardId, Category, TaskKey), HistoryTask>,
 }
@@ -48,7 +48,7 @@ struct Node {
     next: EventId,
     previous: TaskId,
     events: Bytes,
-    /// The same, for those who look: workers and checkers.
+    /// The decoded events, for workers and checkers.
     read: Events,
 }
 
@@ -56,7 +56,8 @@ struct Node {
 pub type Events = Arc<Vec<HistoryEvent>>;
 
 impl Store {
-    /// Write a transaction if its conditions hold: the range first, then pointer and records.
+    /// Writes a transaction if its conditions hold: the range id first, then the current-run pointer and the record
+    /// versions.
     pub fn write(&mut self, transaction: &Transaction) -> CommitOutcome {
         let outcome = self.check(transaction);
         if outcome == CommitOutcome::Committed {
@@ -65,19 +66,19 @@ impl Store {
         outcome
     }
 
-    /// Which life it lives.
+    /// The store incarnation.
     #[must_use]
     pub fn life(&self) -> Life {
         Life::counted(i64::from(self.restored) + 1)
     }
 
-    /// What was in it is there again, in another life than `before`.
+    /// A copy of this backup, with the store incarnation after that of `before`.
     #[must_use]
     pub fn restored(&self, before: &Self) -> Self {
         Self { restored: before.restored + 1, ..self.clone() }
     }
 
-    /// The range under which a shard may be written, if it was ever taken.
+    /// The range id under which a shard may be written, if it was ever acquired.
     #[must_use]
     pub fn range(&self, shard: ShardId) -> Option<RangeId> {
         self.shards.get(&shard).map(|owned| RangeId(owned.range))
@@ -159,12 +160,12 @@ impl Store {
         }
     }
 
-    /// Branches of a run that is gone: what branches of other runs read of them stays.
+    /// Removes the branches of a deleted run, except for the parts that branches of other runs share.
     fn remove_branches(&mut self, workflow: &WorkflowKey, gone: &[Branch]) {
         let first = RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) };
         let others = self.runs.range(first..).map(|(run, _)| run).take_while(|run| run.workflow == *workflow);
         let mut read: BTreeMap<BranchId, EventId> = BTreeMap::new();
-        // What is no run of a shard's has no branches: the contract is tested with bytes of all kinds.
+        // A row that does not decode as a run has no branches: the contract tests store arbitrary bytes.
         for state in others.filter_map(|run| MutableState::decode(self.run(run)?).ok()) {
             for range in state.histories.all().iter().flat_map(|history| history.branch.ranges(EventId::FIRST, LAST)) {
                 let end = read.entry(range.branch).or_insert(range.end);
@@ -180,7 +181,8 @@ impl Store {
         }
     }
 
-    /// Answer a read of a shard, of a history so many batches at once. Taking the shard raises its range, which fences every write under a lower one.
+    /// Serves a shard's read, with at most `page` batches of a history. Acquiring the shard raises its range id, which
+    /// fences every write under a lower one.
     pub fn read(&mut self, shard: ShardId, load: &Load, page: usize) -> Loaded {
         match load {
             Load::AcquireShard { leaps } => {
@@ -246,7 +248,7 @@ impl Store {
         BacklogTask { task: task.clone(), events, new_run_events }
     }
 
-    /// A run as it rests.
+    /// A run as it is stored.
     #[must_use]
     pub fn run(&self, key: &RunKey) -> Option<StoredRun> {
         let Row { record, state, items } = self.runs.get(key)?;
@@ -264,19 +266,19 @@ impl Store {
         self.runs.keys()
     }
 
-    /// The run that a workflow's id alone names.
+    /// The current run of a workflow.
     #[must_use]
     pub fn current(&self, workflow: &WorkflowKey) -> Option<RunId> {
         self.current.get(workflow).copied()
     }
 
-    /// Batches of a branch from the one at `first` to before `end`.
+    /// The batches of a branch from `first`, inclusive, to `end`, exclusive.
     #[must_use]
     pub fn history(&self, branch: &Branch, first: EventId, end: EventId) -> Vec<Bytes> {
         self.nodes(branch, first, end).into_iter().map(|(_, node)| node.events.clone()).collect()
     }
 
-    /// The same, read.
+    /// The same batches, decoded.
     pub fn events(&self, branch: &Branch, first: EventId, end: EventId) -> impl Iterator<Item = &Events> {
         self.nodes(branch, first, end).into_iter().map(|(_, node)| &node.read)
     }
@@ -289,8 +291,8 @@ impl Store {
         node.map(|node| node.read.clone()).unwrap_or_default()
     }
 
-    /// Of the batches at one node the one of the highest transaction counts that follows on what counted before it; others
-    /// are leftovers of writes that lost.
+    /// Of the batches at one node, the valid one has the highest transaction id among those that follow the previous
+    /// valid batch. The others are leftovers of failed writes.
     fn nodes(&self, branch: &Branch, first: EventId, end: EventId) -> Vec<(EventId, &Node)> {
         let (mut batches, mut expected, mut before) = (Vec::new(), first, None);
         for range in branch.ranges(first, end) {
@@ -309,7 +311,7 @@ impl Store {
     }
 }
 
-/// Behind every event.
+/// Greater than every event id.
 const LAST: EventId = EventId(i64::MAX);
 
 /// Replication tasks have no fire time.

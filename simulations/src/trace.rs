@@ -1,13 +1,13 @@
-//! What happened, one line for each happening, and a number that stands for all of it.
+//! The trace of a run: one line per event, and a hash of all of them.
 
 use std::fmt::{self, Write};
 
 use replicator::{ids::WorkflowId, time::Timestamp};
 
-/// Where something happened.
+/// Where an event occurred.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Place {
-    /// Outside of all clusters: the operator, the network, time.
+    /// Outside all clusters: the operator, the network, time.
     World,
     /// A cluster, by its number.
     Cluster(usize),
@@ -15,22 +15,22 @@ pub enum Place {
     Shard(usize, u32),
 }
 
-/// A happening.
+/// One event of a trace.
 #[derive(Clone, Debug)]
 pub struct Line {
-    /// When.
+    /// The time.
     pub at: Timestamp,
-    /// Where.
+    /// The location.
     pub place: Place,
-    /// What sort of thing.
+    /// The kind of event.
     pub kind: &'static str,
     /// The workflow it is about.
     pub subject: Option<WorkflowId>,
-    /// What.
+    /// The details.
     pub text: String,
 }
 
-/// Everything that happened so far.
+/// The events so far.
 #[derive(Debug)]
 pub struct Trace {
     begin: Timestamp,
@@ -40,13 +40,13 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// A trace that counts and hashes, and keeps the lines if asked to.
+    /// A trace that counts and hashes events, and keeps their lines if `keeps_lines` is set.
     #[must_use]
     pub fn new(begin: Timestamp, keeps_lines: bool) -> Self {
         Self { begin, hash: Fnv(FNV_OFFSET), count: 0, lines: keeps_lines.then(Vec::new) }
     }
 
-    /// Something happened.
+    /// Records an event.
     pub fn note(
         &mut self,
         at: Timestamp,
@@ -69,7 +69,7 @@ impl Trace {
         }
     }
 
-    /// Add to the last line what is only of use to readers, and takes time to put together.
+    /// Appends details to the last line that only readers need and that are expensive to format.
     pub fn detail(&mut self, text: impl FnOnce() -> String) {
         if let Some(line) = self.lines.as_mut().and_then(|lines| lines.last_mut()) {
             line.text += &text();
@@ -82,19 +82,19 @@ impl Trace {
         self.lines.is_some()
     }
 
-    /// Happenings so far.
+    /// The number of events so far.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// The same for the same happenings, on every platform.
+    /// The hash of the events, which is the same on every platform.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash.0
     }
 
-    /// When it began.
+    /// When the trace began.
     #[must_use]
     pub fn begin(&self) -> Timestamp {
         self.begin
@@ -108,7 +108,7 @@ impl Trace {
 }
 
 impl Line {
-    /// The line as it is printed, its time counted from `begin`.
+    /// Formats the line, with its time relative to `begin`.
     #[must_use]
     pub fn print(&self, begin: Timestamp) -> String {
         let seconds = self.at.since(begin).as_secs_f64();
@@ -133,7 +133,7 @@ pub fn name(cluster: usize) -> &'static str {
     NAMES[cluster]
 }
 
-/// The number of the cluster of a name.
+/// The number of the cluster with this name.
 #[must_use]
 pub fn number(name: &str) -> Option<usize> {
     NAMES.iter().position(|known| *known == name)

@@ -1,4 +1,4 @@
-//! Plans as text: JSON with a step a line, so that a person can read and change what shrinking left.
+//! The text format of plans: JSON with one step per line, so that a shrunk plan is easy to read and edit.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::plan::{Plan, What};
 
-/// The plan as it is written down.
+/// Serializes a plan.
 #[must_use]
 pub fn write(plan: &impl Serialize) -> String {
     let Ok(Value::Object(mut fields)) = serde_json::to_value(plan) else { unreachable!("a plan has fields") };
@@ -20,18 +20,18 @@ pub fn write(plan: &impl Serialize) -> String {
     format!("{{\n{}  \"steps\": [\n{}\n  ]\n}}\n", fields.concat(), steps.join(",\n"))
 }
 
-/// The plan that was written down.
+/// Parses and validates a plan.
 ///
 /// # Errors
 ///
-/// Says what is wrong with the text, or what it names that is not there.
+/// Says what is wrong with the text, or which of its references is invalid.
 pub fn read(text: &str) -> Result<Plan, String> {
     let plan: Plan = serde_json::from_str(text).map_err(|error| error.to_string())?;
     check(&plan)?;
     Ok(plan)
 }
 
-/// Whether everything that a plan names is there.
+/// Checks that everything to which a plan refers exists.
 fn check(plan: &Plan) -> Result<(), String> {
     let clusters = plan.shards.len();
     if !(1..=MOST_CLUSTERS).contains(&clusters) {
@@ -75,7 +75,7 @@ fn check(plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// The clusters and the namespace that a step names.
+/// The clusters and the namespace to which a step refers.
 pub(crate) fn names(what: &What) -> (Vec<usize>, Option<usize>) {
     match what {
         What::Register(namespace) | What::Remove(namespace) => (Vec::new(), Some(*namespace)),
@@ -105,7 +105,7 @@ pub(crate) fn names(what: &What) -> (Vec<usize>, Option<usize>) {
     }
 }
 
-/// A length of time as a person writes it: `1.5ms`, `90s`, `10m`. What `Duration` prints is read exactly.
+/// Parses a duration such as `1.5ms`, `90s` or `10m`. The `Debug` output of `Duration` is parsed exactly.
 #[must_use]
 pub fn duration(text: &str) -> Option<Duration> {
     let digits = text.find(|c: char| c != '.' && !c.is_ascii_digit())?;
@@ -126,7 +126,7 @@ pub fn duration(text: &str) -> Option<Duration> {
     u64::try_from(nanos).ok().map(Duration::from_nanos)
 }
 
-/// For fields of a plan.
+/// Serde support for the durations of a plan.
 pub(crate) mod time {
     use std::time::Duration;
 
@@ -141,7 +141,7 @@ pub(crate) mod time {
         super::duration(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not a length of time")))
     }
 
-    /// For those that may be missing.
+    /// The same for optional durations.
     pub(crate) mod optional {
         use serde::Serialize;
 
@@ -160,7 +160,7 @@ pub(crate) mod time {
     }
 }
 
-/// Clusters have names of one letter, and there are no more of them.
+/// Clusters have one-letter names, and there are only this many.
 const MOST_CLUSTERS: usize = 5;
 /// More shards than any plan needs.
 const MOST_SHARDS: u32 = 64;

@@ -1,10 +1,10 @@
-//! What was acknowledged is there on every cluster, and had its effect once: nothing is lost without a report, and
-//! nothing happens twice.
+//! Every acknowledged write is present in every cluster and took effect once: nothing is lost without a report, and
+//! nothing is duplicated.
 //!
-//! An acknowledged event stays in its run for ever, if only on a branch that lost. For a signal or an update that is not
-//! enough: it must be in what survived of the workflow, once, wherever its caller or a failover took it, or its loss must be
-//! reported. A cluster may die after it has written a loss and before it reports it. Then the record of the run that
-//! lost shows it.
+//! An acknowledged event stays in its run permanently, if only on a losing branch. For a signal or an update that is
+//! not enough: it must appear once in the workflow's surviving history, wherever its caller or a failover took it, or
+//! its loss must be reported. A cluster may crash between recording a loss and reporting it. The record of the losing
+//! run then shows the loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,16 +24,16 @@ use crate::{
     trace::name,
 };
 
-/// Everything that anybody was told.
+/// Collects all acknowledgements.
 pub(super) struct Acknowledged {
     /// Whether both sides of a failover may write in this world.
     may_conflict: bool,
     facts: Vec<Fact>,
-    /// Workflows of which a run may be gone, because somebody wanted that or it was kept long enough.
+    /// Workflows that may have lost a run to a deletion or to retention.
     deleting: BTreeSet<WorkflowKey>,
-    /// Workflows of which something is lost for good, because a store was and nobody else had it.
+    /// Workflows that permanently lost data, because a store was lost and no other cluster had a copy.
     lost: BTreeSet<WorkflowKey>,
-    /// Inputs of losing branches that nobody could be given, by workflow, as far as that was reported.
+    /// Per workflow, the number of inputs of losing branches that were reported as impossible to reapply.
     reported_lost: BTreeMap<WorkflowKey, usize>,
 }
 
@@ -74,7 +74,7 @@ impl Checker for Acknowledged {
         for (cluster, store) in world.stores.iter().enumerate() {
             let mut told = Told::by(store)?;
             let cluster = name(cluster);
-            // An activity that signals and is tried again hears of one signal more than once.
+            // An activity that sends a signal and is retried gets more than one acknowledgement for that signal.
             let mut missing: BTreeMap<&WorkflowKey, BTreeSet<&str>> = BTreeMap::new();
             let is_gone = |workflow: &WorkflowKey| self.deleting.contains(workflow) || self.lost.contains(workflow);
             for fact in self.facts.iter().filter(|fact| !is_gone(fact.workflow())) {
@@ -106,7 +106,7 @@ impl Checker for Acknowledged {
     }
 }
 
-/// Inputs of which records of runs that lost say that nobody could be given them.
+/// The inputs that the records of losing runs mark as impossible to reapply.
 fn noted_lost(store: &Store) -> Result<BTreeSet<Origin>, Finding> {
     let mut noted = BTreeSet::new();
     for run in store.runs() {
@@ -117,31 +117,31 @@ fn noted_lost(store: &Store) -> Result<BTreeSet<Origin>, Finding> {
     Ok(noted)
 }
 
-/// What the histories of a cluster say.
+/// An index of the histories of one cluster.
 #[derive(Default)]
 struct Told {
-    /// Runs that a request started; of a chain, its first.
+    /// The runs that each request started. Only the first run of a chain counts.
     starts: BTreeMap<(WorkflowKey, String), Vec<RunId>>,
     branches: BTreeMap<RunKey, Vec<Line>>,
-    /// Runs that lost to another one, and were ended for that.
+    /// Runs that were closed because they lost to another run.
     lost: BTreeSet<RunKey>,
-    /// Of each run that continues another one: the run as which it was begun, before any reset, and what that continues.
+    /// For each run that continues another: its original run id, before any reset, and the id of its predecessor.
     continues: BTreeMap<RunKey, (RunId, RunId)>,
-    /// Completions on any branch, by run and what was completed.
+    /// Completions on any branch, by run and completed task.
     completions: BTreeSet<(RunKey, Completion)>,
-    /// Requests that runs stand for, on any branch.
+    /// Start requests that attached to an existing run, on any branch.
     joined: BTreeSet<(RunKey, String)>,
-    /// Workflows that were terminated from outside, on any branch.
+    /// Workflows that were terminated externally, on any branch.
     terminated: BTreeSet<WorkflowKey>,
-    /// Signals and updates that had their effect in what survived: by workflow, the run, where they were first written, the request.
+    /// Per workflow, the signals and updates in the surviving history: the run, the origin and the request id.
     survived: BTreeMap<WorkflowKey, Vec<(RunId, Signal)>>,
 }
 
-/// What a branch holds.
+/// The relevant contents of one branch.
 #[derive(Default)]
 struct Line {
     is_current: bool,
-    /// The run to which it leads.
+    /// The successor run.
     next: Option<RunId>,
     signals: Vec<Signal>,
     joined: BTreeSet<String>,
@@ -149,7 +149,7 @@ struct Line {
 
 type Signal = (Origin, String);
 
-/// Something that is completed once on a branch: what scheduled it.
+/// A task that may complete only once per branch, identified by its scheduled event.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Completion {
     WorkflowTask(i64),
@@ -161,7 +161,7 @@ impl Told {
         let mut told = Self::default();
         for run in store.runs() {
             let state = state_of(store, run)?;
-            // Where ids are used again, a request is only known while its run is the current one.
+            // If workflow ids may be reused, a request is deduplicated only while its run is the current one.
             let program = Program::of_input(state.execution.start.attributes.input.as_ref());
             if state.execution.start.first_run == run.run && program.option(Extra::Reuse).is_none() {
                 let key = (run.workflow.clone(), state.execution.start.request_id.clone());
@@ -240,7 +240,7 @@ impl Told {
         if completed.insert(what) { Ok(()) } else { Err(Finding::of(run, format!("{what:?} is completed twice"))) }
     }
 
-    /// The current run survived, and of those before it the branches that led to it.
+    /// Collects the surviving history: the current run, and the branches of its predecessors that lead to it.
     fn survive(&mut self, current: &RunKey) {
         let (mut run, mut leads_to) = (current.clone(), None);
         loop {
@@ -260,7 +260,7 @@ impl Told {
         let is_completed = |run: &RunKey, what| self.completions.contains(&(run.clone(), what));
         let (run, is_there, what) = match fact {
             Fact::Started { workflow, request_id, run } => {
-                // Who asks again after a reset is told the run that goes on for the one that he started.
+                // A start that is retried after a reset returns the reset run instead of the original one.
                 let run = RunKey { workflow: workflow.clone(), run: *run };
                 let is_there = self.branches.contains_key(&run);
                 (run, is_there, format!("start by {request_id}"))
@@ -293,7 +293,7 @@ impl Told {
         Err(Finding::of(&run, format!("the acknowledged {what} is nowhere in {cluster}")))
     }
 
-    /// Whether a signal had its effect: in what survived, or in a run that came to its own end before it lost.
+    /// Whether a signal took effect: in the surviving history, or in a run that closed by itself before it lost.
     fn has_signal(&self, workflow: &WorkflowKey, request_id: &str) -> bool {
         let is_it = |signal: &Signal| signal.1 == request_id;
         let survived = self.survived.get(workflow).into_iter().flatten();
@@ -302,7 +302,7 @@ impl Told {
         survived.into_iter().any(|(_, signal)| is_it(signal)) || own_end.any(|line| line.signals.iter().any(is_it))
     }
 
-    /// Whether the loss of a signal is noted, wherever it was written.
+    /// Whether the loss of a signal is recorded, on whichever branch the signal was written.
     fn is_noted(&self, noted: &BTreeSet<Origin>, workflow: &WorkflowKey, request_id: &str) -> bool {
         let lines = self.branches.iter().filter(|(run, _)| run.workflow == *workflow).flat_map(|(_, lines)| lines);
         let mut signals = lines.flat_map(|line| &line.signals);
@@ -317,13 +317,13 @@ impl Told {
                 if !origins.insert(origin) {
                     return found(format!("what survived has {origin:?} of {request} twice"));
                 }
-                // A caller who asks again in a later run of the workflow is taken for another; in one run he is known.
+                // Request ids are deduplicated within a run. A retry that reaches a later run counts as a new request.
                 if !requests.insert((run, request)) {
                     return found(format!("it has the signal or update of {request} twice"));
                 }
             }
         }
-        // Whoever asks both sides for a start may get it from both.
+        // A start that is sent to both sides of a conflict may succeed on both.
         let is_doubled = |((_, id), runs): &(&(WorkflowKey, String), &Vec<RunId>)| runs.len() > 1 && !id.is_empty();
         match self.starts.iter().find(is_doubled).filter(|_| !may_conflict) {
             Some(((workflow, request), runs)) => {

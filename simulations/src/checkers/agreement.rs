@@ -1,5 +1,5 @@
-//! Clusters that hold the same make the same of it: once everything is at rest they have the same runs, the same branches
-//! byte for byte, the same of them current, and the same state.
+//! Clusters converge: once the world is quiescent, they have the same runs, byte-identical branches, the same current
+//! branches and the same state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,12 @@ use super::{
 };
 use crate::{store::Store, trace::name};
 
-/// Needs no model: clusters are each other's.
+/// Needs no model: clusters are compared with each other.
 #[derive(Default)]
 pub(super) struct Agreement {
-    /// Workflows of which runs are deleted.
+    /// Workflows of which a run is being deleted.
     deleting: BTreeSet<WorkflowKey>,
-    /// Whether a cluster has an earlier release, whose deletions do not say that their run was the current one.
+    /// Whether a cluster runs an earlier release, whose deletions do not say that the deleted run was the current one.
     has_old_wire: bool,
 }
 
@@ -75,9 +75,9 @@ impl Checker for Agreement {
     }
 }
 
-/// What is compared of a run.
+/// The parts of a run that are compared.
 struct Picture {
-    /// Of every branch, by the versions of its events.
+    /// The event batches of each branch, keyed by its version history.
     branches: BTreeMap<String, Vec<bytes::Bytes>>,
     current: String,
     phase: &'static str,
@@ -142,7 +142,7 @@ fn picture(store: &Store, run: &RunKey) -> Result<Picture, Finding> {
     })
 }
 
-/// A summary says what its run is, and tells its branches apart.
+/// A summary matches its run and distinguishes its branches.
 fn check_summary(summary: &Summary, state: &MutableState) -> Verdict {
     let current = summary.branches.get(summary.current).map(|(versions, _)| versions.clone());
     same("its summary's current branch", current, Some(state.histories.current().versions.to_string()))?;
@@ -152,7 +152,8 @@ fn check_summary(summary: &Summary, state: &MutableState) -> Verdict {
     same("its summary's different branches", contents.len(), state.histories.all().len())
 }
 
-/// Whether a task waits for something that faults keep from it, and that will come. At rest nothing waits.
+/// Whether a task is quarantined only because a fault delays something that it needs. No such task remains at
+/// quiescence.
 fn may_pass(reason: &str) -> bool {
     let begins = [
         "the events before it cannot be fetched",
@@ -164,7 +165,8 @@ fn may_pass(reason: &str) -> bool {
     begins.iter().any(|begin| reason.starts_with(begin))
 }
 
-/// What is told of a run that was deleted meanwhile waits for the news of that.
+/// Quarantine reason: the run was deleted meanwhile, and the task waits until the deletion is replicated.
 pub(crate) const GONE: &str = "the peer no longer has the run";
-/// A deleted run comes back without the events that no peer had. A task that follows those may stay in quarantine.
+/// Quarantine reason: a deleted run came back without the events that no peer had. A task that follows those events may
+/// stay in quarantine.
 pub(crate) const CAME_BACK: &str = "the peer does not have the events before it";

@@ -1,10 +1,10 @@
-//! An activity without a workflow says how it ended as soon as it has, and not before.
+//! A standalone activity has an outcome as soon as it is closed, and not before.
 
 use replicator::time::Timestamp;
 
 use super::{Checker, Finding, Seen};
 
-/// It remembers nothing.
+/// Stateless.
 pub(super) struct Alone;
 
 impl Checker for Alone {

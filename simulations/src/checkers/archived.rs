@@ -1,4 +1,5 @@
-//! A run is in the archive before retention removes it. A cluster stops waiting only when the end that it has is there.
+//! A run is archived before retention removes it. A cluster drops the archival task only when the archive has the same
+//! close of the run as that cluster.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ pub(super) struct Archived {
     is_wanted: bool,
     runs: BTreeSet<RunKey>,
     ends: BTreeSet<(RunKey, FailoverVersion)>,
-    /// What people remove need not be archived.
+    /// Explicitly deleted workflows and removed namespaces need not be archived.
     deleted: BTreeSet<WorkflowKey>,
     removed: BTreeSet<NamespaceId>,
 }

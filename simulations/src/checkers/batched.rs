@@ -1,4 +1,4 @@
-//! A batch job goes on where it was, whatever happens to its hosts and clusters.
+//! A batch job resumes from its recorded progress, whatever happens to its hosts and clusters.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use replicator::{
 
 use super::{Checker, Finding, Seen};
 
-/// How far each job had come in each cluster, and on which branch.
+/// The progress of each job in each cluster, and its branch.
 #[derive(Default)]
 pub(super) struct Batched(BTreeMap<(usize, RunKey), (BranchId, i64)>);
 
@@ -32,7 +32,7 @@ impl Batched {
         let Some(progress) = run.batch_progress() else { return Ok(()) };
         let branch = run.histories.current().branch.id;
         let before = self.0.insert((cluster, run.run.clone()), (branch, progress.named));
-        // Of two sides that both went on with it, one may have come further than the one that won.
+        // If both sides of a conflict continued the job, the losing side may have been further ahead.
         match before {
             Some((of, named)) if of == branch && named > progress.named => {
                 let text = format!("it was done with {named} workflows, and is with {} now", progress.named);

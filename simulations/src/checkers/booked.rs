@@ -1,5 +1,5 @@
-//! If a history says that something was done outside, it was done: every receipt in it is one that the bank gave, for
-//! exactly that order. And a workflow that completed has put into accounts what it took from others.
+//! Every side effect that a history records did happen: the bank issued each receipt in it, for exactly that
+//! transaction. A completed workflow has deposited as much as it withdrew.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use replicator::ids::{EventId, RunKey, WorkflowKey};
 use super::{AtRest, Checker, Finding, Seen, state_of};
 use crate::{bank, program::Errand, store::Store, trace::name};
 
-/// What the bank booked, by receipt.
+/// The bank's transactions, by receipt.
 #[derive(Default)]
 pub(super) struct Booked {
     orders: BTreeMap<u64, (WorkflowKey, Errand)>,
@@ -78,7 +78,7 @@ impl Booked {
     }
 }
 
-/// The receipt in a result.
+/// The receipt in an activity's result.
 fn receipt(result: Option<&Payloads>) -> Option<u64> {
     std::str::from_utf8(&result?.payloads.first()?.data).ok()?.parse().ok()
 }

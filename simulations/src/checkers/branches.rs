@@ -1,9 +1,9 @@
-//! Branches of a run really diverge: none is the beginning of another. Otherwise events of one branch were stored as
-//! two.
+//! The branches of a run really diverge: none is a prefix of another. Otherwise the events of one branch were stored as
+//! two branches.
 
 use super::{Checker, Finding, Seen};
 
-/// This needs no model: the run itself names its branches.
+/// Needs no model: the run lists its own branches.
 pub(super) struct Branches;
 
 impl Checker for Branches {

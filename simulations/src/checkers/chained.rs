@@ -1,4 +1,4 @@
-//! A run takes over what it should from the run before it, and every cluster knows the request that began the chain.
+//! A run inherits what it should from its predecessor, and every cluster knows the request that started the chain.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,20 +21,20 @@ use super::{
     verdict::{Verdict, require, same},
 };
 
-/// How each run was started, as the first cluster stored it.
+/// The start of each run, as the first cluster stored it.
 pub(super) struct Chained {
     starts: BTreeMap<RunId, Arc<Start>>,
-    /// Whether all clusters speak the fields that carry request ids.
+    /// Whether all clusters support the fields that carry request ids.
     has_ids: bool,
-    /// What a run that has just closed says of the next one.
+    /// The expected successors of runs that have just closed.
     heirs: BTreeMap<RunId, Heir>,
 }
 
-/// How a run follows one that did not continue as new.
+/// The expected successor of a run that did not continue as new.
 struct Heir {
-    /// When the run before it began.
+    /// When the predecessor began.
     last: Timestamp,
-    /// The wait before a retry. `None`: its schedule repeats it.
+    /// The retry backoff; `None` if the cron schedule starts the successor.
     delay: Option<Duration>,
     start: Started,
 }
@@ -94,7 +94,8 @@ impl Chained {
         require(new.initiator() != Initiator::Unspecified && new.identity.is_empty(), "it says why it follows")
     }
 
-    /// A run that ends badly is tried again if its policy and its chain's time allow that. Otherwise its schedule repeats it.
+    /// A run that fails or times out is retried if its policy and execution timeout allow it. Otherwise its cron
+    /// schedule repeats it.
     fn check_end(&mut self, replay: &Replay<'_>) -> Verdict {
         let Some((end, now)) = replay.event(replay.events.len() as i64) else { return Ok(()) };
         let mut start = replay.start()?.clone();

@@ -1,4 +1,4 @@
-//! Where another cluster has to confirm writes, both have what was acknowledged.
+//! With a synchronous replica, both clusters have every acknowledged write.
 
 use proto::temporal::api::history::v1::history_event::Attributes;
 use replicator::{
@@ -9,7 +9,7 @@ use replicator::{
 use super::{AtRest, Checker, Fact, Finding, Seen, state_of};
 use crate::{store::Store, trace::name};
 
-/// It remembers nothing.
+/// Stateless.
 pub(super) struct Confirmed;
 
 impl Checker for Confirmed {
@@ -36,7 +36,7 @@ fn has(store: &Store, fact: &Fact) -> Result<bool, Finding> {
         Fact::Started { workflow, run, .. } => {
             Ok(store.run(&RunKey { workflow: workflow.clone(), run: *run }).is_some())
         }
-        // A repeated signal is answered with the current run, and may be in the one before.
+        // The reply to a duplicate signal names the current run, but the signal may be in an earlier one.
         Fact::Signaled { workflow, request_id, .. } | Fact::Updated { workflow, request_id, .. } => {
             let mut runs = store.runs().filter(|run| run.workflow == *workflow);
             runs.try_fold(false, |found, run| Ok(found || has_input(store, run, request_id)?))

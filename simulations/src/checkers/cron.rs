@@ -1,4 +1,4 @@
-//! What a cron schedule means. This model does not compute the next time. It says whether a given time is one.
+//! A model of cron schedules. It does not compute the next time; it tests whether a given time matches.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -8,14 +8,14 @@ use replicator::time::{Timestamp, parse_duration};
 use super::verdict::{Verdict, require};
 
 pub(super) enum Cron {
-    /// So many seconds from one beginning to the next.
+    /// The interval between starts, in seconds.
     Every(i64),
-    /// Minutes, hours, days, months and days of the week. The flag says that one kind of day is enough.
+    /// Minutes, hours, days, months and weekdays. The flag says that matching either the day or the weekday is enough.
     Calendar(TimeZone, Vec<BTreeSet<i8>>, bool),
 }
 
 impl Cron {
-    /// `None`: the text is no schedule.
+    /// Returns `None` if the text is not a valid schedule.
     pub(super) fn read(text: &str) -> Option<Self> {
         let (zone, text) = match text.split_once(' ').and_then(|(first, rest)| Some((first.split_once('=')?, rest))) {
             Some((("TZ" | "CRON_TZ", ""), rest)) => (TimeZone::UTC, rest.trim()),
@@ -35,9 +35,9 @@ impl Cron {
             .then_some(Self::Calendar(zone, sets, is_either))
     }
 
-    /// A run that is started `now` waits for the schedule's next time. `last`: when the run before it began.
+    /// Checks that a run that is started `now` waits for the schedule's next time. `last`: when the previous run began.
     pub(super) fn check(&self, last: Timestamp, now: Timestamp, delay: Duration) -> Verdict {
-        // A delay has whole seconds, so it ends within the second of its time.
+        // A delay is in whole seconds, so it ends within the second of the scheduled time.
         let (from, until) = (last.max(now).seconds(), (now + delay).seconds());
         let is_next = match self {
             Self::Every(step) => (until - last.seconds()) % step == 0 && from < until && until - step <= from,
@@ -96,5 +96,5 @@ const NAMED: [(&str, &str); 7] = [
     ("@midnight", "0 0 * * *"),
     ("@hourly", "0 * * * *"),
 ];
-/// So far it is looked for an earlier time.
+/// How many minutes are searched for an earlier match.
 const MINUTES_TRIED: usize = 3 * 24 * 60;

@@ -1,4 +1,4 @@
-//! What a cluster says of a run is what its history says.
+//! The description of a run matches its history.
 
 use proto::temporal::api::{
     enums::v1::{EventType, PendingActivityState as State, PendingNexusOperationState},
@@ -20,14 +20,14 @@ use super::{
 };
 use crate::program::NOTE;
 
-/// Describes a run after some decisions, so that runs of which no client asks are looked at, too.
+/// Describes a run after some of the decisions, to also cover runs that no client describes.
 pub(super) struct Described {
     decisions: u32,
     every: u32,
 }
 
 impl Described {
-    /// Looks at one decision of so many.
+    /// Checks one decision in `every`.
     pub(super) fn every(every: u32) -> Self {
         Self { decisions: 0, every }
     }
@@ -50,7 +50,7 @@ impl Checker for Described {
     }
 }
 
-/// `now`: when it was said, if that is known.
+/// `now`: the time of the description, if known.
 pub(super) fn check(
     told: &DescribeWorkflowExecutionResponse,
     state: &MutableState,
@@ -110,7 +110,7 @@ pub(super) fn check(
             || info.auto_reset_points.as_ref().is_some_and(|all| all.points.len() <= 20 && !all.points.is_empty()),
         "it has a point to be reset to",
     )?;
-    // The answer knows of events that wait behind a workflow task, and the history does not.
+    // The description reflects buffered events, but the history does not.
     if !state.local.buffered.is_empty() {
         let waits =
             state.local.buffered.iter().any(|event| event.event_type() == EventType::WorkflowExecutionCancelRequested);
@@ -190,7 +190,7 @@ fn check_pending(
             (&told.activity_id, &told.activity_type),
             (&known.scheduled.activity_id, &known.scheduled.activity_type),
         )?;
-        // No event tells that an operator changed its options.
+        // No event records that an operator changed an activity's options.
         let options = if stored.control.changes == 0 { known.scheduled } else { &stored.attributes };
         same(
             "its attempts",
@@ -250,7 +250,7 @@ fn check_options(told: &PendingActivityInfo, stored: &Activity) -> Verdict {
     same("who paused it", by, pause.map(|it| (Some(it.time.into()), it.identity, it.reason, it.rule_id)))
 }
 
-/// No event tells of an attempt. Other checkers hold what is stored of it to what its worker did.
+/// No event records an attempt. Other checkers compare the stored attempt with what its worker did.
 fn check_attempt(told: &PendingActivityInfo, stored: &Activity) -> Verdict {
     let (is_paused, beat) = (stored.control.pause.is_some(), stored.heartbeat.as_ref());
     same(

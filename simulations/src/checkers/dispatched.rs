@@ -1,4 +1,4 @@
-//! Workers are only offered tasks that a run needs now. A zombie offers none.
+//! Workers are offered only tasks that are currently pending. A zombie offers none.
 
 use replicator::{
     io::{Dispatch, DispatchQueue},
@@ -7,7 +7,7 @@ use replicator::{
 
 use super::{Checker, Finding, Seen};
 
-/// This needs no model: the store shows what the run needs.
+/// Needs no model: the store shows which tasks are pending.
 pub(super) struct Dispatched;
 
 impl Checker for Dispatched {

@@ -1,28 +1,28 @@
-//! What a cluster fills in where a caller says nothing, and what it cuts down.
+//! The defaults that a cluster applies to unset fields, and the caps that it enforces.
 
 use std::time::Duration;
 
 use proto::temporal::api::common::v1::{Priority, RetryPolicy};
 use replicator::time::{duration, proto_duration};
 
-/// A time that is not set is zero.
+/// An unset duration is zero.
 pub(super) fn span(time: Option<prost_types::Duration>) -> Duration {
     duration(time.as_ref())
 }
 
-/// The shorter one of two times. Zero is no time at all.
+/// The shorter of two timeouts. Zero means no timeout.
 pub(super) fn within(own: Duration, outer: Duration) -> Duration {
     [own, outer].into_iter().filter(|time| !time.is_zero()).min().unwrap_or_default()
 }
 
-/// The timeouts of a chain, of its runs and of their workflow tasks. None is longer than the one before it.
+/// The execution, run and workflow task timeouts, each capped by the preceding one.
 pub(super) fn timeouts(wanted: [Option<prost_types::Duration>; 3]) -> [Duration; 3] {
     let [chain, run, task] = wanted.map(span);
     let task = if task.is_zero() { Duration::from_secs(10) } else { task.min(Duration::from_secs(120)) };
     [chain, within(run, chain), within(task, within(run, chain))]
 }
 
-/// A retry policy with its defaults.
+/// A retry policy with its defaults applied.
 pub(super) fn policy(wanted: &RetryPolicy) -> RetryPolicy {
     let or = |time, usual| Some(span(time)).filter(|time| !time.is_zero()).unwrap_or(usual);
     let first = or(wanted.initial_interval, Duration::from_secs(1));
@@ -34,16 +34,16 @@ pub(super) fn policy(wanted: &RetryPolicy) -> RetryPolicy {
     }
 }
 
-/// What an activity or a child does not say of its priority is its workflow's.
+/// An activity or a child inherits the unset fields of its priority from its workflow.
 #[must_use]
 pub fn priority(own: Option<&Priority>, workflow: Option<&Priority>) -> Priority {
     let mut all = workflow.cloned().unwrap_or_default();
-    // Protocol Buffers leave out what is not set.
+    // Protobuf encoding omits unset fields.
     let own = own.map(prost::Message::encode_to_vec).unwrap_or_default();
     prost::Message::merge(&mut all, &*own).map_or_else(|_| Priority::default(), |()| all)
 }
 
-/// A priority after the paths of a mask were applied to it.
+/// A priority after a masked update.
 pub(super) fn masked(old: Option<&Priority>, given: Option<&Priority>, paths: &[String]) -> Priority {
     let (mut new, given) = (old.cloned().unwrap_or_default(), given.cloned().unwrap_or_default());
     for path in paths {
@@ -58,6 +58,6 @@ pub(super) fn masked(old: Option<&Priority>, given: Option<&Priority>, paths: &[
     new
 }
 
-/// The paths of a mask that are about a priority.
+/// The field mask paths that refer to a priority.
 pub(super) const PRIORITY: [&str; 4] =
     ["priority", "priority.priority_key", "priority.fairness_key", "priority.fairness_weight"];

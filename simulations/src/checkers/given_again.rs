@@ -1,4 +1,4 @@
-//! The inputs of a side that lost reach the winner in their order. A request to cancel is among them.
+//! The inputs of a losing side, including cancellation requests, are reapplied to the winner in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use replicator::{
 
 use super::{AtRest, Checker, Finding, Seen, is_ordinary};
 
-/// Requests to cancel that are on a branch which lost.
+/// Tracks the cancellation requests on losing branches.
 #[derive(Default)]
 pub(super) struct GivenAgain {
     lost: BTreeMap<Origin, WorkflowKey>,
-    /// Those of which a cluster has noted that they came too late, or were for another run.
+    /// Requests that a cluster recorded as too late, or as targeting another run.
     pointless: BTreeSet<Origin>,
-    /// Workflows of which a run has a request in the end, or of which a run was removed.
+    /// Workflows in which a run ends up with a cancellation request, or of which a run was removed.
     excused: BTreeSet<WorkflowKey>,
     is_restored: bool,
 }
@@ -56,7 +56,7 @@ impl Checker for GivenAgain {
         let Some(store) = world.stores.first().filter(|_| !self.is_restored) else { return Ok(()) };
         for run in store.runs() {
             let state = super::state_of(store, run)?;
-            // A termination says more than a request to cancel.
+            // A termination supersedes a cancellation request.
             if state.execution.cancel_requested.is_some()
                 || state.execution.status() == WorkflowExecutionStatus::Terminated
                 || !is_ordinary(&state)

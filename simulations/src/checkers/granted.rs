@@ -1,5 +1,5 @@
-//! One worker gets an attempt: what was started for one is not started for another, unless another cluster was promoted in
-//! between, or the branch lost on which it was.
+//! An attempt goes to one worker only, unless another cluster was promoted in between or the branch on which it started
+//! lost.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use replicator::{
 
 use super::{Checker, Finding, Seen};
 
-/// Who got each attempt, by its cluster.
+/// The poll request that got each attempt, per cluster.
 #[derive(Default)]
 pub(super) struct Granted {
     holders: BTreeMap<(usize, Attempt), String>,
@@ -21,13 +21,13 @@ pub(super) struct Granted {
 pub struct Attempt {
     /// The run.
     pub run: RunKey,
-    /// What scheduled it.
+    /// The scheduled event.
     pub scheduled: EventId,
-    /// Which attempt.
+    /// The attempt number.
     pub attempt: i32,
     /// The version under which it was started.
     pub version: FailoverVersion,
-    /// The run's branch then. What was started on one that lost was not.
+    /// The run's branch at the time. An attempt on a losing branch counts as never started.
     pub branch: BranchId,
 }
 
@@ -38,7 +38,7 @@ impl Checker for Granted {
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         if let Seen::Restored { cluster, lost, .. } = seen {
-            // What nobody else knows of begins anew.
+            // A workflow whose data no other cluster had starts over.
             self.holders.retain(|(of, attempt), _| of != cluster || !lost.contains(&attempt.run.workflow));
         }
         let Seen::Granted { cluster, attempt, request_id } = seen else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! A parent starts each child once, and closes no earlier than it has heard of the end.
+//! A parent starts each child once, and does not close before it has received the child's result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use replicator::ids::{RunId, RunKey};
 use super::{AtRest, Checker, Finding, Seen, state_of};
 use crate::trace::name;
 
-/// Looks at families once everything is at rest.
+/// Checks parents and children once the world is quiescent.
 pub(super) struct Kin {
     may_conflict: bool,
 }
@@ -29,7 +29,7 @@ impl Checker for Kin {
     }
 
     fn rest(&mut self, world: &AtRest<'_>) -> Result<(), Finding> {
-        // Two clusters that are active at the same time both start it.
+        // Two clusters that are active at the same time both start the child.
         if self.may_conflict {
             return Ok(());
         }

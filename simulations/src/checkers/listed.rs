@@ -1,4 +1,4 @@
-//! Lists show every run as it is, open or closed, in every cluster and after every transaction.
+//! Visibility shows the true state of every run, open or closed, in every cluster and after every transaction.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{program::NOTE, store::Store};
 
-/// The lists of all clusters.
+/// The visibility records of all clusters.
 #[derive(Default)]
 pub(super) struct Listed(BTreeMap<(usize, RunId), (Box<VisibilityRecord>, Memo, SearchAttributes)>);
 
@@ -71,7 +71,7 @@ impl Listed {
         let VisibilityWrite::Put(now) = state.visibility();
         if now.search_attributes != record.search_attributes {
             let now = SearchAttributes::decode(now.search_attributes).unwrap_or_default().indexed_fields;
-            // The marks of builds come with a later write.
+            // `BuildIds` is updated by a later write.
             let differs = |name: &&String| *name != "BuildIds" && attributes.get(*name) != now.get(*name);
             same("a search attribute that is out of date", now.keys().chain(attributes.keys()).find(differs), None)?;
         }
@@ -81,7 +81,7 @@ impl Listed {
     }
 }
 
-/// Lists show the size of a closed run.
+/// Visibility shows the history size of a closed run.
 fn check_size(state: &MutableState, store: &Store) -> Verdict {
     let Some(close) = state.execution.close() else { return Ok(()) };
     let batches = store.history(&state.histories.current().branch, EventId::FIRST, close.event.next());

@@ -1,5 +1,5 @@
-//! Checkers watch the world from outside. There is a file for each promise, and each checker has its own small model of
-//! the truth.
+//! Checkers observe the world from outside. There is one file per invariant, and each checker has its own small
+//! reference model.
 
 mod acknowledged;
 pub(crate) mod agreement;
@@ -63,154 +63,154 @@ pub use filled::priority;
 pub use granted::Attempt;
 pub use replay::{Replay, history};
 
-/// Something that checkers are shown.
+/// An event that checkers observe.
 pub enum Seen<'a> {
     /// A transaction is durable.
     Committed {
-        /// Where.
+        /// The cluster.
         cluster: usize,
-        /// It.
+        /// The transaction.
         transaction: &'a Transaction,
-        /// The runs that it wrote, as they rest now.
+        /// The runs that it wrote, as now stored.
         runs: &'a [Arc<MutableState>],
-        /// Everything that rests there.
+        /// The cluster's store.
         store: &'a Store,
     },
-    /// A cluster has decided something about an ordinary workflow, and that is durable.
+    /// A cluster's own decision about an ordinary workflow is durable.
     Decided {
-        /// The run before, unless it is new.
+        /// The run before the decision, unless it is new.
         before: Option<&'a MutableState>,
-        /// The run now.
+        /// The run after the decision.
         after: &'a MutableState,
-        /// What its history says.
+        /// The replay of its history.
         replay: &'a Replay<'a>,
     },
-    /// A shard has answered a request.
+    /// A shard has replied to a request.
     Answered {
-        /// Both, and the run.
+        /// The request, the reply and the run.
         exchange: &'a Exchange<'a>,
     },
     /// A cluster has removed a run.
     Gone {
-        /// The run as it was stored last.
+        /// The run as it was last stored.
         state: &'a MutableState,
         /// The cluster's time.
         now: Timestamp,
     },
-    /// A cluster's store was lost, and a copy took its place.
+    /// A cluster's store was lost and restored from a backup.
     Restored {
-        /// Whose.
+        /// The cluster.
         cluster: usize,
-        /// The runs that it has.
+        /// The runs in the backup.
         runs: &'a [Arc<MutableState>],
-        /// Everything that rests there.
+        /// The restored store.
         store: &'a Store,
-        /// Workflows of which something is lost for good: no other cluster had it.
+        /// Workflows that permanently lost data, because no other cluster had it.
         lost: &'a BTreeSet<WorkflowKey>,
     },
-    /// A client or a worker sends a signal, for the first time or again.
+    /// A client or a worker sends or retries a signal.
     Asked {
-        /// The workflow that it is for.
+        /// The target workflow.
         workflow: &'a WorkflowKey,
-        /// The request id by which it is recognised.
+        /// The request id by which the signal is deduplicated.
         request_id: &'a str,
     },
-    /// A client asks for a run to be deleted.
+    /// A client requests the deletion of a run.
     Deleting {
         /// The workflow.
         workflow: &'a WorkflowKey,
     },
     /// An operator removes a namespace.
     Removed {
-        /// Which one.
+        /// The namespace.
         namespace: NamespaceId,
     },
-    /// The archive has taken a closed run.
+    /// A closed run was archived.
     Archived {
         /// The run.
         state: &'a MutableState,
     },
-    /// The bank carried out an activity's order.
+    /// The bank booked an activity's transaction.
     Booked {
-        /// Its receipt.
+        /// The receipt.
         receipt: u64,
         /// The workflow of the activity.
         workflow: &'a WorkflowKey,
-        /// The order.
+        /// The transaction.
         errand: Errand,
     },
-    /// A client or worker got an answer that promises something.
+    /// A client or a worker received an acknowledgement.
     Acknowledged {
-        /// What.
+        /// What was acknowledged.
         fact: &'a Fact,
     },
-    /// The same in a world in which both clusters must have it by then.
+    /// An acknowledgement in a world with a synchronous replica, where both clusters must already have the write.
     Confirmed {
-        /// One of them.
+        /// One of the two clusters.
         cluster: usize,
-        /// What was promised.
+        /// What was acknowledged.
         fact: &'a Fact,
-        /// Everything that rests there.
+        /// That cluster's store.
         store: &'a Store,
     },
-    /// A report of a shard for operators.
+    /// A shard emits a report for operators.
     Reported {
         /// The cluster of the shard.
         cluster: usize,
-        /// What.
+        /// The report.
         report: &'a Report,
     },
-    /// A shard offers a task to workers, and no other host has taken the shard.
+    /// A shard dispatches a task, and no other host has acquired the shard.
     Dispatched {
         /// The cluster of the shard.
         cluster: usize,
         /// The task.
         dispatch: &'a Dispatch,
-        /// Its run, as it is stored.
+        /// The task's run, as stored.
         state: Option<&'a MutableState>,
     },
     /// A worker got an attempt.
     Granted {
-        /// The cluster that gave it.
+        /// The cluster that started the attempt.
         cluster: usize,
         /// The attempt.
         attempt: &'a Attempt,
-        /// The worker's request.
+        /// The id of the worker's poll request.
         request_id: &'a str,
     },
-    /// Faults ended a while ago, and clusters have received everything from each other.
+    /// Faults ended a while ago, and replication has caught up.
     Calm,
-    /// A cluster took back a namespace that it had handed over, because the new side did not confirm. Or a promoted cluster
-    /// has stopped waiting for a full resend.
+    /// Conflicts have become possible: a cluster took back a namespace that it had handed over, because the new side
+    /// did not confirm, or a promoted cluster stopped waiting for a resync.
     BothMayWrite,
-    /// A shard acknowledges to a peer's shard that every task below a mark is durable.
+    /// A shard acknowledges to a peer's shard that every task below a watermark is durable.
     Acked {
         /// The cluster that acknowledges.
         by: usize,
-        /// Its shard.
+        /// The acknowledging shard.
         by_shard: ShardId,
         /// The cluster that sent the tasks.
         source: usize,
-        /// Its shard.
+        /// The sending shard.
         source_shard: ShardId,
-        /// The mark.
+        /// The watermark.
         low: TaskId,
     },
 }
 
-/// Something that was promised by an acknowledgement.
+/// What an acknowledgement guarantees.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fact {
     /// A run was started.
     Started {
         /// The workflow.
         workflow: WorkflowKey,
-        /// By which request.
+        /// The request that started the run.
         request_id: String,
         /// The run.
         run: RunId,
     },
-    /// A run stands for a request that would have started another one.
+    /// A start request attached to an existing run instead of starting a new one.
     Joined {
         /// The workflow.
         workflow: WorkflowKey,
@@ -223,7 +223,7 @@ pub enum Fact {
     Signaled {
         /// The workflow.
         workflow: WorkflowKey,
-        /// Of which request.
+        /// The signal's request id.
         request_id: String,
         /// The run.
         run: RunId,
@@ -232,12 +232,12 @@ pub enum Fact {
     Updated {
         /// The workflow.
         workflow: WorkflowKey,
-        /// Of which request.
+        /// The update's id.
         request_id: String,
         /// The run.
         run: RunId,
     },
-    /// A run was ended from outside.
+    /// A run was terminated.
     Terminated {
         /// The workflow.
         workflow: WorkflowKey,
@@ -259,7 +259,7 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// The workflow that it is about.
+    /// The workflow that the fact is about.
     #[must_use]
     pub fn workflow(&self) -> &WorkflowKey {
         match self {
@@ -276,72 +276,72 @@ impl Fact {
 /// What a checker found wrong.
 #[derive(Clone, Debug, Default)]
 pub struct Finding {
-    /// The workflow it is about, if it is about one.
+    /// The affected workflow, if there is one.
     pub subject: Option<WorkflowId>,
     /// What is wrong.
     pub text: String,
 }
 
 impl Finding {
-    /// About no workflow in particular.
+    /// A finding about no particular workflow.
     #[must_use]
     pub fn of_all(text: String) -> Self {
         Self { subject: None, text }
     }
 
-    /// About a run.
+    /// A finding about a run.
     #[must_use]
     pub fn of(run: &RunKey, text: String) -> Self {
         Self { subject: Some(run.workflow.workflow.clone()), text: format!("{text} (run {})", run.run) }
     }
 }
 
-/// A promise that was broken.
+/// A violated invariant.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// When, after the beginning.
+    /// The time since the world began.
     pub at: Duration,
-    /// The promise.
+    /// The invariant.
     pub promise: &'static str,
-    /// How it was broken.
+    /// How it was violated.
     pub finding: Finding,
 }
 
-/// All clusters once everything is at rest, in the order of their numbers.
+/// All clusters of a quiescent world, ordered by their numbers.
 pub struct AtRest<'a> {
-    /// What rests in each.
+    /// Each cluster's store.
     pub stores: Vec<&'a Store>,
-    /// What each cluster knows of namespaces.
+    /// Each cluster's namespace records.
     pub records: Vec<&'a BTreeMap<NamespaceId, Namespace>>,
 }
 
-/// The state of a run that rests in a store.
+/// Decodes the state of a stored run.
 fn state_of(store: &Store, run: &RunKey) -> Result<MutableState, Finding> {
     let stored = store.run(run).ok_or_else(|| Finding::of(run, "it is not there".into()))?;
     MutableState::decode(stored).map_err(|_| Finding::of(run, "it cannot be read".into()))
 }
 
-/// Whether workers decide what a run does. Schedules, batch jobs and the like have histories of their own kind.
+/// Whether workers drive a run. Schedules, batch jobs and the like have their own kinds of history.
 #[must_use]
 pub fn is_ordinary(state: &MutableState) -> bool {
     !state.run.workflow.workflow.as_str().starts_with("temporal-sys-")
 }
 
-/// Looks after one promise.
+/// Checks one invariant.
 trait Checker {
-    /// The promise.
+    /// The invariant, as a sentence.
     fn promise(&self) -> &'static str;
 
-    /// Look at something.
+    /// Checks an observation.
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding>;
 
-    /// Look at all clusters once everything is at rest.
+    /// Checks all clusters once the world is quiescent.
     fn rest(&mut self, _world: &AtRest<'_>) -> Result<(), Finding> {
         Ok(())
     }
 }
 
-/// All of them.
+/// A set of checkers.
 pub struct Checkers(Vec<Box<dyn Checker + Send>>);
 
 impl Checkers {
@@ -385,7 +385,7 @@ impl Checkers {
         ])
     }
 
-    /// Checkers that need only what is durable and what was acknowledged.
+    /// The checkers that need only durable state and acknowledgements.
     #[must_use]
     pub fn of_stores(may_conflict: bool) -> Self {
         Self(vec![
@@ -400,7 +400,7 @@ impl Checkers {
         ])
     }
 
-    /// The others that hold whatever workflows do.
+    /// The remaining checkers that apply to arbitrary workflows.
     #[must_use]
     pub fn of_any_workflow() -> Self {
         Self(vec![
@@ -418,22 +418,22 @@ impl Checkers {
         ])
     }
 
-    /// Look at something.
+    /// Passes an observation to every checker.
     ///
     /// # Errors
     ///
-    /// The promise that it breaks, and how.
+    /// Returns the violated invariant and the finding.
     pub fn see(&mut self, seen: &Seen<'_>) -> Result<(), (&'static str, Finding)> {
         let promised =
             |checker: &mut Box<dyn Checker + Send>| checker.see(seen).map_err(|finding| (checker.promise(), finding));
         self.0.iter_mut().try_for_each(promised)
     }
 
-    /// Look at what a cluster has decided about a run, with its history.
+    /// Replays a run's history and checks a cluster's decision about that run.
     ///
     /// # Errors
     ///
-    /// The promise that it breaks, and how.
+    /// Returns the violated invariant and the finding.
     pub fn decided(
         &mut self,
         before: Option<&MutableState>,
@@ -447,11 +447,11 @@ impl Checkers {
         self.see(&Seen::Decided { before, after, replay: &replay })
     }
 
-    /// Look at all clusters once everything is at rest.
+    /// Checks all clusters once the world is quiescent.
     ///
     /// # Errors
     ///
-    /// The promise that is broken, and how.
+    /// Returns the violated invariant and the finding.
     pub fn rest(&mut self, world: &AtRest<'_>) -> Result<(), (&'static str, Finding)> {
         let promised =
             |checker: &mut Box<dyn Checker + Send>| checker.rest(world).map_err(|finding| (checker.promise(), finding));

@@ -1,11 +1,11 @@
-//! Clusters end up with the same record of a namespace, in whatever order they got its changes.
+//! Clusters converge on the same record of a namespace, in whatever order they received its changes.
 
 use replicator::namespace::Namespace;
 
 use super::{AtRest, Checker, Finding, Seen};
 use crate::trace::name;
 
-/// Needs no model: clusters are each other's.
+/// Needs no model: clusters are compared with each other.
 pub(super) struct Namespaces;
 
 impl Checker for Namespaces {
@@ -29,12 +29,12 @@ impl Checker for Namespaces {
     }
 }
 
-/// Whether another cluster knows the same of a namespace. One that never had a removed one need not know of it.
+/// Whether another cluster has the same record. A cluster that never had a removed namespace needs no record of it.
 fn agrees(ours: &Namespace, theirs: Option<&Namespace>) -> bool {
     theirs.map_or(ours.is_removed(), |theirs| told(theirs) == told(ours))
 }
 
-/// What clusters tell each other of a namespace.
+/// The replicated part of a namespace record.
 pub(crate) fn told(namespace: &Namespace) -> Namespace {
     Namespace { resumed_in: None, partner: None, kept_until: None, ..namespace.clone() }
 }

@@ -1,4 +1,4 @@
-//! At most one run of a workflow id is open in a cluster, at every durable moment, and it is the one that the id names.
+//! At every durable moment, at most one run of a workflow id is open in a cluster, and it is the current run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ impl Checker for OneOpenRun {
         let Seen::Committed { cluster, transaction, runs, store } = seen else { return Ok(()) };
         for state in *runs {
             let open = self.open.entry((*cluster, state.run.workflow.clone())).or_default();
-            // A zombie is open to replication alone, and not open here.
+            // A zombie is open only to replication, so it does not count as open here.
             match state.execution.phase {
                 Phase::Running => open.insert(state.run.run),
                 Phase::Zombie | Phase::Closed(_) => open.remove(&state.run.run),

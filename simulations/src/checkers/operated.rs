@@ -1,4 +1,5 @@
-//! A Nexus operation ends once, and as its handler has it end. That it ends at all is part of coming to rest.
+//! A Nexus operation ends once, with the outcome that its handler determines. That it ends at all is checked as part of
+//! quiescence.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +16,11 @@ use crate::{
     trace::name,
 };
 
-/// Reads the histories of callers once everything is at rest.
+/// Reads the callers' histories once the world is quiescent.
 pub(super) struct Operated {
     /// Whether any run has had an operation.
     is_used: bool,
-    /// News of callbacks may come before the end of their run, and are dropped then.
+    /// Whether callback updates may be replicated before the close of their run, in which case they are dropped.
     may_overtake: bool,
 }
 
@@ -79,7 +80,7 @@ fn check(events: &[HistoryEvent]) -> Result<(), String> {
             }),
             Attributes::NexusOperationFailedEventAttributes(_) => handler.ends_with("fail"),
             Attributes::NexusOperationCanceledEventAttributes(_) => handler == STOPPED,
-            // A timeout of a losing branch is written again by the winner, whose clock may be behind.
+            // The winner writes a losing branch's timeout again, and its clock may be behind.
             _ => handler == NEVER && (began + OPERATION_TIME <= time || version != event.version),
         };
         if !is_right {

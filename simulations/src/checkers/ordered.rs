@@ -1,6 +1,6 @@
-//! Signals stay in order. If a signal was sent after another one of the same workflow was acknowledged, it comes after
-//! that one in what survived, wherever the workflow went meanwhile. While both sides of a failover may write, there is
-//! no such order.
+//! Signals stay in order. A signal that was sent after another signal to the same workflow was acknowledged follows
+//! that signal in the surviving history, across any failover. No order is guaranteed while both sides of a failover may
+//! write.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use replicator::ids::{EventId, RunKey, WorkflowKey};
 use super::{AtRest, Checker, Fact, Finding, Seen, state_of};
 use crate::trace::name;
 
-/// When each signal was first asked for, and first acknowledged, in the order of all that was seen.
+/// When each signal was first sent and first acknowledged, by a logical clock that counts observations.
 pub(super) struct Ordered {
     may_conflict: bool,
     clock: u64,
@@ -72,7 +72,7 @@ impl Ordered {
         requests: impl Iterator<Item = &'a String>,
         cluster: &str,
     ) -> Result<(), Finding> {
-        // Of those before it, the one that was asked for last.
+        // Of the preceding signals, the one that was sent last.
         let mut latest: Option<(u64, &String)> = None;
         for request in requests {
             let key = (run.workflow.clone(), request.clone());

@@ -1,8 +1,8 @@
-//! A run that closed stays closed: when it was removed, no worker gets any of its tasks, and in the end no cluster has
-//! it open.
+//! A closed run stays closed: after its removal no worker gets any of its tasks, and eventually no cluster has it open.
 //!
-//! Its end may have lost: a cluster that knew of it may go on with another branch. That shows by the end being among the
-//! branches of the open run. And a standby may hear twice of a run that it has removed, from its beginning to its end.
+//! The close may be on a losing branch: a cluster that knew of it may continue another branch. In that case the close
+//! is among the branches of the open run. A standby may also receive a run that it has removed a second time, from
+//! start to close.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +15,16 @@ use replicator::{
 use super::{Checker, Finding, Seen};
 use crate::trace::name;
 
-/// Runs of all clusters.
+/// Tracks the runs of all clusters.
 #[derive(Default)]
 pub(super) struct Over {
     open: BTreeMap<(usize, RunKey), VersionHistories>,
-    /// The last events of runs that ended.
+    /// The last events of closed runs.
     ended: BTreeMap<(usize, RunKey), VersionHistoryItem>,
-    /// The same of runs that were removed since, by whom, unless somebody went on in the knowledge of that end.
+    /// The last events of closed runs that were since removed, by removing cluster. Excludes runs that a cluster
+    /// continued although it knew of that close.
     removed: BTreeMap<RunKey, BTreeMap<usize, VersionHistoryItem>>,
-    /// Whoever deletes a run may not know that others go on with it.
+    /// Workflows with a deletion: the deleting cluster may not know that others continue the run.
     deleting: BTreeSet<WorkflowKey>,
     is_calm: bool,
     /// How many clusters have written anything.
@@ -31,7 +32,7 @@ pub(super) struct Over {
 }
 
 impl Over {
-    /// A run that is over for one of these clusters.
+    /// Fails if one of the clusters that `by` selects has closed and removed the run.
     fn check(&self, run: &RunKey, by: impl Fn(usize) -> bool, what: &str) -> Result<(), Finding> {
         match self.removed.get(run).into_iter().flatten().find(|(cluster, _)| by(**cluster)) {
             Some((_, end)) => Err(Finding::of(run, format!("it ended with {end} and was removed, and {what}"))),
@@ -39,7 +40,7 @@ impl Over {
         }
     }
 
-    /// Whether a cluster goes on with a run, and knows of this end.
+    /// Whether some cluster has the run open although it knows of this close.
     fn goes_on(&self, run: &RunKey, end: VersionHistoryItem) -> bool {
         self.open.iter().any(|((_, open), histories)| open == run && histories.containing(end).is_some())
     }
@@ -93,7 +94,8 @@ impl Checker for Over {
             }
             Seen::Granted { cluster, attempt, .. } => {
                 let is_known = |by: usize| self.is_calm || by == *cluster;
-                // Of three clusters, the one that wrote the end remembers who lacks it. Another one may get the run back.
+                // With three clusters, only the one that wrote the close remembers which peers lack it. Another may get
+                // the run back.
                 let is_elsewhere = self.open.keys().any(|(of, open)| of != cluster && *open == attempt.run);
                 if self.is_calm || self.clusters < 3 || !is_elsewhere {
                     self.check(&attempt.run, is_known, &format!("{} gives it to a worker", name(*cluster)))?;

@@ -1,5 +1,5 @@
-//! Only workers of its version work on a pinned run, and on the run that continues it. The history alone tells which
-//! version that is.
+//! Only workers of the pinned version process a pinned run and the run that continues it. The version is derived from
+//! the history alone.
 
 use proto::temporal::api::{
     deployment::v1::WorkerDeploymentVersion,
@@ -46,7 +46,7 @@ impl Checker for Pinned {
     }
 }
 
-/// Check each workflow task of a run. Answers to which version it is pinned in the end.
+/// Checks each workflow task of a run. Returns the version to which the run is pinned at the end.
 fn last_pin<'s>(state: &MutableState, store: &'s Store) -> Result<Option<&'s WorkerDeploymentVersion>, Finding> {
     let named = |given: &'s Option<VersioningOverride>| match given.as_ref()?.r#override.as_ref()? {
         Override::Pinned(pinned) => pinned.version.as_ref(),

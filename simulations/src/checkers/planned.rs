@@ -1,5 +1,5 @@
-//! If the new active cluster was connected to the old one, a failover causes no conflict: nothing that was written
-//! loses.
+//! If the new active cluster was connected to the old one, a failover causes no conflict: no write ends up on a losing
+//! branch.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,12 @@ use replicator::{
 use super::{Checker, Finding, Seen};
 use crate::plan::Plan;
 
-/// Whether both sides of a failover may write in this world.
+/// Tracks whether both sides of a failover may write in this world.
 pub(super) struct Planned {
     may_conflict: bool,
-    /// Runs that some cluster has removed, if there are three clusters or more. The third may hear of the next run before
-    /// it hears of this one's end. It cannot fetch that any more, and ends the run itself. No caller wrote what loses then.
+    /// With three or more clusters, the runs that some cluster has removed. The third cluster may receive the next run
+    /// before this run's close. It can then no longer fetch the close, so it closes the run itself. The losing events
+    /// were not written by any caller.
     removed: Option<BTreeSet<RunId>>,
 }
 

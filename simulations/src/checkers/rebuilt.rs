@@ -1,5 +1,5 @@
-//! What is stored of a run is what its history makes of it: replayed event by event beside the store, the two are equal
-//! after every transaction.
+//! A run's stored state follows from its history: after every transaction it equals a state that is rebuilt event by
+//! event.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use replicator::{ids::RunKey, workflow::MutableState};
 use super::{Checker, Finding, Seen};
 use crate::store::Events;
 
-/// Runs as their histories alone make them.
+/// The states of runs, rebuilt from their histories alone.
 #[derive(Default)]
 pub(super) struct Rebuilt {
     states: BTreeMap<(usize, RunKey), MutableState>,
@@ -28,7 +28,7 @@ impl Checker for Rebuilt {
             let key = (*cluster, stored.run.clone());
             let broken = |text: String| Finding::of(&stored.run, text);
             let branch = &stored.histories.current().branch;
-            // On another branch than before, all of it is replayed.
+            // If the current branch changed, the whole history is replayed.
             if self.states.get(&key).is_some_and(|state| state.histories.current().branch != *branch) {
                 self.states.remove(&key);
             }
@@ -61,15 +61,15 @@ impl Checker for Rebuilt {
     }
 }
 
-/// The first part of the state in which the two differ. What no event records is left out: attempts of activities, and
-/// attempts of a workflow task after the first.
+/// Returns the first part of the state in which the two differ. Ignores what no event records: activity attempts, and
+/// workflow task attempts after the first.
 fn difference(rebuilt: &MutableState, stored: &MutableState) -> Option<&'static str> {
     let task = |state: &MutableState| {
         let pending = state.workflow_task.pending.clone().filter(|task| !task.is_transient());
         pending.map(|task| (task.scheduled, task.version, task.started.map(|start| start.event)))
     };
     let activities = |state: &MutableState| state.activities.table.keys().copied().collect::<Vec<_>>();
-    // How long a closed run is kept is each cluster's own affair.
+    // Each cluster decides for itself how long it retains a closed run.
     let close = |state: &MutableState| {
         state.execution.close().map(|close| (close.status, close.time, close.event, close.version, close.next_run))
     };

@@ -1,4 +1,4 @@
-//! A cluster removes only what was meant: the run that a client deleted, or one whose retention is over.
+//! A cluster removes only the intended runs: a run that a client deleted, or one whose retention has expired.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,18 +7,18 @@ use replicator::ids::{NamespaceId, RunId};
 use super::{AtRest, Checker, Finding, Seen};
 use crate::plan::{Plan, What};
 
-/// What may be removed.
+/// Tracks what may be removed.
 pub(super) struct Removed {
     retention: Option<Duration>,
     runs: BTreeSet<RunId>,
     namespaces: BTreeSet<NamespaceId>,
-    /// Whether a cluster may go on with a run that another one deletes.
+    /// Whether a cluster may continue a run that another cluster deletes.
     may_conflict: bool,
 }
 
 impl Removed {
     pub(super) fn new(plan: &Plan) -> Self {
-        // A clock may go back between a decision and its write.
+        // A clock may jump back between a decision and its write.
         let is_steady = !plan.steps.iter().any(|step| matches!(step.what, What::Skew(..) | What::Drift(..)));
         let retention = plan.retention.map(|millis| Duration::from_millis(if is_steady { millis } else { 0 }));
         Self { retention, runs: BTreeSet::new(), namespaces: BTreeSet::new(), may_conflict: plan.may_conflict() }
@@ -37,7 +37,7 @@ impl Checker for Removed {
             Seen::Committed { runs, .. } => {
                 self.runs.extend(runs.iter().filter(|state| state.local.is_deleted).map(|state| state.run.run))
             }
-            // Other clusters may follow the first one.
+            // Only the first removal is checked: other clusters may follow it.
             Seen::Gone { state, now } if self.runs.insert(state.run.run) => {
                 let ended = state.execution.close().zip(self.retention);
                 let is_due = ended.is_some_and(|(close, retention)| retention <= now.since(close.time));

@@ -1,10 +1,10 @@
-//! A workflow with a schedule is repeated until somebody ends it.
+//! A cron workflow repeats until it is explicitly ended.
 
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
 
 use super::{Checker, Finding, Seen};
 
-/// Looks at runs as they close.
+/// Checks runs as they close.
 pub(super) struct Repeated;
 
 impl Checker for Repeated {

@@ -1,5 +1,5 @@
-//! A history as an SDK reads it. This model shares no code with the core. It holds that every event refers to something
-//! that is pending, and that no timeout comes early.
+//! Replays a history as an SDK would. This model shares no code with the core. It checks that every event refers to
+//! something pending, and that no timeout fires early.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,38 +23,38 @@ use crate::store::Store;
 
 pub(super) const PROMISE: &str = "a history makes sense to an SDK";
 
-/// What a history says of its run. Events are named by their ids.
+/// The state of a run according to its history. Events are identified by their ids.
 #[derive(Default)]
 pub struct Replay<'a> {
     pub(super) events: Vec<&'a HistoryEvent>,
     /// The pending workflow task: its scheduled event, and its started event or zero.
     pub(super) task: Option<(i64, i64)>,
-    /// The started event of the last workflow task that was completed.
+    /// The started event of the last completed workflow task.
     pub(super) seen: i64,
-    /// The last event that a worker has to see.
+    /// The last event that a worker must see.
     pub(super) news: i64,
-    /// The completion whose commands may follow.
+    /// The workflow task completion whose commands may follow.
     completed: i64,
     pub(super) activities: BTreeMap<i64, Activity<'a>>,
     /// When each timer is due.
     pub(super) timers: BTreeMap<i64, Timestamp>,
     /// Children with their started events, or zero.
     pub(super) children: BTreeMap<i64, i64>,
-    /// Signals and cancellations for other workflows.
+    /// Pending signals and cancellation requests to other workflows.
     pub(super) calls: BTreeSet<i64>,
     /// Nexus operations, and whether each has started.
     pub(super) operations: BTreeMap<i64, bool>,
     updates: BTreeSet<i64>,
     pub(super) memo: BTreeMap<&'a String, &'a Payload>,
     pub(super) attributes: BTreeMap<&'a String, &'a Payload>,
-    /// Requests that joined the run.
+    /// Start requests that attached to the run.
     pub(super) joined: BTreeSet<&'a String>,
     pub(super) priority: i32,
     pub(super) is_cancelled: bool,
     pub(super) is_paused: bool,
-    /// When the run was begun, and when its own time began to count.
+    /// The run's start time and execution time.
     pub(super) began: (Timestamp, Timestamp),
-    /// When the run times out, and when its chain does.
+    /// When the run timeout and the execution timeout expire.
     pub(super) expires: [Option<Timestamp>; 2],
     pub(super) close: Option<(Status, Timestamp)>,
 }
@@ -64,7 +64,7 @@ pub(super) struct Activity<'a> {
     pub(super) scheduled: &'a api::ActivityTaskScheduledEventAttributes,
     started: i64,
     pub(super) cancel_requested: i64,
-    /// The request before that one.
+    /// The cancellation request before the latest one.
     earlier_request: i64,
 }
 
@@ -89,7 +89,7 @@ impl<'a> Replay<'a> {
         Ok(replay)
     }
 
-    /// Read the next event.
+    /// Applies the next event.
     pub(super) fn read(&mut self, event: &'a HistoryEvent) -> Verdict {
         self.events.push(event);
         let mut read = || {
@@ -112,7 +112,7 @@ impl<'a> Replay<'a> {
         Some((event.attributes.as_ref()?, time(event)))
     }
 
-    /// How the run was started.
+    /// The attributes of the run's started event.
     pub(super) fn start(&self) -> Result<&'a api::WorkflowExecutionStartedEventAttributes, String> {
         match self.event(1) {
             Some((E::WorkflowExecutionStartedEventAttributes(start), _)) => Ok(start),
@@ -159,7 +159,7 @@ impl<'a> Replay<'a> {
                 (a.scheduled_event_id, a.started_event_id)
             }
             E::WorkflowTaskFailedEventAttributes(a) => {
-                // A worker may name any cause.
+                // A worker may report any cause.
                 if a.cause() == WorkflowTaskFailedCause::ResetWorkflow && !a.new_run_id.is_empty() {
                     let timeout = duration(self.start()?.workflow_execution_timeout.as_ref());
                     self.begin((now, now), self.expires[1].map(|_| now + timeout))?;
@@ -184,7 +184,7 @@ impl<'a> Replay<'a> {
         same("the pending task", self.task.take(), Some(ended))
     }
 
-    /// Events that a worker's commands cause.
+    /// Applies events that result from a worker's commands.
     fn of_command(&mut self, event: &HistoryEvent, attributes: &'a E) -> Verdict {
         let id = event.event_id;
         let completed = match attributes {
@@ -242,7 +242,7 @@ impl<'a> Replay<'a> {
         same("its workflow task", completed, self.completed)
     }
 
-    /// Events that a worker has to see.
+    /// Applies events that a worker must see.
     fn of_world(&mut self, event: &HistoryEvent, attributes: &E) -> Verdict {
         let id = event.event_id;
         match attributes {
@@ -268,7 +268,7 @@ impl<'a> Replay<'a> {
             }
             E::ActivityTaskCanceledEventAttributes(a) => {
                 let activity = self.end_activity(a.scheduled_event_id, a.started_event_id)?;
-                // The end may have waited behind the workflow task that asked once more.
+                // The close may have been buffered during the workflow task that requested the cancellation again.
                 let requested = self.event(activity.cancel_requested).map(|(_, time)| time);
                 let has_waited = activity.earlier_request != 0 && requested.is_some_and(|it| time(event) <= it);
                 if !has_waited || a.latest_cancel_requested_event_id != activity.earlier_request {
@@ -366,7 +366,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Events about the run as a whole.
+    /// Applies events about the run as a whole.
     fn of_run(&mut self, event: &HistoryEvent, attributes: &'a E) -> Verdict {
         let now = time(event);
         match attributes {
@@ -408,7 +408,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// An empty value says that its key is to go.
+/// An empty value deletes its key.
 fn upsert<'a>(all: &mut BTreeMap<&'a String, &'a Payload>, new: impl Iterator<Item = (&'a String, &'a Payload)>) {
     for (key, value) in new {
         match value.data == "[]" || value.metadata.get("encoding").is_some_and(|encoding| encoding == "binary/null") {
@@ -418,7 +418,7 @@ fn upsert<'a>(all: &mut BTreeMap<&'a String, &'a Payload>, new: impl Iterator<It
     }
 }
 
-/// For so long a worker may ask for more time again and again.
+/// The maximum time for which a worker may keep extending a workflow task.
 const LONGEST_TASK: Duration = Duration::from_mins(30);
 
 const PENDING: &str = "what it ends is pending";

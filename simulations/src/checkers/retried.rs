@@ -1,5 +1,5 @@
-//! An activity is tried again as its policy says: not sooner, not later and not more often. An attempt times out only when
-//! its time is over, counted from its last heartbeat.
+//! An activity is retried as its policy specifies: not sooner, not later and not more often. An attempt times out only
+//! when its timeout has expired, counted from its last heartbeat.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl Checker for Retried {
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         self.is_restored |= matches!(seen, Seen::Restored { .. });
         let Seen::Decided { before: Some(before), after, .. } = seen else { return Ok(()) };
-        // After a conflict or a restore, a peer may bring back later attempts of this very cluster.
+        // After a conflict or a restore, a peer may replicate this cluster's own later attempts back to it.
         if self.is_restored || 1 < after.histories.all().len() {
             return Ok(());
         }
@@ -43,7 +43,7 @@ impl Checker for Retried {
 }
 
 fn check(old: &Activity, new: &Activity) -> Verdict {
-    // What operators do has rules of its own.
+    // Changes by operators follow their own rules.
     if old.attempt == new.attempt || old.control.changes != new.control.changes {
         return Ok(());
     }
@@ -60,18 +60,18 @@ fn check(old: &Activity, new: &Activity) -> Verdict {
     let (policy, attempt) = (old.attributes.retry_policy.as_ref(), old.attempt - old.control.passed);
     let delay =
         next_try(policy, attempt, Some(failure), ended, end_of(old)).map_err(|why| format!("a retry after {why:?}"))?;
-    // What is kept of a long failure does not say how long to wait.
+    // A truncated failure loses its requested retry delay.
     let is_timely = is_about(new.scheduled_time.since(ended), delay) || LONG < failure.encoded_len();
     require(is_timely || new.control.pause.is_some(), "a retry waits for as long as its policy says")
 }
 
-/// When the time for all attempts is over.
+/// When the schedule-to-close timeout expires.
 pub(super) fn end_of(activity: &Activity) -> Option<Timestamp> {
     let whole = span(activity.attributes.schedule_to_close_timeout);
     (!whole.is_zero()).then(|| activity.first_scheduled_time + whole)
 }
 
-/// The time between an attempt that failed and the next one; or why there is none.
+/// Returns the backoff between a failed attempt and the next one, or the reason why there is no retry.
 pub(super) fn next_try(
     policy: Option<&RetryPolicy>,
     attempt: i32,
@@ -107,16 +107,16 @@ pub(super) fn next_try(
     if end.is_some_and(|end| end < now + delay) { Err(RetryState::Timeout) } else { Ok(delay) }
 }
 
-/// How a run fails whose own time is over.
+/// The failure of a run whose run timeout expired.
 pub(super) fn timeout_of_run() -> Failure {
     let info = TimeoutFailureInfo { timeout_type: TimeoutType::StartToClose.into(), last_heartbeat_details: None };
     Failure { failure_info: Some(FailureInfo::TimeoutFailureInfo(info)), ..Failure::default() }
 }
 
-/// Whether two times differ only by rounding.
+/// Whether two durations differ only by rounding.
 pub(super) fn is_about(one: Duration, other: Duration) -> bool {
     one.abs_diff(other) < Duration::from_micros(1)
 }
 
-/// A cluster may shorten a failure of more bytes.
+/// A cluster may truncate a failure that is larger than this, in bytes.
 pub(super) const LONG: usize = 1_000;

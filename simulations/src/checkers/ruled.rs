@@ -1,4 +1,4 @@
-//! No attempt starts that a workflow rule forbids, whatever operators do to the activity and wherever it is active.
+//! No attempt that a workflow rule forbids is started, whatever operators do to the activity and wherever it is active.
 
 use super::{Checker, Finding, Seen};
 use crate::rule;

@@ -1,4 +1,4 @@
-//! A schedule acts at each of its times, and once.
+//! A schedule acts exactly once at each of its times.
 
 use proto::meridian::schedule::v1::State;
 use replicator::{
@@ -9,7 +9,7 @@ use replicator::{
 
 use super::{Checker, Finding, Seen};
 
-/// Compares what schedules remember with their specifications.
+/// Compares the state of each schedule with its spec.
 pub(super) struct Scheduled;
 
 impl Checker for Scheduled {

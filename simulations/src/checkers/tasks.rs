@@ -1,4 +1,4 @@
-//! The queues hold exactly the tasks that runs say they have there: none outlives its reason, none is missing.
+//! The queues hold exactly the tasks that runs list as outstanding: none is obsolete and none is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

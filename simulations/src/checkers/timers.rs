@@ -10,7 +10,7 @@ use replicator::{
 
 use super::{Checker, Finding, Seen};
 
-/// When each timer is due: those of a run by the event that started it, and its version.
+/// When each timer is due, keyed by run and by the id and version of its started event.
 #[derive(Default)]
 pub(super) struct Timers {
     due: BTreeMap<(RunKey, i64, i64), Timestamp>,

@@ -1,5 +1,5 @@
-//! Histories are append-only and without gaps. Along every branch event ids follow one another and versions never fall.
-//! Nothing that was written is written again, and each version is written only by its own cluster.
+//! Histories are append-only and have no gaps. Along every branch, event ids are consecutive and versions never
+//! decrease. No event is rewritten, and only the cluster that owns a version writes under it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use replicator::{
 use super::{Checker, Finding, Seen};
 use crate::store::Store;
 
-/// The end of each branch in each cluster: its last event and that one's version.
+/// The id and version of the last event of each branch in each cluster.
 #[derive(Default)]
 pub(super) struct Unbroken {
     ends: BTreeMap<(usize, BranchId), (i64, i64)>,
@@ -83,7 +83,8 @@ impl Unbroken {
     }
 }
 
-/// Events that a cluster sends to all peers are its own, and so is their version. Those of others go to one peer at a time.
+/// Events that a cluster replicates to all peers are its own, so it must own their version. Events of other clusters
+/// are sent to one peer at a time.
 fn born_here(cluster: usize, transaction: &Transaction, run: &RunKey, version: i64) -> Result<(), Finding> {
     let is_told = transaction.tasks.iter().any(|task| {
         task.run == *run && matches!(&task.kind, TaskKind::Replication(ReplicationTask::History(it)) if it.to.is_none())

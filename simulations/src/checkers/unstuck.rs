@@ -1,5 +1,5 @@
-//! A run never depends on luck to go on. After every decision, a worker gets what it has not seen, and a timer stands
-//! before every deadline. A later signal would hide it if not.
+//! A run never depends on luck to make progress. After every decision, a worker will get the events that it has not
+//! seen, and a timer is set for every deadline. Without this check, a later signal would hide a stuck run.
 
 use replicator::{
     task::TaskKey,
@@ -12,7 +12,7 @@ use super::{
     verdict::{Verdict, require},
 };
 
-/// This needs no memory.
+/// Stateless.
 pub(super) struct Unstuck;
 
 impl Checker for Unstuck {
@@ -70,7 +70,7 @@ fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
         )?,
     }
     if !state.local.buffered.is_empty() {
-        // The history does not show yet what has ended.
+        // The history does not yet show what has ended.
         return require(start.is_some_and(|(_, start)| start.is_some()), "events wait only for a started task");
     }
     let calls = replay.children.values().any(|started| *started == 0) || !replay.calls.is_empty();
@@ -85,7 +85,7 @@ fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
     Ok(())
 }
 
-/// When an attempt times out.
+/// The deadlines at which an attempt times out.
 pub(super) fn deadlines(activity: &Activity) -> impl Iterator<Item = Timestamp> {
     let (options, started) = (&activity.attributes, activity.started.as_ref().map(|start| start.time));
     let alive = started.and(started.max(activity.heartbeat.as_ref().map(|beat| beat.time)));

@@ -1,29 +1,29 @@
-//! The words in which checkers state their rules.
+//! The assertions with which checkers state their rules.
 
 use std::fmt::{self, Debug, Write};
 
-/// Fine, or what is wrong.
+/// `Ok`, or a description of what is wrong.
 pub type Verdict = Result<(), String>;
 
-/// A rule has to hold.
+/// Checks that a rule holds.
 ///
 /// # Errors
 ///
-/// When it does not.
+/// If it does not.
 pub fn require(holds: bool, rule: &str) -> Verdict {
     if holds { Ok(()) } else { Err(format!("it is not true that {rule}")) }
 }
 
-/// Something has to be what the checker expects.
+/// Checks that a value equals the expected one.
 ///
 /// # Errors
 ///
-/// When it is not.
+/// If it does not.
 pub fn same<T: Debug + PartialEq>(what: &str, found: T, expected: T) -> Verdict {
     if found == expected { Ok(()) } else { Err(format!("{what}: {found:?}, and should be {expected:?}")) }
 }
 
-/// The name of an enum's variant. What it holds may be megabytes, and is not printed.
+/// The name of an enum's variant. Its contents may be megabytes, and are not printed.
 pub(super) fn variant(value: &impl Debug) -> String {
     struct FirstWord(String);
 

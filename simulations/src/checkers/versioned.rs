@@ -1,4 +1,4 @@
-//! A run's history says which version of workers has it. Descriptions, lists and its tasks say the same.
+//! A run's history determines its worker version. Its description, its visibility record and its tasks agree with that.
 #![allow(deprecated, reason = "older workers and callers still use these fields")]
 
 use proto::temporal::api::{
@@ -17,7 +17,7 @@ use super::{
     verdict::{Verdict, require, same},
 };
 
-/// This needs no memory.
+/// Stateless.
 pub(super) struct Versioned;
 
 impl Checker for Versioned {
@@ -31,21 +31,21 @@ impl Checker for Versioned {
     }
 }
 
-/// What a history says.
+/// The versioning state according to a history.
 #[derive(Default)]
 struct Told {
     behavior: Behavior,
     version: Option<Version>,
     overridden: Option<Override>,
-    /// By build-id rules.
+    /// The build id assigned by build-id rules.
     build: String,
     prefers_ramp: bool,
-    /// Whether any of these was ever set, and whether a worker has completed a task.
+    /// Whether any of the above was ever set, and whether a worker has completed a task.
     had_version: bool,
     has_begun: bool,
-    /// The last versions that have completed a task.
+    /// The most recent versions that have completed a task.
     used: Vec<String>,
-    /// The first completion of each build: its checksum, its id and the event.
+    /// The first completion by each build: its checksum, its build id and the event.
     points: Vec<(String, String, i64)>,
 }
 
@@ -110,7 +110,7 @@ impl Told {
         self.behavior != Behavior::Unspecified || self.overridden.is_some() || !self.build.is_empty()
     }
 
-    /// The version that an operator chose.
+    /// The version of an operator's override.
     fn chosen(&self) -> Option<Version> {
         match self.overridden.as_ref()? {
             Override::Pinned(pinned) => pinned.version.as_ref().map(Version::from),
@@ -160,7 +160,7 @@ fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
     check_marks(&told, &info)
 }
 
-/// The search attributes by which operators find the runs of a version.
+/// Checks the search attributes by which operators find the runs of a version.
 fn check_marks(told: &Told, info: &WorkflowExecutionInfo) -> Verdict {
     let mark = |name: &str| {
         let payload = info.search_attributes.as_ref().and_then(|all| all.indexed_fields.get(name));

@@ -1,4 +1,4 @@
-//! A peer's task is acknowledged when it is durable and not before, and no cluster deletes a task that a peer lacks.
+//! A peer's task is acknowledged only once it is durable, and no cluster deletes a task that a peer lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,37 +16,37 @@ use crate::{
     world::cluster_id,
 };
 
-/// The tasks that each cluster has sent, and those that each has.
+/// Tracks the tasks that each cluster has sent and received.
 pub(super) struct Watermark {
     shards: Vec<u32>,
-    /// Whether tasks that a peer lacks may be deleted. Then it gets a full resend, and has everything in the end.
+    /// Whether tasks that a peer lacks may be deleted. The peer is then resynced, and eventually has everything.
     is_bounded: bool,
-    /// Tasks that a shard wrote for its peers.
+    /// The replication tasks that each shard wrote.
     told: BTreeMap<(usize, ShardId), BTreeMap<TaskId, Told>>,
     have: BTreeMap<(usize, RunKey), VersionHistories>,
-    /// What a cluster had of runs when it removed them. One that comes back lacks the branches that lost.
+    /// The version histories of runs when a cluster removed them. A run that comes back lacks its losing branches.
     had: BTreeMap<(usize, RunKey), Vec<VersionHistories>>,
-    /// Tasks in quarantine: the cluster that has them, the one that sent them, its shard, and their ids there.
+    /// Quarantined tasks: the cluster that holds them, the source cluster, the source shard, and the task id there.
     kept: BTreeSet<(usize, usize, ShardId, TaskId)>,
-    /// Clusters that joined later. They get earlier runs as they are now.
+    /// Clusters that joined late. They receive earlier runs in their current state.
     late: BTreeSet<usize>,
-    /// Runs that a cluster removed. It drops late tasks of them.
+    /// Runs that a cluster tombstoned. It drops late tasks for them.
     buried: BTreeMap<(usize, RunKey), Removal>,
-    /// Runs that a cluster removed. If no other cluster can have such a run open, none is told of it.
+    /// Runs that a cluster removed. If no other cluster can have such a run open, the removal is not replicated.
     removed: BTreeSet<(usize, RunKey)>,
-    /// Namespaces of which a cluster dropped tasks because it did not know them. When it does, it gets a full resend.
+    /// Namespaces whose tasks a cluster dropped because it did not know them. It is resynced once it does.
     forsaken: BTreeSet<(usize, NamespaceId)>,
-    /// Which cluster reported deleted tasks to which other one. That one asks for a full resend.
+    /// Pairs of a cluster that announced deleted tasks and the peer that it notified. That peer requests a resync.
     gaps: BTreeSet<(usize, usize)>,
-    /// Marks that were acknowledged, so that each task is looked at once.
+    /// The acknowledged watermarks, so that each task is checked once.
     marks: BTreeMap<(usize, ShardId, usize, ShardId), TaskId>,
 }
 
-/// A task that was written for peers.
+/// A replication task.
 struct Told {
-    /// The run, and where it stood; and the run that it started.
+    /// The run and the successor that it started, each with its last event.
     runs: Vec<(RunKey, VersionHistoryItem)>,
-    /// The one peer that it is for; `None`: all of them.
+    /// The only peer that the task is for; `None` means all peers.
     to: Option<ClusterId>,
 }
 
@@ -108,7 +108,7 @@ impl Watermark {
     ) -> bool {
         let is_told_anew = self.gaps.contains(&(source.0, cluster));
         let is_forsaken = self.forsaken.contains(&(cluster, run.workflow.namespace));
-        // The one that has removed it tells of that instead.
+        // The cluster that removed the run replicates the removal instead.
         let is_buried = [source.0, cluster]
             .iter()
             .any(|by| self.buried.get(&(*by, run.clone())).is_some_and(|removal| removal.covers(item)));
@@ -133,7 +133,7 @@ impl Checker for Watermark {
                 self.forsaken.insert((*cluster, *namespace));
                 Ok(())
             }
-            // Clusters drop what they are told of it.
+            // Clusters drop the tasks of a removed namespace.
             Seen::Removed { namespace } => {
                 self.forsaken.extend((0..self.shards.len()).map(|cluster| (cluster, *namespace)));
                 Ok(())
@@ -147,7 +147,7 @@ impl Checker for Watermark {
                 self.gaps.insert((*cluster, to));
                 Ok(())
             }
-            // It is told anew what it had, and tells on from where it was.
+            // The cluster is resynced, and continues replicating from the position in its backup.
             Seen::Restored { cluster, runs, store, .. } => {
                 self.late.insert(*cluster);
                 self.have.retain(|(of, _), _| of != cluster);
@@ -215,7 +215,7 @@ impl Checker for Watermark {
     }
 }
 
-/// What a task tells peers, if it tells them events.
+/// What a task replicates, if it replicates events.
 fn told_by(task: &HistoryTask) -> Option<(TaskId, Told)> {
     let TaskKind::Replication(ReplicationTask::History(stretch)) = &task.kind else { return None };
     let end = |batch: &WrittenBatch| {

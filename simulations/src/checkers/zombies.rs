@@ -1,5 +1,5 @@
-//! Only replication changes a run that lost to another one of its workflow, until it is closed or current again. It
-//! gives workers no tasks.
+//! Only replication changes a run that lost to another run of its workflow, until it is closed or becomes current
+//! again. It dispatches no tasks.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ impl Checker for Zombies {
             let key = (*cluster, state.run.clone());
             let is_zombie = state.execution.phase == Phase::Zombie;
             let was_zombie = if is_zombie { !self.zombies.insert(key) } else { self.zombies.remove(&key) };
-            // Telling a peer of it anew changes nothing.
+            // Resyncing the run to a peer does not change it.
             let is_told = transaction.tasks.iter().any(|task| {
                 let is_news = |kind: &TaskKind| {
                     matches!(kind, TaskKind::Replication(ReplicationTask::History(stretch)) if stretch.to.is_none())
@@ -43,7 +43,7 @@ impl Checker for Zombies {
             if was_zombie && is_zombie && is_told {
                 return Err(Finding::of(&state.run, format!("cluster {cluster} writes to it")));
             }
-            // What it owes to the winner is not its own work, nor is its removal.
+            // Pending reapplications and the run's deletion do not count as work of its own.
             let is_owed =
                 |kind: &TaskKind| matches!(kind, TaskKind::Transfer(TransferTask::Reapply | TransferTask::Delete));
             let is_work = |task: &&HistoryTask| {

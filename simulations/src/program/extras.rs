@@ -1,4 +1,4 @@
-//! The less usual things that programs do, and the options with which they are started.
+//! The less common steps of programs, and their start options.
 
 use std::time::Duration;
 
@@ -12,39 +12,39 @@ use replicator::time::proto_duration;
 
 use super::{Do, Errand, Facts, Program, activity, child, child_name, command, is_over, retry_policy, timer};
 
-/// A less usual step, or an option of the start.
+/// A less common step, or a start option.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Extra {
-    /// A long timer and an activity run beside a short timer, and are cancelled when that fires.
+    /// A long timer and an activity race a short timer, and are cancelled when it fires.
     Race,
-    /// An activity with few attempts or little time. The program goes on however it ends.
+    /// An activity with few attempts or short timeouts. The program continues whatever the outcome.
     Try,
     /// Change the memo and a search attribute.
     Note,
-    /// Start a child, and do not wait for its end.
+    /// Start a child, and do not wait for it to close.
     Leave,
-    /// Start a child, ask it to cancel itself, and wait for its end.
+    /// Start a child, request its cancellation, and wait for it to close.
     Stop,
     /// Wait for a child that fails, times out or continues as new.
     Adopt,
-    /// The workflow has so many attempts.
+    /// The workflow's maximum number of attempts.
     Retry,
-    /// A run times out after so many seconds.
+    /// The run timeout, in seconds.
     Limit,
-    /// The chain of runs times out after twice as many seconds.
+    /// The execution timeout, in units of two seconds.
     Expire,
-    /// The first task comes after so many half seconds.
+    /// The start delay, in half seconds.
     Delay,
-    /// The id may be used again: after any end (1), after a bad end (2), or at once (3).
+    /// The id may be reused: after any close (1), after an unsuccessful close (2), or immediately (3).
     Reuse,
-    /// The client takes the first task with the start.
+    /// The client requests an eager start.
     Eager,
 }
 
 impl Extra {
-    /// Those that a worker carries out.
+    /// The steps, which a worker executes.
     pub const STEPS: [Self; 6] = [Self::Race, Self::Try, Self::Note, Self::Leave, Self::Stop, Self::Adopt];
-    /// Those that belong to the start.
+    /// The start options.
     pub const OPTIONS: [Self; 6] = [Self::Retry, Self::Limit, Self::Expire, Self::Delay, Self::Reuse, Self::Eager];
 
     pub(super) fn name(self) -> &'static str {
@@ -56,7 +56,7 @@ impl Extra {
         Self::STEPS.into_iter().chain(Self::OPTIONS).find(|extra| extra.name() == name)
     }
 
-    /// Add the commands of the step. Answers whether it is done.
+    /// Appends the step's commands. Returns whether the step is done.
     pub(super) fn decide(self, step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
         match self {
             Self::Race => race(step, variant, facts, commands),
@@ -76,7 +76,7 @@ impl Extra {
 }
 
 impl Program {
-    /// The number of an option, if the program has it.
+    /// The value of an option, if the program sets it.
     #[must_use]
     pub fn option(&self, wanted: Extra) -> Option<u32> {
         self.0.iter().find_map(|step| match step {
@@ -85,7 +85,7 @@ impl Program {
         })
     }
 
-    /// The fields of a start that the program decides.
+    /// The fields of a start request that the program determines.
     #[must_use]
     pub fn start(&self) -> StartWorkflowExecutionRequest {
         let time =
@@ -137,7 +137,7 @@ fn race(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command
     variant.is_multiple_of(3)
 }
 
-/// Schedule an activity once. Answers its scheduled event and whether it is over.
+/// Schedules an activity once. Returns its scheduled event and whether it is closed.
 fn attempt(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> Option<(i64, bool)> {
     let id = format!("{step}.try");
     if let Some((event, _)) = facts.scheduled.iter().find(|(_, name)| *name == id) {
@@ -182,7 +182,7 @@ fn note(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command
     true
 }
 
-/// Answers whether the child has started, or never will.
+/// Returns whether the child has started, or never will.
 fn start_child(step: usize, program: &str, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
     let name = child_name(facts.run, step);
     if let Some((event, _)) = facts.begun.iter().find(|(_, begun)| *begun == name) {

@@ -1,4 +1,4 @@
-//! The mistakes of careless workers. A cluster has to refuse each, and to write nothing else of the completion.
+//! Makes a worker's completion invalid. A cluster must reject it, and write nothing else of the completion.
 
 use proto::temporal::api::{
     command::v1::{Command, command::Attributes},
@@ -8,12 +8,12 @@ use proto::temporal::api::{
 use super::{json, payloads};
 use crate::random::Random;
 
-/// How a completion with a mistake says so to the checkers: it is its checksum.
+/// The binary checksum that marks a deliberately invalid completion for the checkers.
 pub(crate) const CARELESS: &str = "careless";
-/// The most bytes of a payload in simulated clusters.
+/// The maximum payload size in simulated clusters, in bytes.
 pub(crate) const LARGEST: usize = 2_000;
 
-/// Put a mistake into one of the commands. Answers whether that was possible.
+/// Makes one of the commands invalid. Returns whether that was possible.
 pub(crate) fn spoil(commands: &mut Vec<Command>, random: &mut Random) -> bool {
     if commands.is_empty() {
         return false;

@@ -1,7 +1,8 @@
-//! What a simulated workflow does: a short program in a start's input, replayed from history like any workflow's code.
+//! The code of a simulated workflow: a short program in the start request's input, replayed from history like any
+//! workflow code.
 //!
-//! Written as a person would: `act:2 timer:300 signals:1 mark again act end` runs two activities, waits 300 ms, waits for a
-//! signal, records a marker, continues as new with the rest, runs an activity and completes.
+//! Programs have a text form: `act:2 timer:300 signals:1 mark again act end` runs two activities, waits 300 ms, waits
+//! for a signal, records a marker, continues as new with the remaining steps, runs an activity and completes.
 
 #![allow(deprecated, reason = "commands still name their namespace so")]
 
@@ -45,49 +46,49 @@ pub const QUEUE: &str = "errands";
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Program(pub Vec<Do>);
 
-/// One step of a program. The next begins when it is done.
+/// One step of a program. The next step starts when it is done.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Do {
-    /// Run so many activities, side by side.
+    /// Run this many activities in parallel.
     Activities(u32),
-    /// Wait.
+    /// Wait for a timer.
     Timer(Duration),
-    /// Wait until the run has had so many signals.
+    /// Wait until the run has received this many signals.
     Signals(u32),
     /// Record a marker.
     Mark,
-    /// Continue as new with what follows.
+    /// Continue as new with the remaining steps.
     Again,
-    /// Move so much in the ledger outside: an activity takes it from one account, and then another one puts it into the next.
+    /// Transfer this amount at the bank: one activity withdraws it, and then another deposits it.
     Pay(u32),
-    /// Signal the workflow of this number, from an activity.
+    /// Signal the workflow with this number, from an activity.
     Pass(u32),
-    /// Start a child that runs so many activities, and wait for its end.
+    /// Start a child that runs this many activities, and wait for it to close.
     Child(u32),
-    /// Signal the workflow of this number, and wait until it has the signal or cannot get it.
+    /// Signal the workflow with this number, and wait until the signal is delivered or has failed.
     Tell(u32),
-    /// Start a child in another namespace, and wait for its end.
+    /// Start a child in another namespace, and wait for it to close.
     ChildIn(Abroad),
-    /// Signal a workflow of another namespace, and wait until it has the signal or cannot get it.
+    /// Signal a workflow in another namespace, and wait until the signal is delivered or has failed.
     TellIn(Abroad),
-    /// Call a Nexus handler of a namespace, and wait for the end of the operation. The number names one of [`HANDLERS`].
+    /// Call a Nexus handler of a namespace, and wait for the operation to end. The number selects one of [`HANDLERS`].
     Operation(Abroad),
-    /// So many timers side by side, at multiples of a tenth of a second, and wait for all.
+    /// Start this many timers in parallel, at multiples of a tenth of a second, and wait for all of them.
     Lattice(u32),
-    /// The workflow has a schedule, and ends with this run of it.
+    /// The workflow has a cron schedule, and ends with the run of this number.
     Repeat(u32),
-    /// A less usual step, or an option of the start. The number chooses among its variants.
+    /// A less common step, or a start option. The number selects among its variants.
     Extra(Extra, u32),
     /// Fail.
     Fail,
 }
 
-/// Something in another namespace: written as one number, `20003` for 3 in namespace 2.
+/// A target in another namespace, written as one number: `20003` is 3 in namespace 2.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Abroad {
     /// The number of the namespace.
     pub namespace: u32,
-    /// What it is about there.
+    /// The step's argument in that namespace.
     pub number: u32,
 }
 
@@ -105,27 +106,27 @@ impl fmt::Display for Abroad {
 
 const APART: u32 = 10_000;
 
-/// Workers reject an update whose id ends so.
+/// Workers reject an update whose id has this suffix.
 pub(crate) const BAD_UPDATE: &str = "-bad";
 
-/// Type of the activities that nobody would notice.
+/// The type of activities without side effects.
 pub const ORDINARY: &str = "errand";
 
-/// What an activity is for: its type and its input.
+/// What an activity does: its type and its input.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Errand {
-    /// Nothing that anybody would notice.
+    /// No side effect.
     Plain,
-    /// Take so much from an account.
+    /// Withdraw this amount from an account.
     Withdraw(u32),
-    /// Put so much into an account.
+    /// Deposit this amount into an account.
     Deposit(u32),
-    /// Signal the workflow of this number.
+    /// Signal the workflow with this number.
     Pass(u32),
 }
 
 impl Errand {
-    /// What an activity is for that was scheduled with this type and input.
+    /// The kind of an activity that was scheduled with this type and input.
     #[must_use]
     pub fn of(activity_type: &str, input: Option<&Payloads>) -> Self {
         let number = number(input);
@@ -157,13 +158,13 @@ impl Errand {
 }
 
 impl Program {
-    /// The schedule by which it is repeated, if it is.
+    /// The program's cron schedule; empty if it has none.
     #[must_use]
     pub fn schedule(&self) -> &'static str {
         if self.0.iter().any(|step| matches!(step, Do::Repeat(_))) { "@every 1s" } else { "" }
     }
 
-    /// What the worker answers to a workflow task with this history.
+    /// The commands with which a worker completes a workflow task with this history.
     #[must_use]
     pub fn decide<'a>(&self, history: impl IntoIterator<Item = &'a HistoryEvent>) -> Vec<Command> {
         let facts = Facts::of(history);
@@ -239,7 +240,7 @@ impl Program {
         commands
     }
 
-    /// The program in the input of a start.
+    /// The program in the input of a start request.
     #[must_use]
     pub fn of_input(input: Option<&Payloads>) -> Self {
         let data = input.and_then(|input| input.payloads.first()).map(|payload| payload.data.clone());
@@ -253,7 +254,7 @@ impl Program {
         payloads(self.to_string().into_bytes())
     }
 
-    /// A program as it is written; `None` when it is none.
+    /// Parses a program's text form; `None` if it is invalid.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let words = text.split_whitespace().filter(|word| *word != "end");
@@ -324,31 +325,31 @@ impl fmt::Display for Program {
     }
 }
 
-/// What a program reads in its history.
+/// What a program reads from its history.
 #[derive(Default)]
 struct Facts<'a> {
-    /// The runs of its schedule that completed before this one.
+    /// The number of cron runs that completed before this one.
     repeated: u32,
     signals: u32,
     markers: usize,
     cancel_requested: bool,
-    /// Names of activities that were scheduled, by the event that did.
+    /// The scheduled events and ids of activities.
     scheduled: Vec<(i64, &'a str)>,
-    /// Scheduled events of activities that ended, and whether well.
+    /// The scheduled events of closed activities, and whether each succeeded.
     ended: Vec<(i64, bool)>,
-    /// Names of timers that were started.
+    /// The ids of started timers.
     timers: Vec<&'a str>,
-    /// Names of timers that fired or were cancelled.
+    /// The ids of timers that fired or were cancelled.
     fired: Vec<&'a str>,
-    /// The run, as its first event names it.
+    /// The original run id, from the first event.
     run: &'a str,
-    /// Children, operations and signals to others by their names, and the events that began them.
+    /// The initiating events and names of children, operations and external signals.
     begun: Vec<(i64, &'a str)>,
-    /// Such events of which the end is known.
+    /// The initiating events whose outcome is known.
     over: Vec<i64>,
-    /// Scheduled events of operations and activities that were asked to stop.
+    /// The scheduled events of operations and activities whose cancellation was requested.
     stopped: Vec<i64>,
-    /// Events that began children which have started.
+    /// The initiating events of children that have started.
     children: Vec<i64>,
     /// Keys of the memo that were changed.
     noted: Vec<&'a str>,
@@ -416,7 +417,7 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Schedule an activity of a step if it is not under way, and again when it failed. Whether it is done.
+/// Schedules an activity of a step unless it is in progress, and again if it failed. Returns whether it is done.
 fn errand(at: (usize, u32), errand: Errand, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
     let (step, place) = at;
     let prefix = format!("{step}.{place}.");
@@ -432,13 +433,13 @@ fn errand(at: (usize, u32), errand: Errand, facts: &Facts<'_>, commands: &mut Ve
     false
 }
 
-/// Whether a child or a signal to another workflow is over; `None` if it has not begun.
+/// Whether a child or an external signal has an outcome; `None` if it was not initiated.
 fn is_over(name: &str, facts: &Facts<'_>) -> Option<bool> {
     let begun = facts.begun.iter().find(|(_, begun)| *begun == name);
     begun.map(|(event, _)| facts.over.contains(event))
 }
 
-/// Start a child in a namespace; empty: in that of the run. Whether it is over.
+/// Starts a child in `namespace`, or in the run's own if that is empty. Returns whether the child is closed.
 fn child(step: usize, size: u32, namespace: &str, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
     let workflow_id = child_name(facts.run, step);
     let is_over = is_over(&workflow_id, facts);
@@ -458,13 +459,13 @@ fn child(step: usize, size: u32, namespace: &str, facts: &Facts<'_>, commands: &
     is_over.unwrap_or_default()
 }
 
-/// The name of a child: no other run has a child of that name.
+/// The workflow id of a child, unique across runs.
 pub(crate) fn child_name(run: &str, step: usize) -> String {
     let number = run.bytes().fold(step as u64 + 1, |sum, byte| sum.wrapping_mul(1_000_003) ^ u64::from(byte));
     workflow_name(CHILDREN + (number % u64::from(CHILDREN)) as u32)
 }
 
-/// Signal another workflow, of a namespace as with [`child`]. Whether it is known what came of it.
+/// Signals another workflow; `namespace` is as in [`child`]. Returns whether the outcome is known.
 fn tell(step: usize, to: u32, namespace: &str, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
     let signal_name = format!("told {step}");
     let is_over = is_over(&signal_name, facts);
@@ -481,17 +482,17 @@ fn tell(step: usize, to: u32, namespace: &str, facts: &Facts<'_>, commands: &mut
     is_over.unwrap_or_default()
 }
 
-/// The operations that handlers have. Most are named by the program of the workflow that they start.
+/// The operations that handlers offer. Most are named after the program of the workflow that they start.
 pub const HANDLERS: [&str; 6] = [AT_ONCE, "act:1", "timer:2000 again act:1", "timer:500 fail", STOPPED, NEVER];
-/// It is over with the answer to its start, and its result is its request id.
+/// An operation that completes synchronously, with its request id as the result.
 pub const AT_ONCE: &str = "at once";
-/// Its caller asks it to stop.
+/// An operation whose caller requests its cancellation.
 pub const STOPPED: &str = "timer:8000";
-/// It starts, and nobody calls back. Its caller waits for so long.
+/// An operation that starts and never calls back. Its caller waits for the timeout below.
 pub const NEVER: &str = "never";
 pub(crate) const OPERATION_TIME: Duration = Duration::from_secs(3);
 
-/// Call a handler. Whether the operation is over.
+/// Calls a handler. Returns whether the operation has ended.
 fn operation(step: usize, there: Abroad, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
     let (service, handler) = (format!("service {step}"), HANDLERS[there.number as usize % HANDLERS.len()]);
     let Some(&(scheduled_event_id, _)) = facts.begun.iter().find(|(_, begun)| *begun == service) else {
@@ -519,7 +520,7 @@ fn operation(step: usize, there: Abroad, facts: &Facts<'_>, commands: &mut Vec<C
     is_over
 }
 
-/// Start a timer. Whether it has fired.
+/// Starts a timer. Returns whether it has fired.
 fn timer(id: String, time: Duration, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
     if !facts.timers.contains(&id.as_str()) {
         let attributes =
@@ -529,7 +530,7 @@ fn timer(id: String, time: Duration, facts: &Facts<'_>, commands: &mut Vec<Comma
     facts.fired.contains(&id.as_str())
 }
 
-/// A plain activity without a workflow.
+/// The start request of a standalone activity without side effects.
 #[must_use]
 pub fn alone(id: &str, identity: String, request_id: String) -> StartActivityExecutionRequest {
     StartActivityExecutionRequest {
@@ -587,13 +588,13 @@ fn command(kind: CommandType, attributes: Attributes) -> Command {
     Command { command_type: kind.into(), attributes: Some(attributes), ..Command::default() }
 }
 
-/// The queue, as messages name it.
+/// The task queue, as a protobuf message.
 #[must_use]
 pub fn queue() -> TaskQueue {
     TaskQueue { name: QUEUE.into(), ..TaskQueue::default() }
 }
 
-/// A failure of the application.
+/// An application failure.
 #[must_use]
 pub fn failure(message: &str) -> Failure {
     let info = ApplicationFailureInfo { r#type: "simulated".into(), ..ApplicationFailureInfo::default() };
@@ -622,18 +623,18 @@ pub fn events(batch: &[u8]) -> Vec<HistoryEvent> {
     proto::temporal::api::history::v1::History::decode(batch).map(|history| history.events).unwrap_or_default()
 }
 
-/// Children have numbers from here on, and other workflows lower ones.
+/// Children are numbered from here, and other workflows below.
 const CHILDREN: u32 = 1 << 30;
-/// How long an attempt of an activity may take.
+/// The start-to-close timeout of an activity.
 const ACTIVITY_TIME: Duration = Duration::from_secs(4);
-/// Timers of a lattice are multiples of this, so that many are due at the same moment.
+/// Parallel timers are multiples of this, so that many are due at the same time.
 const GRID: Duration = Duration::from_millis(100);
-/// How long an activity may be silent.
+/// The heartbeat timeout of an activity.
 const HEARTBEAT_TIME: Duration = Duration::from_secs(2);
-/// When a failed activity is first tried again, and how far apart later attempts are at most.
+/// The initial and the maximum retry interval of an activity.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(2);
-/// How long a worker may have a workflow task.
+/// The timeout of a workflow task.
 pub const WORKFLOW_TASK_TIME: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

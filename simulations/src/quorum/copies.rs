@@ -1,27 +1,27 @@
-//! What a cluster has written, what others have of it, and what callers were told of.
+//! Tracks a cluster's writes: which were made, which other clusters have, and which were acknowledged to callers.
 
 use std::collections::BTreeSet;
 
 use quorum::{Partner, Standing};
 use replicator::{time::Timestamp, version::ClusterName};
 
-/// The writes of one namespace in one cluster. Writes are numbered, and others get them in order.
+/// The writes of one namespace in one cluster. Writes are numbered, and other clusters receive them in order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Copies {
-    /// Who has to have a write before its caller is told.
+    /// The synchronous replica, which must have a write before it is acknowledged.
     pub(super) partner: Option<ClusterName>,
-    /// What was written before anybody waited for the partner.
+    /// The number of writes made before the synchronous replica was set.
     before: u64,
     written: u64,
-    /// What callers were told of.
+    /// The number of acknowledged writes.
     pub(super) told: u64,
-    /// When the last of them was told, or nobody waited.
+    /// When the last write was acknowledged, or no caller was waiting.
     told_at: Timestamp,
-    /// What other clusters have, by their numbers.
+    /// The number of writes that each other cluster has confirmed, by cluster number.
     confirmed: Vec<u64>,
-    /// What was written at the last look.
+    /// The number of writes at the last status check.
     looked: u64,
-    /// What this cluster has of others.
+    /// The number of writes that this cluster has received from each other cluster.
     pub(super) heard: Vec<u64>,
 }
 
@@ -30,7 +30,7 @@ impl Copies {
         Self { confirmed: vec![0; clusters], heard: vec![0; clusters], ..Self::default() }
     }
 
-    /// A caller wants something, and others are told whose writes are confirmed.
+    /// Makes one write, and acknowledges the writes that are confirmed.
     pub(super) fn write(&mut self, now: Timestamp, names: &[ClusterName]) {
         self.written += 1;
         let confirmed = match &self.partner {
@@ -60,7 +60,7 @@ impl Copies {
         }
     }
 
-    /// Whether callers have been answered a moment ago.
+    /// Whether a write was acknowledged recently.
     pub(super) fn is_served(&self, now: Timestamp) -> bool {
         now.since(self.told_at).as_millis() < 3_000
     }

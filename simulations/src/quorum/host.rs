@@ -1,4 +1,4 @@
-//! One member's process, its disk, and what its cluster believes.
+//! One member's process, its disk, and its cluster's view of the namespaces.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,30 +24,30 @@ pub(super) struct Host {
     pub(super) name: ClusterName,
     versions: Option<Versions>,
     member: Option<Member>,
-    /// What is durable, and what was at some earlier moment.
+    /// The durable state, and an earlier copy of it.
     disk: Option<Bytes>,
     backup: Option<Bytes>,
-    /// The life of the store.
+    /// The store incarnation.
     store: u64,
     ids: Random,
     rate: i64,
-    /// Counts the starts of the process.
+    /// The process incarnation: counts the starts of the process.
     pub(super) life: u64,
     pub(super) is_up: bool,
     pub(super) is_asleep: bool,
-    /// It never comes back.
+    /// Whether the host is permanently down.
     pub(super) is_gone: bool,
-    /// Its store has died for good, and its process goes on.
+    /// Whether its store has failed permanently while its process keeps running.
     pub(super) is_storeless: bool,
     pub(super) buffered: Vec<proto::meridian::quorum::v1::Packet>,
-    /// Members that do not hear it.
+    /// The members that its packets do not reach.
     pub(super) cut: BTreeSet<usize>,
-    /// By how much packets to it are late.
+    /// The extra delay of packets to this host.
     pub(super) lag: Duration,
     pub(super) sick_since: Option<Timestamp>,
-    /// Where its cluster believes namespaces to be. Durable.
+    /// Each namespace's active cluster and failover version, as this cluster knows them. Durable.
     pub(super) records: Vec<(ClusterName, FailoverVersion)>,
-    /// Its writes, by namespace. Durable.
+    /// The cluster's writes, by namespace. Durable.
     pub(super) copies: Vec<Copies>,
     clusters: Vec<ClusterName>,
     tenure: Tenure,
@@ -88,24 +88,24 @@ impl Host {
         steady(now.since(BEGIN), self.rate)
     }
 
-    /// Whether its process and its store both live.
+    /// Whether both its process and its store are up.
     pub(super) fn can_write(&self) -> bool {
         self.is_up && !self.is_storeless
     }
 
-    /// Whether its lease lasts beyond a moment.
+    /// Whether its lease lasts beyond `time`.
     pub(super) fn is_leased_at(&self, time: Timestamp) -> bool {
         Some(self.clock(time)) < self.tenure.lease
     }
 
-    /// Whether a restart would not make it forget that a namespace needs a lease at a revision.
+    /// Whether it would still know after a restart that a namespace needs a lease at a revision.
     pub(super) fn has_stored_need(&self, id: NamespaceId, revision: u64) -> bool {
         let known = self.member.as_ref().and_then(|member| member.decisions().namespaces.get(&id));
         let since = known.map(|governed| governed.governed_from).filter(|since| *since <= revision);
         since.is_none_or(|since| since <= self.tenure.decisions.index)
     }
 
-    /// Begin another life of the process. Answers which one.
+    /// Starts the process. Returns the new process incarnation.
     pub(super) fn start(&mut self, now: Timestamp, seed: u64) -> u64 {
         self.life += 1;
         self.is_up = true;
@@ -137,7 +137,7 @@ impl Host {
         self.buffered.clear();
     }
 
-    /// The disk is lost, and an old backup takes its place. The store knows that.
+    /// Replaces the disk with an old backup. The store knows that it was restored.
     pub(super) fn restore(&mut self) {
         self.disk = self.backup.take();
         self.store += 1;
@@ -155,7 +155,7 @@ impl Host {
     }
 
     pub(super) fn tick(&mut self, now: Timestamp) {
-        // A store that is slow for long dies.
+        // A store that stays slow for long fails.
         let is_down = |lasted: Duration| self.is_storeless || 8 <= lasted.as_secs();
         let trouble = |lasted| quorum::Trouble { text: "sick".to_owned(), lasted, is_down: is_down(lasted) };
         let (steady, sick) = (self.clock(now), self.sick_since.map(|since| trouble(now.since(since))));
@@ -202,13 +202,13 @@ impl Host {
         self.with(|member| member.wish("operator".into(), "a wish".into(), what, is_yielded));
     }
 
-    /// Callers wait for another cluster from now on, or for none.
+    /// Sets or clears the synchronous replica for which callers wait.
     pub(super) fn pair(&mut self, number: usize, partner: Option<ClusterName>) {
         self.copies[number].pair(partner);
         self.with(|member| member.handle_paired(namespace(number)));
     }
 
-    /// Another cluster, or the quorum, says where a namespace is.
+    /// Applies a namespace record from another cluster or from the quorum.
     pub(super) fn learn(&mut self, number: usize, record: (ClusterName, FailoverVersion)) {
         if self.records[number].1 < record.1 {
             self.records[number] = record.clone();
@@ -216,7 +216,7 @@ impl Host {
         }
     }
 
-    /// Write down where decisions put namespaces. Answers what is news.
+    /// Applies the quorum's decisions to the namespace records. Returns the records that changed.
     pub(super) fn follow(&mut self, decisions: &Decisions) -> Vec<(usize, (ClusterName, FailoverVersion))> {
         if self.versions.is_none() {
             return Vec::new();
@@ -233,7 +233,7 @@ impl Host {
         news
     }
 
-    /// The version under which this cluster answers for a namespace, if it does.
+    /// The failover version under which this cluster serves a namespace, if it does.
     pub(super) fn answers(&self, number: usize, now: Timestamp) -> Option<FailoverVersion> {
         let (active, version) = &self.records[number];
         let may = self.tenure.check(&self.name, namespace(number), *version, self.clock(now)).is_ok();
@@ -252,7 +252,7 @@ impl Host {
         self.member.as_ref().filter(|member| member.group() != 0).map(|member| member.decisions().clone())
     }
 
-    /// Names of members that it misses while it leads.
+    /// The names of the members that this one has lost contact with while it leads.
     pub(super) fn misses(&self) -> Vec<ClusterName> {
         self.member.iter().flat_map(Member::silent).map(|peer| peer.name.clone()).collect()
     }
@@ -261,12 +261,12 @@ impl Host {
         self.member.as_ref().is_some_and(|member| member.leader().is_some())
     }
 
-    /// Whether a member has a vote, as far as this one knows.
+    /// Whether a member is a voter, as far as this one knows.
     pub(super) fn knows_voter(&self, id: MemberId) -> bool {
         self.member.as_ref().is_some_and(|member| member.is_voter(id))
     }
 
-    /// Why its cluster does not answer for a namespace.
+    /// Explains why this cluster does not serve a namespace.
     pub(super) fn excuse(&self, number: usize, now: Timestamp) -> String {
         let Some(member) = &self.member else { return format!("{} is dead", self.name) };
         let (active, version) = &self.records[number];

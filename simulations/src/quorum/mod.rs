@@ -1,8 +1,9 @@
-//! The quorum in a world of its own: members of clusters and witnesses, that fail, sleep, are cut off, lose their disks
-//! and come back, while operators want things. Messages are lost, late and doubled, and no two clocks run alike.
+//! Simulates the quorum in a world of its own. Cluster members and witnesses crash, sleep, are partitioned, lose their
+//! disks and return, while operators send commands. Messages are lost, delayed and duplicated, and every clock runs at
+//! a different rate.
 //!
-//! Some seeds have such a world beside the one of their shards. A cluster is here what the quorum sees of it: where it
-//! believes namespaces to be, and for which it may answer.
+//! Some seeds have such a world in addition to the world of their shards. Here a cluster is only what the quorum sees
+//! of it: its namespace records, and which namespaces it may serve.
 
 mod copies;
 mod host;
@@ -29,33 +30,34 @@ use crate::{
     world::Outcome,
 };
 
-/// What may happen.
+/// The events of this world.
 #[derive(Debug)]
 enum Event {
     Tick(usize, u64),
     Packet(usize, Box<proto::meridian::quorum::v1::Packet>),
-    /// A write is done: in which life of the process.
+    /// A disk write of the given process incarnation completes.
     Written(usize, u64, bytes::Bytes),
-    /// A cluster hears where another one believes a namespace to be.
+    /// A cluster receives another cluster's record of a namespace.
     Record(usize, usize, (ClusterName, FailoverVersion)),
-    /// A cluster gets what another one has written, by namespace.
+    /// A cluster receives another cluster's writes, by namespace.
     Copied(usize, usize, Vec<u64>),
-    /// And the other one hears that.
+    /// The writing cluster receives the confirmation.
     Confirmed(usize, usize, Vec<u64>),
-    /// Callers of a cluster, in a life of its process, wait for another one.
+    /// A cluster's callers start waiting for a synchronous replica, in the given process incarnation.
     Paired(usize, u64, usize, Option<ClusterName>),
     Fault(Fault),
     Mended(Fault),
     Operator,
-    /// Everything was mended for a while: one member, or its store, is chosen to die.
+    /// All faults are healed for a while, and one member, or its store, is chosen to fail.
     LastFault,
-    /// The store of a cluster dies for good. Its process goes on.
+    /// A cluster's store fails permanently. Its process keeps running.
     StoreDies(usize),
-    /// The member or its store has been dead for long enough. For how long each namespace was not served.
+    /// Checks liveness once the member or its store has been down long enough. Holds the number of consecutive checks
+    /// at which each namespace was not served.
     Judge(Vec<u32>),
 }
 
-/// A quorum and what surrounds it.
+/// A quorum and its simulated environment.
 pub struct Council {
     plan: Plan,
     random: Random,
@@ -67,22 +69,22 @@ pub struct Council {
     end: Timestamp,
     trace: Trace,
     coverage: Coverage,
-    /// The highest version under which somebody could answer, of each namespace.
+    /// For each namespace, the highest failover version under which a cluster could serve it.
     answered: Vec<FailoverVersion>,
-    /// The decisions at each entry, as the first member had them.
+    /// The decisions at each log index, as the first member to reach it had them.
     decided: std::collections::BTreeMap<u64, std::sync::Arc<quorum::Decisions>>,
     moves: u64,
     wished_moves: u64,
     violation: Option<Violation>,
 }
 
-/// The namespace with a number.
+/// The id of the namespace with this number.
 fn namespace(number: usize) -> NamespaceId {
     NamespaceId::from_bytes([u8::try_from(number).unwrap_or(u8::MAX) + 1; 16])
 }
 
 impl Council {
-    /// The one of a plan.
+    /// Creates the world of a plan.
     #[must_use]
     pub fn new(plan: Plan, keeps_lines: bool) -> Self {
         let seed = plan.seed;
@@ -109,7 +111,7 @@ impl Council {
         council
     }
 
-    /// Let the next thing happen. Answers whether there may be more.
+    /// Handles the next event. Returns whether there may be more.
     pub fn step(&mut self) -> bool {
         let Some((at, event)) = self.agenda.take() else { return false };
         if self.end < at {
@@ -169,7 +171,7 @@ impl Council {
             }
             Event::Packet(host, packet) => {
                 if self.hosts[host].is_asleep {
-                    // It waits in a buffer of the system.
+                    // The packet waits in an operating system buffer.
                     self.hosts[host].buffered.push(*packet);
                 } else if self.hosts[host].is_up {
                     if let Err(malformed) = self.hosts[host].hear(self.now, &packet) {
@@ -216,7 +218,7 @@ impl Council {
         }
     }
 
-    /// A cluster tells the others what it has written.
+    /// A cluster replicates its writes to the others.
     fn replicate(&mut self, from: usize) {
         if self.plan.durability == Durability::Local || self.plan.clusters <= from {
             return;
@@ -243,7 +245,8 @@ impl Council {
         }
     }
 
-    /// A namespace has moved: its new cluster has what callers of the old one were told of, if the quorum said so.
+    /// After a failover, the new active cluster has every write that the old one acknowledged, if the quorum guaranteed
+    /// that.
     fn look_at_copies(&mut self, before: &quorum::Decisions, after: &quorum::Decisions) {
         for number in 0..self.plan.namespaces {
             let id = namespace(number);
@@ -263,7 +266,7 @@ impl Council {
         }
     }
 
-    /// Whoever leads looks who is there where a member says nothing: perhaps one that has lost its memory.
+    /// The leader probes the address of a silent member: the process there may have lost its state.
     fn greet(&mut self, host: usize) {
         for name in self.hosts[host].misses() {
             let Some(there) = self.hosts.iter().position(|other| other.name == name) else { continue };
@@ -283,7 +286,7 @@ impl Council {
         }
     }
 
-    /// Do what a member wants.
+    /// Executes a member's outputs.
     fn carry_out(&mut self, host: usize) {
         while let Some(output) = self.hosts[host].poll() {
             match output {
@@ -334,7 +337,8 @@ impl Council {
         }
     }
 
-    /// What a cluster accepts may be seized from it. So it must know that it needs a lease, whenever it is restarted.
+    /// A namespace that a cluster accepts may be taken over by force. So the cluster must know after any restart that
+    /// it needs a lease.
     fn look_at_acceptance(&mut self, from: usize, packet: &proto::meridian::quorum::v1::Packet) {
         let Some(Body::Wish(wish)) = &packet.body else { return };
         if let Some(Ok(Order { what: What::Accept { namespace, revision, .. }, .. })) =
@@ -349,7 +353,7 @@ impl Council {
         self.hosts[from].cut.contains(&to)
     }
 
-    /// A member has decisions that are durable: its cluster follows them, and tells the others.
+    /// A member's decisions are durable: its cluster applies them, and replicates the changed records.
     fn decided(&mut self, host: usize, decisions: &std::sync::Arc<quorum::Decisions>) {
         if !self.decided.contains_key(&decisions.index)
             && let Some((_, before)) = self.decided.range(..decisions.index).next_back()
@@ -371,7 +375,7 @@ impl Council {
         }
     }
 
-    /// Clusters tell each other of namespaces, as long as they are connected.
+    /// Replicates a namespace record to the connected clusters.
     fn tell(&mut self, from: usize, number: usize, record: &(ClusterName, FailoverVersion)) {
         for to in 0..self.plan.clusters {
             if to != from && !self.plan_is_cut(from, to) {
@@ -386,9 +390,9 @@ impl Council {
         self.violation.get_or_insert(Violation { at, promise, finding: Finding::of_all(text) });
     }
 
-    /// What must hold at every moment.
+    /// Checks the invariants that must hold at all times.
     fn look(&mut self) {
-        // Even a promise that the member with the fastest clock gave just now would be over then.
+        // By `over`, even a lease grant that the member with the fastest clock gave just now would have expired.
         let fastest = self.plan.rates.iter().copied().max().unwrap_or(0);
         let over = self.now + steady(quorum::timing::LEASE, -fastest).0;
         if let Some(host) = self.hosts.iter().find(|host| host.is_leased_at(over)) {
@@ -396,7 +400,7 @@ impl Council {
         }
         let newest = self.decided.last_key_value().map(|(_, decisions)| decisions.clone()).unwrap_or_default();
         for number in 0..self.plan.namespaces {
-            // Operators look after the others, as without a quorum.
+            // Operators manage the other namespaces, as they would without a quorum.
             if !newest.namespaces.get(&namespace(number)).is_some_and(|governed| newest.is_leased(governed)) {
                 continue;
             }
@@ -475,7 +479,7 @@ impl Council {
             }
             Fault::Cut(from, to, _) => {
                 self.hosts[from].cut.remove(&to);
-                // Clusters that meet again tell each other everything.
+                // Clusters that reconnect exchange all namespace records.
                 if from < self.plan.clusters && to < self.plan.clusters {
                     for (number, record) in self.hosts[from].records.clone().into_iter().enumerate() {
                         self.agenda.put(self.now, Event::Record(to, number, record));
@@ -487,7 +491,7 @@ impl Council {
         }
     }
 
-    /// Somebody wants something: first a quorum and policies, then whatever comes to his mind.
+    /// An operator sends a command: first to form the quorum and set policies, then at random.
     fn operate(&mut self) {
         let next = self.random.duration(Range::millis(200, 4_000));
         if self.now.since(BEGIN) + next < self.plan.duration {
@@ -549,7 +553,7 @@ impl Council {
         self.carry_out(host);
     }
 
-    /// `is_yielded`: the cluster that has it gives it up first.
+    /// `is_yielded`: the active cluster steps down first.
     fn wish_move(&mut self, host: usize, id: NamespaceId, to: &ClusterName, is_yielded: bool) {
         let governed = self.hosts[host].decisions().and_then(|decisions| decisions.namespaces.get(&id).cloned());
         let Some(governed) = governed.filter(|governed| governed.holder != *to) else { return };
@@ -567,7 +571,7 @@ impl Council {
         self.carry_out(host);
     }
 
-    /// Another cluster gets everything before it gets the namespace. Answers whether it did.
+    /// Replicates all writes to the new cluster before it gets the namespace. Returns whether that succeeded.
     fn hand_over(&mut self, from: usize, id: NamespaceId, to: &ClusterName) -> bool {
         let Some(to) = self.hosts.iter().position(|host| host.name == *to) else { return false };
         let is_reached = self.hosts[to].can_write() && !self.hosts[to].is_asleep && !self.plan_is_cut(from, to);
@@ -577,7 +581,7 @@ impl Council {
         is_reached
     }
 
-    /// All is well again, and then one member dies for good, or its store.
+    /// Heals all faults, and then lets one member, or its store, fail permanently.
     fn last_fault(&mut self) {
         for host in 0..self.hosts.len() {
             self.hosts[host].cut.clear();
@@ -597,7 +601,7 @@ impl Council {
             self.agenda.put(self.now + MENDED, Event::Fault(Fault::Crash(victim, 2 * LAST)));
             return;
         };
-        // The others sleep shortly before, so the store may die in the middle of an election.
+        // The other members sleep shortly before, so the store may fail in the middle of an election.
         let stalls = self.now + MENDED.saturating_sub(later);
         for other in (0..self.hosts.len()).filter(|other| *other != victim) {
             let lasts = self.random.duration(Range::millis(100, 2_500));
@@ -606,11 +610,12 @@ impl Council {
         self.agenda.put(self.now + MENDED, Event::StoreDies(victim));
     }
 
-    /// One member of at least three is dead, and has been for a while. So everything that moves by itself is served.
+    /// One of at least three members has been down for a while, so every namespace with automatic failover must be
+    /// served.
     fn judge(&mut self, mut silent: Vec<u32>) {
         let living = self.hosts.iter().find(|host| host.can_write() && host.decisions().is_some());
         let Some(decisions) = living.and_then(Host::decisions) else { return };
-        // Members whose disks were lost are gone, even if their processes live.
+        // Members that lost their disks do not count, even if their processes are up.
         let votes = |id| living.is_some_and(|host| host.knows_voter(id));
         let present = self.hosts.iter().filter(|host| host.can_write() && host.id().is_some_and(votes)).count();
         let is_majority_there = decisions.members.keys().filter(|id| votes(**id)).count() < 2 * present;
@@ -632,7 +637,7 @@ impl Council {
                 host.can_write() && host.answers(number, self.now).is_some() && host.copies[number].is_served(self.now)
             });
             *silent = if is_served { 0 } else { *silent + 1 };
-            // One that is just moving is served a moment later.
+            // A namespace that is failing over is served a moment later.
             if LOOKS <= *silent {
                 let why: Vec<String> = self.hosts.iter().map(|host| host.excuse(number, self.now)).collect();
                 self.fail(IS_SERVED, format!("nobody answers for namespace {number}: {governed:?}; {why:?}"));
@@ -645,7 +650,7 @@ impl Council {
         self.agenda.put(self.now + LOOK, Event::Judge(silent));
     }
 
-    /// What came of it.
+    /// Ends the run and returns its outcome.
     #[must_use]
     pub fn end(mut self) -> Outcome {
         self.coverage.hit("path: quorum played");
@@ -665,7 +670,7 @@ impl Council {
     }
 }
 
-/// What `raft` calls the answer to a candidate.
+/// The `raft` message type of a vote response.
 const VOTE: i32 = 6;
 
 const ONE_ANSWERS: &str = "two clusters never answer for a namespace at the same time";
@@ -678,17 +683,17 @@ const IS_SERVED: &str = "what the quorum moves is served while most of its membe
 const NOTHING_MOVES: &str = "nothing moves that should not";
 
 const BEGIN: Timestamp = Timestamp::from_millis(1_800_000_000_000);
-/// When operators begin.
+/// When operators start sending commands.
 const SETTLED: Duration = Duration::from_millis(300);
-/// How long everything is well before one dies.
+/// How long the world is healthy before the last fault.
 const MENDED: Duration = Duration::from_secs(20);
-/// From the end of the faults to the last look.
+/// The time from the end of the faults to the last liveness check.
 const LAST: Duration = Duration::from_secs(45);
-/// How often, and how many times, the last look is taken.
+/// The interval and the number of the liveness checks.
 const LOOK: Duration = Duration::from_secs(1);
 const LOOKS: u32 = 4;
 
-/// The time on a clock that is fast by so many millionths.
+/// The time on a clock that runs fast by `rate` parts per million.
 fn steady(real: Duration, rate: i64) -> Steady {
     let millionth = i64::try_from(real.as_nanos() / 1_000_000).unwrap_or(i64::MAX);
     let shifted = i64::try_from(real.as_nanos()).unwrap_or(i64::MAX) + millionth * rate;

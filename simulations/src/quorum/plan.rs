@@ -1,4 +1,4 @@
-//! What a quorum's world is like.
+//! The parameters and faults of a quorum's world.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use crate::{
 /// The plan of one world.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Plan {
-    /// Feeds what the plan leaves to chance.
+    /// Seeds every random choice that the plan leaves open.
     pub(super) seed: u64,
-    /// Members: clusters first, then witnesses.
+    /// The number of members: clusters first, then witnesses.
     pub(super) members: usize,
     pub(super) clusters: usize,
     pub(super) namespaces: usize,
@@ -25,37 +25,37 @@ pub struct Plan {
     pub(super) durability: Durability,
     pub(super) latency: Range,
     pub(super) disk: Range,
-    /// Per million packets.
+    /// Lost and duplicated packets, per million.
     pub(super) lost: u32,
     pub(super) doubled: u32,
-    /// By how many millionths each member's clock is fast.
+    /// How fast each member's clock runs, in parts per million.
     pub(super) rates: Vec<i64>,
     #[serde(with = "timed_faults")]
     pub(super) faults: Vec<(Duration, Fault)>,
-    /// Whoever has voted is restarted at once.
+    /// Whether a member is restarted immediately after it votes.
     pub(super) restarts_voters: bool,
-    /// In the end a cluster loses only its store. This is the time from a short sleep of the other members until then.
+    /// If set, the last fault takes only a cluster's store, this long after the other members briefly sleep.
     #[serde(with = "time::optional")]
     pub(super) store_dies: Option<Duration>,
-    /// Until everything is mended.
+    /// The time until all faults are healed.
     #[serde(with = "time")]
     pub(super) duration: Duration,
 }
 
-/// Something that breaks, and for how long.
+/// A fault and its duration.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub(super) enum Fault {
-    /// A member is gone, with what it had not written.
+    /// A member crashes, and loses what it had not written.
     Crash(usize, #[serde(with = "time")] Duration),
-    /// A process does not run, while its clock does.
+    /// A process is suspended, while its clock keeps running.
     Sleep(usize, #[serde(with = "time")] Duration),
-    /// Nothing comes from one member to another.
+    /// All packets from one member to another are lost.
     Cut(usize, usize, #[serde(with = "time")] Duration),
-    /// A member comes back with an old backup.
+    /// A member restarts from an old backup.
     Restore(usize, #[serde(with = "time")] Duration),
-    /// What comes to a member comes late.
+    /// Packets to a member are delayed.
     Clog(usize, #[serde(with = "time")] Duration),
-    /// A cluster does not serve as it should, and says so.
+    /// A cluster is unhealthy, and reports that.
     Sick(usize, #[serde(with = "time")] Duration),
 }
 
@@ -67,7 +67,7 @@ enum DurabilityName {
     RemoteOrWait,
 }
 
-/// Writes faults like the steps of a world's plan.
+/// Serializes faults like the steps of a world's plan.
 mod timed_faults {
     use serde::{Deserializer, Serializer};
 
@@ -90,7 +90,7 @@ mod timed_faults {
 }
 
 impl Plan {
-    /// Whether a plan from a file can be played.
+    /// Validates a plan that was read from a file.
     pub(crate) fn check(&self) -> Result<(), String> {
         let Self { members, clusters, .. } = *self;
         if !(3..=5).contains(&members) || !(2..=members).contains(&clusters) {
@@ -118,7 +118,7 @@ impl Plan {
         let (clusters, witnesses) = *random.pick(&[(2, 1), (2, 1), (3, 0), (3, 2), (2, 3)]);
         let members = clusters + witnesses;
         let duration = Duration::from_secs(40);
-        // Two clocks differ by less than a fiftieth.
+        // Any two clocks differ by less than 2%.
         let rates = (0..members).map(|_| i64::try_from(random.below(19_000)).unwrap_or(0) - 9_500).collect();
         let mut faults = Vec::new();
         let is_calm = random.chance(100_000);
@@ -136,14 +136,14 @@ impl Plan {
                     }
                 }
                 7 => {
-                    // Cut off from everybody.
+                    // Partitioned from all other members.
                     for other in (0..members).filter(|other| *other != one) {
                         faults.push((at, Fault::Cut(one, other, lasts)));
                         faults.push((at, Fault::Cut(other, one, lasts)));
                     }
                 }
                 8 => faults.push((at, Fault::Restore(one, lasts))),
-                // Nobody hears it any more, while old answers still come.
+                // The member's packets are lost, while old responses still reach it.
                 9 => {
                     faults.push((at, Fault::Clog(one, lasts)));
                     let later = at + random.duration(Range::millis(500, 2_500));
@@ -151,14 +151,14 @@ impl Plan {
                         (0..members).filter(|other| *other != one).map(|to| (later, Fault::Cut(one, to, lasts))),
                     );
                 }
-                // Two do not see each other, and the one between them is restarted in no time.
+                // Two members are partitioned from each other, and the member between them restarts instantly.
                 10 if one != other => {
                     faults.extend([(at, Fault::Cut(one, other, 2 * lasts)), (at, Fault::Cut(other, one, 2 * lasts))]);
                     let between = (0..members).filter(|between| *between != one && *between != other);
                     let restarted = at + random.duration(Range::millis(1_500, 4_000));
                     faults.extend(between.map(|member| (restarted, Fault::Crash(member, Duration::from_millis(1)))));
                 }
-                // An election, while voters are restarted again and again.
+                // An election during which voters restart repeatedly.
                 11 => {
                     faults.push((at, Fault::Crash(one, Duration::from_secs(6))));
                     for voter in (0..members).filter(|voter| *voter != one) {
@@ -175,7 +175,7 @@ impl Plan {
         let mut voters = Random::of(seed, "quorum's voters", 0);
         let restarts_voters = !is_calm && voters.chance(150_000);
         for _ in 0..if restarts_voters { 6 } else { 0 } {
-            // The power fails everywhere, so there is an election.
+            // A power failure of all members forces an election.
             let at = voters.duration(Range(Duration::from_secs(3), duration));
             faults.extend((0..members).map(|member| (at, Fault::Crash(member, Duration::from_millis(1)))));
         }

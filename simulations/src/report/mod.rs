@@ -1,4 +1,4 @@
-//! What a run came to, for people.
+//! Human-readable reports of a run.
 
 pub mod page;
 pub mod story;

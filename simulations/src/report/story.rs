@@ -1,7 +1,7 @@
-//! The shortest story of a broken promise: of thousands of happenings the few that a person needs to see first.
+//! A short excerpt of the trace of a violation: the few of thousands of events that a reader needs first.
 //!
-//! They are what happened to the workflow in question, and what fate did to all while it lived. Writes that went well are
-//! told once and not three times. What is still too long is told from its beginning and its end.
+//! The excerpt has the events of the workflow in question, and the global events during its lifetime. A successful
+//! write is shown once instead of three times. If the excerpt is still too long, its middle is omitted.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use crate::{
     world::Outcome,
 };
 
-/// The lines of a story, in order, and how many were left out after the first ones.
+/// The lines of an excerpt, in order, and how many were omitted after the first ones.
 pub struct Story<'a> {
-    /// How it began.
+    /// The first lines.
     pub beginning: Vec<&'a Line>,
-    /// Lines that were left out.
+    /// The number of omitted lines.
     pub omitted: usize,
-    /// How it ended.
+    /// The last lines.
     pub end: Vec<&'a Line>,
     begin: Timestamp,
 }
 
 impl<'a> Story<'a> {
-    /// The story of what an outcome's violation is about; of a run that kept its lines.
+    /// The excerpt for an outcome's violation. The run must have kept its trace.
     #[must_use]
     pub fn of(outcome: &'a Outcome) -> Self {
         let subject = outcome.violation.as_ref().and_then(|violation| violation.finding.subject.as_ref());
@@ -43,7 +43,7 @@ impl<'a> Story<'a> {
         Self { beginning, omitted, end, begin: outcome.begin }
     }
 
-    /// The story as it is printed.
+    /// The lines to print.
     pub fn print(&self) -> impl Iterator<Item = String> + '_ {
         let omitted = (self.omitted > 0).then(|| format!("{:>11} {} more", "...", self.omitted));
         let line = |line: &&Line| line.print(self.begin);
@@ -51,12 +51,12 @@ impl<'a> Story<'a> {
     }
 }
 
-/// What everybody takes for granted: that a write became durable.
+/// Whether a line only says that a write became durable.
 fn is_routine(line: &Line) -> bool {
     line.kind == "durable" && line.text.ends_with("Committed")
 }
 
-/// What is done to all: faults, failovers, losses, reports and the broken promise itself.
+/// Whether a line is global: a fault, a failover, a loss, a report or the violation itself.
 fn is_fate(line: &Line) -> bool {
     match line.place {
         Place::World => line.subject.is_none() || line.kind == "VIOLATION",
@@ -65,9 +65,9 @@ fn is_fate(line: &Line) -> bool {
     }
 }
 
-/// What happened so shortly before may have to do with it.
+/// Global events this shortly before the workflow's first line may be relevant.
 const BEFORE: Duration = Duration::from_secs(3);
-/// Of a long story so many lines are told from its beginning, and from its end.
+/// The number of lines kept from the beginning and from the end of a long excerpt.
 const FIRST: usize = 12;
 const LAST: usize = 36;
 

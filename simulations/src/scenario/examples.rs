@@ -1,4 +1,4 @@
-//! The worked examples of how histories diverge and converge, played by whole clusters.
+//! The worked examples of how histories diverge and converge, run on whole clusters.
 
 use super::{A, B, C, Scenario, Script};
 use crate::plan::Kind;

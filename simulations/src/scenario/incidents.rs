@@ -1,4 +1,4 @@
-//! Incidents that users of existing systems reported in public. What happened there must not happen here.
+//! Incidents that users of existing systems reported in public, which must not happen here.
 
 use super::{A, B, C, Scenario, Script};
 use crate::plan::Kind;

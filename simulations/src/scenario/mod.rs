@@ -1,5 +1,5 @@
-//! Scenarios written by hand, in a small vocabulary. Each reads like an incident report. It must keep every promise,
-//! and have the result that it names.
+//! Hand-written scenarios, in a small DSL. Each reads like an incident report. It must uphold every invariant, and have
+//! the outcome that it states.
 //!
 //! ```text
 //! let mut t = Script::of(2, Kind::Forced);
@@ -21,32 +21,32 @@ use crate::{
     world::Outcome,
 };
 
-/// A story.
+/// A hand-written scenario.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// What it is called on the command line.
+    /// Its name on the command line.
     pub name: &'static str,
-    /// What happens, with the setup in brackets.
+    /// What happens, with the setup in parentheses.
     pub title: &'static str,
-    /// Where it comes from, and what went wrong there.
+    /// Its source, and what went wrong there.
     pub about: &'static str,
-    /// The story.
+    /// Builds its script.
     pub script: fn() -> Script,
 }
 
-/// All of them.
+/// All scenarios.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     examples::ALL.iter().chain(incidents::ALL)
 }
 
-/// The one of a name.
+/// The scenario with this name.
 #[must_use]
 pub fn named(name: &str) -> Option<&'static Scenario> {
     all().find(|scenario| scenario.name == name)
 }
 
 impl Scenario {
-    /// Play it. That what must come of it did not is a broken promise like any other.
+    /// Runs the scenario. An unmet expectation is a violation like any other.
     #[must_use]
     pub fn play(&self) -> Outcome {
         let script = (self.script)();

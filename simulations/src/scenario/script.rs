@@ -1,4 +1,4 @@
-//! The vocabulary in which stories are told.
+//! The DSL in which scenarios are written.
 
 use std::time::Duration;
 
@@ -9,41 +9,41 @@ use crate::{
     world::{Ending, Outcome},
 };
 
-/// The first cluster. Namespaces begin here.
+/// The first cluster, in which namespaces are initially active.
 pub const A: usize = 0;
-/// The second.
+/// The second cluster.
 pub const B: usize = 1;
-/// The third.
+/// The third cluster.
 pub const C: usize = 2;
 
-/// A story: what happens, and what must come of it. Where it does not say otherwise, everything is quick and nothing fails.
+/// The steps and expectations of a scenario. Unless it says otherwise, everything is fast and nothing fails.
 #[derive(Clone, Debug)]
 pub struct Script {
     plan: Plan,
-    /// When what is said next happens.
+    /// The time of the next step.
     now: Duration,
     musts: Vec<Must>,
 }
 
-/// What must come of a story.
+/// An expectation about a scenario's outcome.
 #[derive(Clone, Debug)]
 enum Must {
-    /// This happened.
+    /// This coverage point was hit.
     Happen(&'static str),
-    /// The workflow's current run came to this end, everywhere.
+    /// The workflow's current run ended in this phase, in every cluster.
     End(u32, &'static str),
-    /// A run of the workflow that is not the current one came to this end, everywhere.
+    /// A run of the workflow other than the current one ended in this phase, in every cluster.
     EndBeside(u32, &'static str),
-    /// A run of the workflow has so many branches, everywhere.
+    /// A run of the workflow has this many branches, in every cluster.
     Branch(u32, usize),
-    /// The current run of the workflow has so many events of a type, everywhere.
+    /// The workflow's current run has this many events of a type, in every cluster.
     Hold(u32, &'static str, usize),
-    /// Everything is at rest after this long.
+    /// The world is quiescent within this time.
     Rest(Duration),
 }
 
 impl Script {
-    /// A calm world of so many clusters of one shard, 5 ms apart.
+    /// A fault-free world of `clusters` clusters with one shard each, 5 ms apart.
     #[must_use]
     pub fn of(clusters: usize, kind: Kind) -> Self {
         let quick = Range::micros(100, 100);
@@ -89,14 +89,14 @@ impl Script {
         Self { plan, now: Duration::ZERO, musts: Vec::new() }
     }
 
-    /// What follows happens so many seconds after the beginning.
+    /// Sets the time of the following steps, in seconds since the beginning.
     pub fn at(&mut self, seconds: f64) -> &mut Self {
         self.now = Duration::from_secs_f64(seconds);
         self.plan.duration = self.plan.duration.max(self.now + Duration::from_secs(1));
         self
     }
 
-    /// The plan that it makes.
+    /// The resulting plan.
     #[must_use]
     pub fn plan(&self) -> &Plan {
         &self.plan
@@ -123,77 +123,77 @@ impl Script {
         self.asks(from, workflow, Ask::Signal)
     }
 
-    /// An operator moves the namespace.
+    /// An operator fails the namespace over.
     pub fn fails_over(&mut self, to: usize) -> &mut Self {
         self.happens(What::FailOver { namespace: 0, to, by: to })
     }
 
-    /// Nothing arrives in either direction for so many seconds.
+    /// Cuts the link in both directions for `seconds`.
     pub fn cut(&mut self, one: usize, other: usize, seconds: f64) -> &mut Self {
         let time = Duration::from_secs_f64(seconds);
         self.happens(What::Cut(one, other, time)).happens(What::Cut(other, one, time))
     }
 
-    /// A cluster is down for so many seconds.
+    /// A cluster is down for `seconds`.
     pub fn crashes(&mut self, cluster: usize, seconds: f64) -> &mut Self {
         self.happens(What::Crash(cluster, Duration::from_secs_f64(seconds)))
     }
 
-    /// A cluster's clock jumps by so many seconds.
+    /// A cluster's clock jumps by `seconds`.
     pub fn clock_jumps(&mut self, cluster: usize, seconds: f64) -> &mut Self {
         self.happens(What::Skew(cluster, (seconds * 1_000.0) as i64))
     }
 
-    /// Workers take so many seconds for a workflow task.
+    /// Workers take `seconds` for a workflow task.
     pub fn workers_think(&mut self, seconds: f64) -> &mut Self {
         let time = Duration::from_secs_f64(seconds);
         self.plan.workers.think = Range(time, time);
         self
     }
 
-    /// This must happen.
+    /// Expects this coverage point to be hit.
     pub fn exercises(&mut self, what: &'static str) -> &mut Self {
         self.musts.push(Must::Happen(what));
         self
     }
 
-    /// The workflow's current run must come to this end, everywhere.
+    /// Expects the workflow's current run to end in this phase, in every cluster.
     pub fn ends(&mut self, workflow: u32, phase: &'static str) -> &mut Self {
         self.musts.push(Must::End(workflow, phase));
         self
     }
 
-    /// Another run of the workflow than its current one must come to this end, everywhere.
+    /// Expects a run of the workflow other than the current one to end in this phase, in every cluster.
     pub fn ends_beside(&mut self, workflow: u32, phase: &'static str) -> &mut Self {
         self.musts.push(Must::EndBeside(workflow, phase));
         self
     }
 
-    /// A run of the workflow must have so many branches, everywhere.
+    /// Expects a run of the workflow to have `count` branches, in every cluster.
     pub fn branches(&mut self, workflow: u32, count: usize) -> &mut Self {
         self.musts.push(Must::Branch(workflow, count));
         self
     }
 
-    /// The workflow's current run must hold so many events of a type, everywhere.
+    /// Expects the workflow's current run to have `count` events of a type, in every cluster.
     pub fn holds(&mut self, workflow: u32, event: &'static str, count: usize) -> &mut Self {
         self.musts.push(Must::Hold(workflow, event, count));
         self
     }
 
-    /// Everything must be at rest after so many seconds.
+    /// Expects the world to be quiescent within `seconds`.
     pub fn rests_within(&mut self, seconds: f64) -> &mut Self {
         self.musts.push(Must::Rest(Duration::from_secs_f64(seconds)));
         self
     }
 
-    /// The first thing that must come of it and did not.
+    /// The first unmet expectation.
     pub(super) fn unmet(&self, outcome: &Outcome) -> Option<String> {
         self.musts.iter().find_map(|must| self.unmet_one(must, outcome))
     }
 
     fn unmet_one(&self, must: &Must, outcome: &Outcome) -> Option<String> {
-        // What has to hold of a run on every cluster.
+        // Checks that every cluster has a run that satisfies a condition.
         let everywhere = |workflow: u32, holds: &dyn Fn(&Ending) -> bool, what: String| {
             let name = workflow_name(workflow);
             let lacks = |cluster: &usize| {

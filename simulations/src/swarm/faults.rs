@@ -1,4 +1,4 @@
-//! What breaks.
+//! Generates faults.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::{
     random::{Random, Range},
 };
 
-/// Which faults a world knows is drawn, too: where everything breaks all the time, little is ever reached.
+/// The kinds of fault in a world are random, too: if everything fails all the time, few paths are ever reached.
 pub(super) fn add_faults(plan: &mut Plan, random: &mut Random) {
     let clusters = plan.shards.len();
     let kinds: Vec<u64> = (0..12).filter(|_| random.chance(500_000)).collect();
@@ -37,7 +37,7 @@ pub(super) fn add_faults(plan: &mut Plan, random: &mut Random) {
             10 => What::Disconnect(one, other, time),
             _ => What::Full(one, time),
         };
-        // A partition in both directions as often as in one.
+        // A partition is as often bidirectional as unidirectional.
         if let (What::Cut(..), true) = (&what, random.chance(500_000)) {
             plan.steps.push(Step { at, what: What::Cut(other, one, time) });
         }
@@ -45,5 +45,5 @@ pub(super) fn add_faults(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Two hosts do not believe for long that they have the same shard.
+/// The maximum time for which two hosts both believe that they own a shard.
 const LONGEST_LINGER: Duration = Duration::from_secs(3);

@@ -1,4 +1,4 @@
-//! Large worlds: up to five clusters for a minute, with many workflows and many features at once.
+//! Large worlds: up to five clusters for a minute, with many workflows and many features combined.
 
 use std::time::Duration;
 
@@ -46,17 +46,18 @@ pub(super) fn plan(seed: u64) -> Plan {
     if kind == Kind::Forced {
         operators::add_restore(&mut plan, &mut Random::of(seed, "restore", 0));
     }
-    // Who does not speak our newest fields cannot ask to be told what he was not there for, nor be asked.
+    // A cluster without our newest fields can neither request nor serve a resync.
     if plan.old_wire.contains(&true) {
         plan.backlog = None;
     } else {
         operators::add_late(&mut plan, &mut Random::of(seed, "late", 0));
-        // Only namespaces in the same clusters can call each other, and only those of clusters that say that they know how.
+        // Namespaces can call each other only if they are in the same clusters, and those clusters announce support for
+        // it.
         if plan.late.is_empty() {
             users::add_neighbours(&mut plan, &mut Random::of(seed, "neighbours", 0));
         }
     }
-    // A store that is brought back has what was removed since.
+    // A restored store would bring back what was removed after the backup.
     let is_restored = plan.steps.iter().any(|step| matches!(step.what, What::Restore(..)));
     if !is_restored && !plan.old_wire.contains(&true) {
         operators::add_leaving(&mut plan, &mut Random::of(seed, "leaving", 0));

@@ -1,5 +1,5 @@
-//! Draws a plan from a seed. Every seed is another kind of world: how many clusters and shards, how far apart, how fast
-//! its disks are, what its users do, what breaks and how often.
+//! Generates a plan from a seed. Every seed gives a different kind of world: the number of clusters and shards, network
+//! latency, disk speed, the workload, and the kinds and frequency of faults.
 
 mod faults;
 mod large;
@@ -16,10 +16,10 @@ use crate::{
     random::Random,
 };
 
-/// Every seed from here on draws a quorum. Of the lower seeds one in ten does.
+/// Every seed from here on generates a quorum. Of the lower seeds one in ten does.
 pub const QUORUMS: u64 = 8_000_000_000_000_000;
 
-/// Every seed from here on draws a large world. Of the lower seeds only a few do.
+/// Every seed from here on generates a large world. Of the lower seeds only a few do.
 pub const LARGE: u64 = 9_000_000_000_000_000;
 
 /// The plan of a seed.
@@ -32,14 +32,14 @@ pub fn plan(seed: u64) -> Plan {
     }
 }
 
-/// The seed of the quorum that is played beside the world of a seed, if one is.
+/// The seed of the quorum that runs in addition to a seed's world, if there is one.
 #[must_use]
 pub fn quorum(seed: u64) -> Option<u64> {
     let is_drawn = QUORUMS <= seed || Random::of(seed, "size", 1).chance(100_000);
     is_drawn.then(|| seed.checked_sub(LARGE).unwrap_or(seed))
 }
 
-/// A world in which nothing happens yet. It has one of these numbers of clusters.
+/// A plan without steps. Its cluster count is picked from `clusters`.
 fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
     let kind = match random.below(10) {
         0..2 => Kind::Heard,
@@ -75,7 +75,7 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
     }
 }
 
-/// The share of a number that fits the length of a world. A large world gets all of it.
+/// Scales a number to the duration of a world. A large world gets the full number.
 fn scaled(plan: &Plan, number: u64) -> u64 {
     number * plan.duration.as_secs() / DURATION.as_secs()
 }
@@ -86,17 +86,17 @@ fn pick<T: Copy, const N: usize>(random: &mut Random, list: [T; N]) -> T {
 
 /// The first workflow of a ring.
 const RING: u32 = 80;
-/// The workflow that ends while a cluster is away.
+/// The workflow that closes while a cluster is away.
 const RETURN: u32 = 98;
-/// The workflow that has a schedule.
+/// The cron workflow.
 const SCHEDULE: u32 = 97;
 /// The first schedule that starts workflows.
 const SCHEDULES: u32 = 90;
-/// The first number of activities without a workflow.
+/// The first number of standalone activities.
 const ACTIVITIES: u32 = 190;
 /// The first workflow number of batch jobs.
 const BATCHES: u32 = 170;
-/// The workflow that is updated where the new active cluster does not hear of it.
+/// The workflow that is updated in a cluster that is partitioned from the new active one.
 const UNHEARD: u32 = 96;
 /// The first workflow that has children.
 const FAMILY: u32 = 100;
@@ -105,9 +105,9 @@ const FAMILY: u32 = 100;
 const NEIGHBOUR: u32 = 110;
 /// The first of the callers of Nexus handlers.
 const CALLERS: u32 = 210;
-/// The workflow of a split, none of the others.
+/// The workflow that is reserved for a split brain.
 const SPLIT: u32 = 99;
-/// How long clients and faults go on in a large world.
+/// How long client requests and faults continue in a large world.
 const DURATION: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

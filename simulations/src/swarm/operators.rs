@@ -1,4 +1,4 @@
-//! What operators do to namespaces and clusters.
+//! Generates operator actions on namespaces and clusters.
 
 use std::time::Duration;
 
@@ -25,17 +25,17 @@ pub(super) fn add_failovers(plan: &mut Plan, random: &mut Random) {
             What::FailOver { namespace, to, by }
         };
         plan.steps.push(Step { at, what: fail_over(random) });
-        // Who began it does not want it any more.
+        // The operator aborts the handover.
         if plan.kind == Kind::HandedOver && random.chance(100_000) {
             let at = at + random.duration(Range::micros(0, 200_000));
             plan.steps.push(Step { at, what: What::AbortHandover(namespace) });
         }
-        // Another operator at the same time.
+        // Another operator acts concurrently.
         if random.chance(200_000) {
             let at = at + random.duration(Range::micros(0, 50_000));
             plan.steps.push(Step { at, what: fail_over(random) });
         }
-        // Back within seconds. Where clusters must hear each other first, not before they had the time to.
+        // A failback within seconds. If the plan requires replication to catch up first, it gets the time for that.
         if random.chance(400_000) {
             let soonest = if plan.kind == Kind::Heard { 1_500 } else { 10 };
             let at = at + random.duration(Range::millis(soonest, 4_000));
@@ -49,7 +49,7 @@ pub(super) fn add_edits(plan: &mut Plan, random: &mut Random) {
     for _ in 0..random.below(most) {
         let namespace = random.index(plan.namespaces.len());
         let at = random.duration(Range(Duration::ZERO, plan.duration));
-        // Now and then in two clusters at once.
+        // Sometimes two clusters are edited concurrently.
         for _ in 0..1 + u64::from(random.chance(300_000)) {
             let by = random.index(clusters);
             plan.steps.push(Step { at, what: What::Edit { namespace, by } });
@@ -57,7 +57,7 @@ pub(super) fn add_edits(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// A cluster that no namespace begins in comes later than the others.
+/// A cluster in which no namespace starts joins late.
 pub(super) fn add_late(plan: &mut Plan, random: &mut Random) {
     let cluster = random.index(plan.clusters());
     if random.chance(150_000) && !plan.namespaces.contains(&cluster) {
@@ -67,7 +67,7 @@ pub(super) fn add_late(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// A cluster is taken out of every namespace, and is added again with what it still has of them.
+/// A cluster is removed from every namespace, and is added again with the data that it still has.
 pub(super) fn add_leaving(plan: &mut Plan, random: &mut Random) {
     let cluster = random.index(plan.clusters());
     if random.chance(100_000) && !plan.late.contains(&cluster) {
@@ -80,7 +80,7 @@ pub(super) fn add_leaving(plan: &mut Plan, random: &mut Random) {
 
 /// A namespace is removed while workflows run there.
 pub(super) fn add_removal(plan: &mut Plan, random: &mut Random) {
-    // A workflow that wants something of a namespace which is not there gets no further.
+    // A workflow that calls into a missing namespace makes no progress.
     let is_called = |namespace: usize| {
         let programs = plan.steps.iter().filter_map(|step| match &step.what {
             What::Client(Wish { call: Ask::Start(program), .. }) => Some(program),
@@ -97,17 +97,17 @@ pub(super) fn add_removal(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Runs are removed soon after their end, while clusters are away that have them open.
+/// Runs are removed soon after they close, while clusters that have them open are away.
 pub(super) fn add_retention(plan: &mut Plan, random: &mut Random) {
     if random.chance(200_000) {
-        // Of three clusters one may be cut off from another alone, and go on with a run that ended there. What is over is known
-        // to be so if that does not last for longer than runs are kept.
+        // Of three clusters, one may be partitioned from just one other, and continue a run that closed there. A close
+        // is only certain to be known if the partition is shorter than the retention.
         let shortest = if plan.clusters() == 2 { 500 } else { 15_000 };
         plan.retention = Some(pick(random, [500, 2_000, 6_000, 15_000]).max(shortest));
     }
 }
 
-/// A store is lost, and a copy takes its place. Whoever is told everything anew needs our newest fields for that.
+/// A store is lost and restored from a backup. The resync that follows needs our newest fields.
 pub(super) fn add_restore(plan: &mut Plan, random: &mut Random) {
     if !random.chance(200_000) || plan.old_wire.contains(&true) {
         return;
@@ -121,7 +121,7 @@ pub(super) fn add_restore(plan: &mut Plan, random: &mut Random) {
     plan.steps.push(Step { at: backup + age, what: What::Restore(cluster, down) });
 }
 
-/// Whether both clusters keep what they hear, so that the standby can confirm it.
+/// Whether both clusters retain what they receive, so that the standby can be a synchronous replica.
 pub(super) fn may_be_paired(plan: &Plan) -> bool {
     let forgets = |step: &Step| match &step.what {
         What::Restore(..) | What::Leave(_) | What::Join(_) | What::Remove(_) => true,

@@ -1,11 +1,11 @@
-//! What a world is like: its shards, network, stores and workers.
+//! Generates a world's parameters: its shards, network, stores and workers.
 
 use crate::{
     plan::{NetworkShape, StoreShape, WorkerShape},
     random::{Random, Range},
 };
 
-/// Shard counts of clusters that follow each other are multiples.
+/// The shard counts of clusters that replicate to each other are multiples of one another.
 pub(super) fn draw_shards(random: &mut Random, clusters: usize) -> Vec<u32> {
     let base = *random.pick(&[1, 1, 2]);
     let is_mixed = random.chance(300_000);

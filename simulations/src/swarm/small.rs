@@ -1,4 +1,4 @@
-//! Small worlds: a workflow or two and one theme, for a few seconds. Most of what happens is close to a failover.
+//! Small worlds: one or two workflows and one theme, for a few seconds. Most steps are close to a failover.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     plan
 }
 
-/// When namespaces move.
+/// The time and namespace of each failover.
 fn moves(plan: &Plan) -> Vec<(Duration, usize)> {
     let moved = |step: &Step| match step.what {
         What::FailOver { namespace, .. } | What::HandOver { namespace, .. } => Some((step.at, namespace)),
@@ -80,7 +80,7 @@ fn add_troubles(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Clusters come, go and forget.
+/// Clusters join, leave, are restored and remove closed runs.
 fn add_membership(plan: &mut Plan, random: &mut Random) {
     if plan.may_conflict() {
         operators::add_restore(plan, random);
@@ -111,7 +111,7 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
         15..19 => |plan, random| add_workflow(plan, 1, random),
         _ => return,
     };
-    // Each adds something only now and then.
+    // Each generator adds steps only occasionally.
     let before = plan.steps.len();
     for _ in 0..30 {
         if plan.steps.len() == before {
@@ -120,7 +120,7 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// A workflow that is under way when its namespace moves, and clients of every region that want something of it.
+/// A workflow that is running when its namespace fails over, and calls to it from clients in every region.
 fn add_workflow(plan: &mut Plan, workflow: u32, random: &mut Random) {
     let (moved, namespace) = *random.pick(&moves(plan));
     let lead = pick(random, [100, 1_500, 3_000]);
@@ -165,7 +165,7 @@ fn draw_start(random: &mut Random) -> Ask {
     ))
 }
 
-/// What clients want of a workflow. A world has three of these groups.
+/// Groups of client calls. A world uses three of them.
 const WANTS: [&[Ask]; 12] = [
     &[Ask::Signal, Ask::Signal],
     &[Ask::Signal, Ask::Query],

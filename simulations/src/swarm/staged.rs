@@ -1,4 +1,4 @@
-//! Coincidences that chance alone seldom brings about.
+//! Staged coincidences that random generation rarely produces.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use crate::{
     random::{Random, Range},
 };
 
-/// Chance alone seldom brings it about that runs end and are removed while a cluster is away that has them open, and that this
-/// cluster becomes the active one when it is back.
+/// Runs close and are removed while a cluster that has them open is away, and that cluster becomes active when it
+/// returns.
 pub(super) fn add_return(plan: &mut Plan, random: &mut Random) {
     if !random.chance(250_000) {
         return;
@@ -24,8 +24,8 @@ pub(super) fn add_return(plan: &mut Plan, random: &mut Random) {
         plan.steps.push(Step { at: Duration::from_millis(begin + milliseconds), what });
     };
     let asks = |from, call| What::Client(Wish { from, namespace, workflow: RETURN, call });
-    // One run ends, or two go on in the next one. A quick one is followed after a rest, and then nothing but its predecessor
-    // tells of the third one.
+    // Either one run closes, or two continue as new. The successor of a short run starts after a backoff, and until
+    // then only its predecessor refers to the third run.
     let program = match random.below(2) {
         0 => vec![Do::Signals(1)],
         _ => vec![Do::Signals(1), Do::Again, Do::Signals(1), Do::Again, Do::Signals(9)],
@@ -41,7 +41,7 @@ pub(super) fn add_return(plan: &mut Plan, random: &mut Random) {
         at(2_000, What::Cut(active, away, time));
         at(2_000, What::Cut(away, active, time));
     }
-    // Now and then the cluster that is away was the active one.
+    // Sometimes the cluster that is away was the active one.
     if random.chance(300_000) {
         at(1_900, What::FailOver { namespace, to: away, by: away });
         at(2_200, What::FailOver { namespace, to: active, by: active });
@@ -51,7 +51,7 @@ pub(super) fn add_return(plan: &mut Plan, random: &mut Random) {
     at(back + pick(random, [100, 2_000]), What::FailOver { namespace, to: away, by: away });
 }
 
-/// Chance alone seldom brings it about that two regions begin the same id, and that the run that lost is written to again.
+/// Two regions start the same workflow id, and the losing run is written to again.
 pub(super) fn add_splits(plan: &mut Plan, random: &mut Random) {
     if !random.chance(300_000) {
         return;
@@ -73,13 +73,15 @@ pub(super) fn add_splits(plan: &mut Plan, random: &mut Random) {
     both(a, b).into_iter().for_each(|cut| at(1_000, cut));
     at(1_050, asks(a, Ask::Start(program())));
     if random.chance(500_000) {
-        // `c` moves it to `b` and back to `a`, which has not heard what `b` began: the first run is the newer one again.
+        // `c` fails the namespace over to `b` and back to `a`, which has not received the run that `b` started: the
+        // first run is the newer one again.
         at(1_300, moves(b, c));
         at(1_700, asks(b, Ask::Start(program())));
         at(2_000, moves(a, c));
         (0..3).for_each(|signal| at(2_400 + signal * 300, asks(a, Ask::Signal)));
     } else {
-        // All three are on their own. `c` continues what `a` began, and `b` begins another one under a higher version.
+        // All three are partitioned. `c` continues the run that `a` started, and `b` starts another under a higher
+        // version.
         [both(a, c), both(b, c)].into_iter().flatten().for_each(|cut| at(1_400, cut));
         at(1_450, moves(c, c));
         at(1_450, moves(b, b));
@@ -91,7 +93,7 @@ pub(super) fn add_splits(plan: &mut Plan, random: &mut Random) {
     plan.steps.extend(steps);
 }
 
-/// Chance alone seldom brings it about that a worker accepts an update where the new active cluster does not hear of it.
+/// A worker accepts an update in a cluster that is partitioned from the new active one.
 pub(super) fn add_unheard_updates(plan: &mut Plan, random: &mut Random) {
     if !random.chance(250_000) {
         return;
@@ -116,8 +118,8 @@ pub(super) fn add_unheard_updates(plan: &mut Plan, random: &mut Random) {
     plan.steps.extend(steps);
 }
 
-/// Nor that a handler calls back while its caller is taken to a cluster that hears nothing: the callback goes to the branch
-/// that loses, or comes before the caller's events.
+/// A handler calls back while its caller fails over to a disconnected cluster: the callback lands on the losing branch,
+/// or arrives before the caller's events.
 pub(super) fn add_unheard_operations(plan: &mut Plan, random: &mut Random) {
     let (begin, a, b) = (3_000 + random.below(scaled(plan, 40_000)), 0, 1);
     let asks = |from, number, call| What::Client(Wish { from, namespace: 0, workflow: CALLERS - number, call });
@@ -136,7 +138,7 @@ pub(super) fn add_unheard_operations(plan: &mut Plan, random: &mut Random) {
     );
 }
 
-/// Chance alone seldom cuts the link in the very moment in which a namespace moves.
+/// The link is cut at the very moment when a handover switches.
 pub(super) fn add_silences(plan: &mut Plan, random: &mut Random) {
     let handovers = plan.steps.iter().filter_map(|step| match step.what {
         What::HandOver { namespace, .. } => Some((step.at, namespace)),

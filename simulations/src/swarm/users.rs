@@ -1,4 +1,4 @@
-//! The workflows that clients start, and what they want of them.
+//! Generates the workflows that clients start, and the calls that they make to them.
 
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ pub(super) fn add_updates(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// When clients start workflows: the moment, the namespace and the workflow.
+/// The time, namespace and workflow of each start.
 pub(super) fn starts(plan: &Plan) -> Vec<(Duration, usize, u32)> {
     let starts = plan.steps.iter().filter_map(|step| match &step.what {
         What::Client(wish) if matches!(wish.call, Ask::Start(_)) => Some((step.at, wish.namespace, wish.workflow)),
@@ -93,11 +93,11 @@ pub(super) fn starts(plan: &Plan) -> Vec<(Duration, usize, u32)> {
     starts.collect()
 }
 
-/// Clients that would start a workflow which is there join it.
+/// Start requests that attach to an existing workflow.
 pub(super) fn add_joins(plan: &mut Plan, random: &mut Random) {
     let joins = if random.chance(300_000) { 2 + random.below(12) } else { 0 };
     let starts = starts(plan);
-    // Every workflow may be started by a signal.
+    // All workflows may have been started by signal-with-start.
     if starts.is_empty() {
         return;
     }
@@ -109,7 +109,7 @@ pub(super) fn add_joins(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Operators hold up activities of some workflows.
+/// Operators pause, unpause and reset the activities of some workflows.
 pub(super) fn add_pauses(plan: &mut Plan, random: &mut Random) {
     if !random.chance(200_000) {
         return;
@@ -126,7 +126,7 @@ pub(super) fn add_pauses(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Workers have versions, and operators move some workflows between them.
+/// Workers are versioned, and operators move some workflows between versions.
 pub(super) fn add_versions(plan: &mut Plan, random: &mut Random) {
     plan.has_versions = !plan.old_wire.contains(&true) && random.chance(200_000);
     if !plan.has_versions {
@@ -162,7 +162,7 @@ pub(super) fn add_rests(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Workflows that signal each other in a ring, from activities, until each has had its turns.
+/// Workflows that signal each other in a ring, from activities, for a number of laps.
 pub(super) fn add_ring(plan: &mut Plan, random: &mut Random) {
     if !random.chance(200_000) {
         return;
@@ -175,14 +175,14 @@ pub(super) fn add_ring(plan: &mut Plan, random: &mut Random) {
         let program = Program((1..=laps).flat_map(|lap| [Do::Signals(lap), Do::Pass(next)]).collect());
         let from = random.index(plan.clusters());
         let call = if member == 0 { Ask::SignalWithStart(program) } else { Ask::Start(program) };
-        // The others are there before the first has something to pass on.
+        // The other members start before the first one forwards a signal.
         let at = start + if member == 0 { Duration::from_secs(1) } else { random.duration(Range::millis(0, 500)) };
         let wish = Wish { from, namespace, workflow: RING + member, call };
         plan.steps.push(Step { at, what: What::Client(wish) });
     }
 }
 
-/// A workflow that is repeated by its schedule, whatever happens, until it has had its runs.
+/// A cron workflow that repeats, whatever happens, for a number of runs.
 pub(super) fn add_schedule(plan: &mut Plan, random: &mut Random) {
     if random.chance(125_000) {
         let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
@@ -204,7 +204,7 @@ pub(super) fn add_schedules(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Jobs that signal several workflows.
+/// Batch jobs that signal several workflows.
 pub(super) fn add_batches(plan: &mut Plan, random: &mut Random) {
     let jobs = if random.chance(150_000) { 1 + random.below(2) as u32 } else { 0 };
     for number in 0..jobs {
@@ -215,7 +215,7 @@ pub(super) fn add_batches(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Activities without a workflow.
+/// Standalone activities.
 pub(super) fn add_activities(plan: &mut Plan, random: &mut Random) {
     let activities = if random.chance(200_000) { 1 + random.below(4) as u32 } else { 0 };
     for number in 0..activities {
@@ -226,7 +226,7 @@ pub(super) fn add_activities(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Workflows that start others, and signal each other and those of clients.
+/// Workflows that start children, and signal each other and the workflows of clients.
 pub(super) fn add_families(plan: &mut Plan, random: &mut Random) {
     let families = if random.chance(250_000) { 1 + random.below(3) as u32 } else { 0 };
     let namespace = random.index(plan.namespaces.len());
@@ -252,9 +252,9 @@ pub(super) fn add_families(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Workflows and clients that call Nexus handlers, of their own namespace and of others.
+/// Workflows and clients that call Nexus handlers, in their own namespace and in others.
 pub(super) fn add_operations(plan: &mut Plan, random: &mut Random) {
-    // A caller waits for ever for a handler that is lost for good.
+    // A caller would wait forever for a handler that is permanently lost.
     let may_lose = plan.steps.iter().any(|step| matches!(step.what, What::Restore(..) | What::Remove(_)));
     if may_lose || plan.old_wire.contains(&true) || !random.chance(250_000) {
         return;
@@ -282,7 +282,7 @@ pub(super) fn add_operations(plan: &mut Plan, random: &mut Random) {
                 vec![Ask::Cancel, Ask::Terminate, Ask::Signal],
             ),
         };
-        // Most are under way when their namespace moves.
+        // Most operations are in flight when their namespace fails over.
         let (end, namespace) = match !moves.is_empty() && random.chance(800_000) {
             true => *random.pick(&moves),
             false => (random.duration(Range(Duration::from_secs(2), plan.duration)), random.index(namespaces)),
@@ -298,7 +298,7 @@ pub(super) fn add_operations(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Workflows that start and signal others in another namespace, which moves by itself.
+/// Workflows that start and signal workflows in another namespace, which fails over independently.
 pub(super) fn add_neighbours(plan: &mut Plan, random: &mut Random) {
     if plan.namespaces.len() < 2 || !random.chance(250_000) {
         return;

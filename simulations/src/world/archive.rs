@@ -1,4 +1,4 @@
-//! An archive that all clusters share. It is slow, and often refuses.
+//! An archive that all clusters share. It is slow, and often fails.
 
 use proto::temporal::api::enums::v1::ArchivalState;
 use replicator::{ids::RunKey, namespace::Archival, task::TaskKey, workflow::MutableState};
@@ -6,13 +6,13 @@ use replicator::{ids::RunKey, namespace::Archival, task::TaskKey, workflow::Muta
 use super::{Event, World, shards::NodeId};
 use crate::{checkers::Seen, random::Range};
 
-/// The setting of a namespace that uses it.
+/// The archival setting of a namespace that uses the archive.
 pub(super) fn enabled() -> Archival {
     Archival { state: ArchivalState::Enabled, uri: "s3://archive".into() }
 }
 
 impl World {
-    /// A shard wants a run archived. As a server does, this takes what the store has now.
+    /// Archives a run at a shard's request. Like a server, this reads the run's current state from the store.
     pub(super) fn archive(&mut self, node: NodeId, cluster: usize, key: TaskKey, run: &RunKey) {
         let is_archived = self.random.workers.chance(700_000);
         let stored = self.clusters[cluster].store.run(run).and_then(|stored| MutableState::decode(stored).ok());

@@ -1,4 +1,4 @@
-//! Batch jobs: a host signals the workflows that a job names, one after the other, and notes after each how far it has come.
+//! Batch jobs: a host signals a job's workflows one after the other, and records its progress after each.
 
 use std::time::Duration;
 
@@ -20,17 +20,17 @@ use replicator::{
 use super::{Event, World, calls::Purpose, offers::Offer, requests::signal};
 use crate::{checkers::Seen, plan::workflow_name, trace::Place};
 
-/// A job that a host carries out.
+/// One step of a job that a host executes.
 #[derive(Clone)]
 pub(super) struct Part {
-    /// By which the job was offered.
+    /// The offer through which the host got the job.
     offer: Offer,
-    /// How far the job is when this is done, and whether it is over then.
+    /// The job's progress after this step, and whether the job is then done.
     progress: Progress,
     is_over: bool,
 }
 
-/// The call that begins a job which signals the first workflows of clients.
+/// The call that starts a job which signals the first client workflows.
 pub(super) fn request(workflow_id: &str) -> Call {
     let targets = |number| WorkflowExecution { workflow_id: workflow_name(number), run_id: String::new() };
     let signal = BatchOperationSignal { signal: "go".into(), ..BatchOperationSignal::default() };
@@ -46,7 +46,7 @@ pub(super) fn request(workflow_id: &str) -> Call {
 }
 
 impl World {
-    /// A job is offered to a host, or goes on there.
+    /// Executes the next step of a job that is offered to a host.
     pub(super) fn carry_on(&mut self, offer: Offer) {
         let Offer { cluster, ref run, scheduled, ticket, .. } = offer;
         let stored = self.clusters[cluster].store.run(run).and_then(|stored| MutableState::decode(stored).ok());
@@ -57,14 +57,14 @@ impl World {
         let workflow = WorkflowKey { namespace: run.workflow.namespace, workflow: target.as_str().into() };
         (progress.named, progress.complete) = (progress.named + 1, progress.complete + 1);
         let is_over = progress.named == progress.total;
-        // A workflow that is signalled again by the same job has the signal once.
+        // A repeated signal from the same job is deduplicated.
         let request_id = format!("{} {target}", run.workflow.workflow);
         self.show(&Seen::Asked { workflow: &workflow, request_id: &request_id });
         let request = Request { call: signal(&workflow, &request_id), workflow, run: None };
         self.call(cluster, cluster, request, Purpose::Batch(Part { offer, progress, is_over }, false));
     }
 
-    /// A workflow was signalled, or it was noted how far the job has come.
+    /// Handles the reply to a job's signal or progress report.
     pub(super) fn on_part_answered(&mut self, part: Part, is_noted: bool, reply: Option<Reply>) {
         let offer = part.offer.clone();
         let Offer { cluster, incarnation, ref run, .. } = offer;
@@ -72,12 +72,12 @@ impl World {
             return;
         }
         match reply {
-            // Shards hear of a failover one after the other. Where the namespace is active now, another host gets the job, too.
+            // Shards learn of a failover one after the other. A host of the new active cluster gets the job, too.
             None
             | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. } | Failure::NotActive { .. })) => {
                 self.after(PUT_OFF, Event::Offer(offer));
             }
-            // A workflow that is not there is done with.
+            // A missing workflow counts as done.
             Some(_) if !is_noted => {
                 let call = Call::TellBatch { progress: part.progress.clone(), is_over: part.is_over };
                 let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call };
@@ -94,11 +94,11 @@ impl World {
     }
 }
 
-/// How many workflows a job names.
+/// The number of workflows in a job.
 const TARGETS: u32 = 8;
 
-/// Between two workflows.
+/// The pause between two workflows.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Until a workflow is tried again.
+/// The delay before a workflow is retried.
 const PUT_OFF: Duration = Duration::from_millis(500);

@@ -1,5 +1,5 @@
-//! Calls of clients, workers and peers. They take time in both directions, may be lost in either, and time out. A
-//! caller without an answer does not know the outcome.
+//! Calls by clients, workers and peers. They take time in both directions, may be lost in either, and time out. A
+//! caller without a reply does not know the outcome.
 
 use std::time::Duration;
 
@@ -33,49 +33,49 @@ use crate::{checkers::Seen, network::Verdict, trace::name};
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct CallId(u64);
 
-/// A call under way.
+/// A call in flight.
 pub(super) struct Call {
-    /// The cluster from which it comes.
+    /// The caller's cluster.
     from: usize,
-    /// Taken when it arrives.
+    /// Taken when the call arrives.
     request: Option<Request>,
     purpose: Purpose,
-    /// While a shard has it.
+    /// Set while a shard is handling the call.
     pub(super) arrived: Option<Box<Arrived>>,
 }
 
-/// What the answer is for.
+/// What the reply is for.
 pub(super) enum Purpose {
-    /// A client's order.
+    /// A client's request.
     Order(usize),
-    /// A host carries out a batch job: it does something to a workflow, or notes how far the job has come.
+    /// A step of a batch job: a call to a workflow, or a progress report.
     Batch(Part, bool),
     /// A host deletes a run of a removed namespace.
     Sweep,
-    /// A worker takes what matching offered.
+    /// A worker starts a task that matching offered.
     Take(Take),
-    /// A worker says what it has done.
+    /// A worker reports a result.
     Job(Box<Job>),
-    /// A shard asks a peer for events.
+    /// A shard fetches events from a peer.
     PeerHistory(Box<PeerHistory>),
-    /// A workflow wants something of another one.
+    /// An external request from one workflow to another.
     Errand(NodeId, io::CallId),
-    /// A run wants something of a Nexus handler, or calls back.
+    /// A run calls a Nexus handler, or sends a callback.
     Outbound(Box<Trip>),
 }
 
-/// A shard asks a peer for events that it misses.
+/// A shard's request to a peer for missing events.
 pub(super) struct PeerHistory {
     node: NodeId,
     load: LoadId,
     after: Option<VersionHistoryItem>,
     before: Option<VersionHistoryItem>,
-    /// The answer, which is put together where it is known and then travels back.
+    /// The response, which is built at the peer and then travels back.
     found: Option<Loaded>,
 }
 
 impl World {
-    /// Ask a cluster for something.
+    /// Sends a request to a cluster.
     pub(super) fn call(&mut self, from: usize, to: usize, request: Request, purpose: Purpose) {
         let id = CallId(self.fresh());
         self.calls.insert(id, Call { from, request: Some(request), purpose, arrived: None });
@@ -112,8 +112,8 @@ impl World {
         }
     }
 
-    /// The cluster that gets what a workflow wants of another one. If that is in another namespace, it is where the caller
-    /// believes that this is active.
+    /// The cluster that receives an external request. For a target in another namespace, this is that namespace's
+    /// active cluster as the caller knows it.
     pub(super) fn home_of(&mut self, cluster: usize, call: &io::CallId, request: &Request) -> usize {
         let namespace = request.workflow.namespace;
         if namespace == call.run.workflow.namespace {
@@ -123,13 +123,13 @@ impl World {
         self.believed_active(cluster, namespace)
     }
 
-    /// Where a cluster believes a namespace to be active.
+    /// The active cluster of a namespace, as `cluster` knows it.
     pub(super) fn believed_active(&self, cluster: usize, namespace: NamespaceId) -> usize {
         let active = self.clusters[cluster].records.get(&namespace).map(|record| record.active.clone());
         active.and_then(|active| (0..self.clusters.len()).find(|at| active.as_str() == name(*at))).unwrap_or(cluster)
     }
 
-    /// A workflow may be about to signal another one.
+    /// Notifies the checkers if an external request is a signal.
     pub(super) fn note_signal(&mut self, request: &Request) {
         let What::Errand(errand) = &request.call else { return };
         if let Some(errand::What::Signal(Signal { request: Some(signal), .. })) = &errand.what {
@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    /// A shard answers.
+    /// Sends a shard's reply.
     pub(super) fn reply(&mut self, id: CallId, cluster: usize, mut reply: Box<Reply>) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let from = call.from;
@@ -155,12 +155,12 @@ impl World {
         }
     }
 
-    /// A caller hears the answer, or that there is none.
+    /// A caller receives the reply, or times out.
     pub(super) fn on_answer(&mut self, id: CallId, reply: Option<Reply>) {
         let Some(call) = self.calls.remove(&id) else { return };
         if let Some(arrived) = call.arrived.filter(|_| self.plan.is_varied) {
             self.tell(arrived.node, |core, _| core.handle_gone(&arrived.request.workflow, arrived.id));
-            // The shard owes no answer to a question or to a caller that waited for somebody else.
+            // The shard need not reply to a read, or to a caller that was waiting for a third party.
             let is_excused = self.plan.is_paired || arrived.waits_for_worker() || !arrived.request.call.promises();
             if let Some(node) = self.nodes.get_mut(&arrived.node).filter(|_| is_excused) {
                 node.callers.remove(&arrived.id);
@@ -169,7 +169,7 @@ impl World {
         match call.purpose {
             Purpose::Order(order) => self.on_order_answered(order, reply),
             Purpose::Batch(part, is_noted) => self.on_part_answered(part, is_noted, reply),
-            // It looks again in any case.
+            // The sweep runs again in any case.
             Purpose::Sweep => {}
             Purpose::Outbound(trip) => self.on_outbound_answered(*trip, reply),
             Purpose::Take(take) => self.on_taken(take, reply),
@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    /// A shard asks a peer for events.
+    /// A shard fetches events from a peer.
     pub(super) fn ask_peer_history(
         &mut self,
         node: NodeId,
@@ -210,8 +210,8 @@ impl World {
     }
 }
 
-/// What a peer answers that asks for the events of a run after `after` and before `before`: those of the branch that leads
-/// to what it has next.
+/// The response to a peer's request for the events of a run between `after` and `before`: those of the branch that
+/// leads to the next event that the peer has.
 #[must_use]
 pub fn peer_history(
     store: &crate::store::Store,
@@ -232,5 +232,5 @@ pub fn peer_history(
     }))
 }
 
-/// How long a caller waits for an answer.
+/// How long a caller waits for a reply.
 const PATIENCE: Duration = Duration::from_secs(3);

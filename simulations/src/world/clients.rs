@@ -1,5 +1,5 @@
-//! Clients: each wants one thing, and sends its request to one cluster after the other, with the same request id, until
-//! it gets an answer.
+//! Clients: each has one request, which it sends to one cluster after another, with the same request id, until it gets
+//! a reply.
 
 use std::time::Duration;
 
@@ -24,27 +24,27 @@ use crate::{
     trace::{Place, name},
 };
 
-/// What a client wants, and how far it has come with it.
+/// A client's request and its progress.
 pub(super) struct Order {
     wish: Wish,
     workflow: WorkflowKey,
-    /// The cluster that it asks next.
+    /// The cluster that the client tries next.
     to: usize,
     tries: u32,
     pub(super) is_done: bool,
-    /// Where a run is to begin again: the end of the last decision that was known when it was first asked for.
+    /// The reset point: the last workflow task completion that was known at the first try.
     point: Option<(RunId, EventId)>,
 }
 
 impl Order {
-    /// Whether it is about the deletion of a run of this workflow.
+    /// Whether the request deletes a run of this workflow.
     pub(super) fn deletes(&self, workflow: &WorkflowKey) -> bool {
         self.wish.call == Ask::Delete && self.workflow == *workflow
     }
 }
 
 impl World {
-    /// A client wants something.
+    /// Starts a client with a request.
     pub(super) fn order(&mut self, wish: Wish) {
         let namespace = self.namespaces[wish.namespace].id;
         let name = workflow_name(wish.workflow);
@@ -68,7 +68,7 @@ impl World {
         {
             self.orders[number].point = self.reset_point(number);
             if self.orders[number].point.is_none() {
-                // There is nothing to go back to.
+                // There is no reset point.
                 self.orders[number].is_done = true;
                 return;
             }
@@ -99,7 +99,7 @@ impl World {
         self.call(from, to, request, Purpose::Order(number));
     }
 
-    /// In a world in which one cluster confirms what the other one writes, both have it now.
+    /// With a synchronous replica, has the checkers verify that both clusters have an acknowledged write.
     fn show_confirmed(&mut self, fact: &Fact) {
         if !self.plan.is_paired {
             return;
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// The end of the decision after which a run is to begin again, as the cluster knows it that is asked.
+    /// The workflow task completion to reset to, as the client's next cluster knows it.
     fn reset_point(&self, number: usize) -> Option<(RunId, EventId)> {
         let order = &self.orders[number];
         let store = &self.clusters[order.to].store;
@@ -212,7 +212,7 @@ impl World {
         if is_first { decided.next() } else { decided.last() }.map(|event| (run, EventId(event.event_id)))
     }
 
-    /// Whether a client of a workflow waits for the answer to such a call.
+    /// Whether a client is waiting for the reply to such a call to a workflow.
     pub(super) fn waits_for(&self, workflow: &WorkflowKey, call: &Ask) -> bool {
         self.orders.iter().any(|order| !order.is_done && order.workflow == *workflow && order.wish.call == *call)
     }

@@ -1,4 +1,4 @@
-//! Operators change the settings of a namespace, and make mistakes. Each knows what the record has to be afterwards.
+//! Operators change a namespace's settings, sometimes invalidly. Each change comes with the expected record.
 
 use proto::temporal::api::{
     enums::v1::IndexedValueType, namespace::v1::BadBinaryInfo, workflowservice::v1::UpdateNamespaceRequest,
@@ -15,7 +15,7 @@ use crate::{checkers::Finding, random::Random};
 pub(super) const PROMISE: &str = "a change of a namespace does what it says";
 
 impl World {
-    /// An operator of a cluster makes a few changes.
+    /// An operator makes a few changes in one cluster.
     pub(super) fn change_settings(&mut self, cluster: usize, id: NamespaceId) {
         let (now, federation) = (self.local(cluster), Federation::alone(self.clusters[cluster].topology.clone()));
         for _ in 0..3 {
@@ -33,7 +33,7 @@ impl World {
     }
 }
 
-/// The record after a change, and what it should be. `None`: the change is refused.
+/// Returns the actual and the expected record after a random change. `None` means that the change is rejected.
 fn change(
     old: &Namespace,
     now: Timestamp,
@@ -64,7 +64,7 @@ fn change(
             request.delete_bad_binary = text;
         }
         5 => {
-            // Worlds with a retention of seconds have one that no operator could set.
+            // Some worlds have a retention of seconds, which no operator could set.
             is_proper = 86_400 <= old.retention.as_secs();
             wanted.retention += std::time::Duration::from_secs(1);
             config.workflow_execution_retention_ttl = Some(proto_duration(wanted.retention));

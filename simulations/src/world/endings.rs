@@ -1,4 +1,4 @@
-//! What each cluster holds when a run is over.
+//! The final state of each cluster's runs at the end of a simulation.
 
 use replicator::{
     ids::{EventId, RunKey},
@@ -8,27 +8,27 @@ use replicator::{
 
 use super::World;
 
-/// A run, as a cluster holds it.
+/// The final state of a run in one cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ending {
     /// The cluster.
     pub cluster: usize,
     /// The run.
     pub run: RunKey,
-    /// Whether the workflow's id names it.
+    /// Whether it is the workflow's current run.
     pub is_current: bool,
-    /// Whether it runs, is a zombie, or how it came to its end.
+    /// Running, zombie, or the close status.
     pub phase: String,
-    /// Its branches: of each the stretches of versions.
+    /// The version history of each branch.
     pub branches: Vec<Vec<VersionHistoryItem>>,
-    /// The branch that counts.
+    /// The index of the current branch.
     pub current_branch: usize,
-    /// Types of the events of that branch.
+    /// The event types of the current branch.
     pub events: Vec<String>,
 }
 
 impl World {
-    /// Everything that rests in the stores.
+    /// The final states of all stored runs.
     pub(super) fn endings(&self) -> Vec<Ending> {
         let clusters = self.clusters.iter().enumerate();
         clusters

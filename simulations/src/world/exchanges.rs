@@ -1,4 +1,4 @@
-//! Shows the checkers each request with its reply, and with the run as it was stored before and after.
+//! Shows the checkers each request with its reply, and with the stored run before and after.
 
 use std::sync::Arc;
 
@@ -16,17 +16,17 @@ use super::{
 };
 use crate::checkers::{Exchange, Seen, Setting};
 
-/// A request that a shard has not answered yet.
+/// A request to which a shard has not replied yet.
 pub(super) struct Arrived {
     pub(super) node: NodeId,
     pub(super) id: RequestId,
     pub(super) request: Request,
-    /// When it came, by the cluster's clock.
+    /// When the request arrived, by the cluster's clock.
     pub(super) time: Timestamp,
-    /// Whether it began a write at once. Then nothing else was decided with it.
+    /// Whether the request started a write immediately. If so, nothing else was decided with it.
     pub(super) has_own_write: bool,
     before: Option<Arc<MutableState>>,
-    /// The number of the cluster's removed runs then.
+    /// The number of runs that the cluster had removed when the request arrived.
     removed: u64,
 }
 
@@ -62,7 +62,7 @@ impl World {
         );
         let is_removed =
             self.tenant_of(request.workflow.namespace).is_none_or(|number| self.namespaces[number].is_removed);
-        // An answer that waits for a partner may be about an earlier state.
+        // A reply that waits for a synchronous replica may describe an earlier state.
         if is_put_off
             || is_removed
             || self.plan.is_paired
@@ -74,7 +74,8 @@ impl World {
         let named = here.state(&request.workflow, request.run).map(AsRef::as_ref);
         let after = before.and_then(|before| here.states.get(&before.run)).map(AsRef::as_ref).or(named);
         let record = |state: Option<&MutableState>| state.map(|state| (state.run.run, state.local.record));
-        // Its first write may only have ended a workflow task of another cluster. Others can share the second one.
+        // The request's first write may only have ended another cluster's workflow task. Other requests can share the
+        // second.
         let is_one_write = before.zip(after).is_none_or(|(old, new)| new.local.record.0 <= old.local.record.0 + 1);
         let exchange = Exchange {
             call: &request.call,

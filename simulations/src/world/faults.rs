@@ -1,4 +1,4 @@
-//! Carries out the faults of the plan.
+//! Executes the steps and faults of the plan.
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// A clock that drifts is set a little, again and again.
+    /// Drift is simulated by many small adjustments of the clock.
     pub(super) fn on_drift(&mut self, cluster: usize, millionths: i64, ticks: u32) {
         if ticks == 0 || self.is_healed {
             return;
@@ -91,12 +91,12 @@ impl World {
         self.after(DRIFT_TICK, Event::Drift(cluster, millionths, ticks - 1));
     }
 
-    /// Whether operators disconnected two clusters.
+    /// Whether operators have disconnected two clusters.
     pub(super) fn are_apart(&self, one: usize, other: usize) -> bool {
         self.apart.get(&(one.min(other), one.max(other))).is_some_and(|until| self.now < *until)
     }
 
-    /// Another host takes a shard. The one that had it does not know, and goes on until it is told to end.
+    /// Another host acquires a shard. The previous owner does not know, and keeps running until it is stopped.
     fn move_shard(&mut self, cluster: usize, shard: u32, lingers: Duration) {
         let old = self.clusters[cluster].owners[shard as usize - 1];
         let (Some(old), true) = (old, self.clusters[cluster].is_up) else { return };
@@ -106,5 +106,5 @@ impl World {
     }
 }
 
-/// How often a clock that drifts is set.
+/// How often a drifting clock is adjusted.
 const DRIFT_TICK: Duration = Duration::from_millis(100);

@@ -1,5 +1,5 @@
-//! Nexus handlers as SDKs have them: most start a workflow, whose callback ends the operation. Each namespace has an
-//! endpoint of its name.
+//! Nexus handlers as SDKs implement them: most start a workflow whose callback completes the operation. Each namespace
+//! has an endpoint of the same name.
 
 use prost::Message;
 use proto::{
@@ -22,16 +22,16 @@ use crate::{
     program::{self, AT_ONCE, NEVER, Program},
 };
 
-/// A request of a run under way.
+/// A run's outbound request in flight.
 pub(super) struct Trip {
     node: NodeId,
     id: OutboundId,
-    /// What the run hears if it goes well.
+    /// The result that the run receives on success.
     success: Delivery,
 }
 
 impl World {
-    /// A shard sends a request.
+    /// Sends a shard's outbound request.
     pub(super) fn send_outbound(&mut self, node: NodeId, cluster: usize, id: OutboundId, outbound: Outbound) {
         let (request, success) = match outbound {
             Outbound::Start { operation, reference, .. } => {
@@ -39,7 +39,7 @@ impl World {
                 let token = program::child_name(&operation.request_id, 0);
                 let result = Some(Payload { data: operation.request_id.clone().into(), ..Payload::default() });
                 let request = match operation.operation.as_str() {
-                    // These only take the time that a call takes.
+                    // These operations only take the time of a call.
                     AT_ONCE | NEVER => {
                         Request { workflow: id.run.workflow.clone(), run: Some(id.run.run), call: Call::View }
                     }
@@ -75,7 +75,7 @@ impl World {
         Request { workflow: WorkflowKey { namespace, workflow: workflow.into() }, run: None, call }
     }
 
-    /// The run hears what came of it.
+    /// Delivers the result to the run.
     pub(super) fn on_outbound_answered(&mut self, Trip { node, id, success }: Trip, reply: Option<Reply>) {
         let is_lost = !self.is_healed && self.random.clients.chance(50_000);
         let delivery = match reply.filter(|_| !is_lost) {
@@ -83,7 +83,7 @@ impl World {
             Some(Err(Failure::NotFound(why))) if success == Delivery::Accepted => {
                 Delivery::Refused(program::failure(&why))
             }
-            // A real cluster waits for days for a caller that a failover has lost.
+            // A real cluster would wait for days for a caller that was lost in a failover.
             Some(Err(Failure::WorkflowNotReady(why))) if self.is_calm => Delivery::Refused(program::failure(&why)),
             _ => Delivery::Failed(program::failure("no answer")),
         };
@@ -91,7 +91,7 @@ impl World {
     }
 }
 
-/// The start of the workflow that works on an operation.
+/// The start request of the workflow that handles an operation.
 fn start(workflow: &str, program: &str, caller: &Reference) -> Call {
     let token = caller.encode_to_vec().into_iter().map(char::from).collect();
     let to = callback::Nexus { url: SYSTEM_URL.into(), header: [(TOKEN.to_owned(), token)].into() };
@@ -107,5 +107,5 @@ fn start(workflow: &str, program: &str, caller: &Reference) -> Call {
     }))
 }
 
-/// The header that names the operation, with a character for each byte.
+/// The header that identifies the operation, with one character per byte.
 const TOKEN: &str = "token";

@@ -1,5 +1,5 @@
 //! Graceful failovers: the core's real state machine, in the active cluster. Its writes take time, the new side is
-//! asked over the network, and the process that drives it may die.
+//! queried over the network, and the process that drives it may crash.
 
 use std::time::Duration;
 
@@ -21,38 +21,38 @@ use crate::{
     trace::{Place, name},
 };
 
-/// A handover under way.
+/// A handover in progress.
 pub(super) struct Running {
-    /// Tells it from others of the same namespace.
+    /// Distinguishes it from other handovers of the same namespace.
     id: u64,
     /// The cluster that drives it.
     cluster: usize,
     terms: Terms,
     core: Handover,
-    /// Whether an operator has stopped it.
+    /// Whether an operator has aborted it.
     is_aborted: bool,
 }
 
-/// What happens to a handover.
+/// An event of a handover.
 pub(super) enum News {
-    /// A shard says how far it is.
+    /// A shard reports its progress.
     Progress(ShardId, HandoverProgress),
-    /// What it wants written reaches the store.
+    /// The handover's write reaches the store.
     Write(Step),
-    /// The new side is asked what it lacks.
+    /// The new side is asked whether it is ready.
     AskNewSide,
-    /// It has said what.
+    /// The new side reports that it is ready, or what it lacks.
     NewSide(Result<(), String>),
-    /// The new side is asked whether it knows of this version.
+    /// The new side is asked whether it has this version.
     Ask(FailoverVersion),
-    /// The new side has said that it does.
+    /// The new side confirms the version.
     Confirmed,
     /// Time has passed.
     Tick,
 }
 
 impl World {
-    /// An operator lets the active cluster hand a namespace over.
+    /// An operator starts a handover in the active cluster.
     pub(super) fn hand_namespace_over(&mut self, number: usize, to: usize) {
         let tenant = &self.namespaces[number];
         if tenant.is_removed {
@@ -81,7 +81,7 @@ impl World {
         self.go_on(number);
     }
 
-    /// An operator does not want it any more.
+    /// An operator aborts a handover.
     pub(super) fn abort_handover(&mut self, number: usize) {
         if let Some(running) = self.handovers.get_mut(&number) {
             running.core.abort();
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// A shard says how far it is.
+    /// A shard reports its progress.
     pub(super) fn on_progress(&mut self, cluster: usize, shard: ShardId, id: NamespaceId, progress: HandoverProgress) {
         let Some(number) = self.tenant_of(id) else { return };
         if let Some(running) = self.handovers.get(&number).filter(|running| running.cluster == cluster) {
@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// A cluster has another record of a namespace.
+    /// Notifies the handover that a cluster's record of the namespace has changed.
     pub(super) fn tell_handover(&mut self, cluster: usize, id: NamespaceId) {
         let Some(number) = self.tenant_of(id) else { return };
         let version = self.clusters[cluster].records[&id].failover_version;
@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    /// The cluster that drives it, if it does.
+    /// The cluster that drives a handover, if it is still in progress.
     pub(super) fn driver_of(&self, number: usize, id: u64) -> Option<usize> {
         self.handovers.get(&number).filter(|running| running.id == id).map(|running| running.cluster)
     }
@@ -144,7 +144,7 @@ impl World {
         self.go_on(number);
     }
 
-    /// Take the steps that are due.
+    /// Executes the steps that are due.
     fn go_on(&mut self, number: usize) {
         let namespace = self.namespaces[number].id;
         while let Some(running) = self.handovers.get_mut(&number) {
@@ -193,7 +193,7 @@ impl World {
         });
     }
 
-    /// What a handover writes down, judged by the record as it is now.
+    /// Applies a handover's write, validated against the current record.
     fn write_step(&mut self, number: usize, cluster: usize, step: &Step) -> Result<FailoverVersion, String> {
         let (id, now) = (self.namespaces[number].id, self.local(cluster));
         let terms = self.handovers[&number].terms.clone();
@@ -228,7 +228,7 @@ impl World {
         Ok(version)
     }
 
-    /// Nobody hears of the switch for a while, if that was planned.
+    /// Cuts the link at the switch, if the plan says so.
     fn cut_off(&mut self, number: usize, cluster: usize) {
         let Some(time) = self.cut_at_switch.remove(&number).filter(|_| !self.is_healed) else { return };
         let to = self.namespaces[number].active;
@@ -238,7 +238,7 @@ impl World {
         }
     }
 
-    /// The question goes there, and the answer comes back, or it is asked again.
+    /// Asks the new side to confirm a version, and retries until it does.
     fn ask_new_side(&mut self, number: usize, version: FailoverVersion) {
         let id = self.handovers[&number].id;
         let (to, way) = self.way_to_new_side(number);
@@ -251,7 +251,7 @@ impl World {
         }
     }
 
-    /// The same for what the new side lacks that this one cannot tell it.
+    /// Asks the new side whether it lacks anything that this cluster cannot send it.
     fn ask_what_it_lacks(&mut self, number: usize) {
         let running = &self.handovers[&number];
         let (id, version) = (running.id, running.terms.version);
@@ -263,7 +263,7 @@ impl World {
         self.after(time, Event::Handover(number, id, News::NewSide(ready)));
     }
 
-    /// The new side, and how long a question to it and the answer take, if neither is lost.
+    /// The new side, and the round-trip time to it unless a message is lost.
     fn way_to_new_side(&mut self, number: usize) -> (usize, Option<Duration>) {
         let running = &self.handovers[&number];
         let cluster = running.cluster;
@@ -299,12 +299,12 @@ impl World {
         })
     }
 
-    /// The process that drove them is gone.
+    /// Drops the handovers of a cluster whose process has ended.
     pub(super) fn forget_handovers(&mut self, cluster: usize) {
         self.handovers.retain(|_, running| running.cluster != cluster);
     }
 
-    /// Writes are taken again, if they were to be held back until now at most and nobody has said so.
+    /// Resumes writes if their pause has expired and was not released.
     pub(super) fn end_pause(&mut self, cluster: usize, number: usize) {
         let (id, now) = (self.namespaces[number].id, self.local(cluster));
         let here = &mut self.clusters[cluster];
@@ -319,7 +319,7 @@ impl World {
         }
     }
 
-    /// A process that starts takes writes again where an earlier one held them back.
+    /// A starting process releases the write pauses that an earlier process left behind.
     pub(super) fn release_orphans(&mut self, cluster: usize) {
         for record in self.clusters[cluster].records.values_mut() {
             if record.replication_state.pause().is_some_and(|pause| pause.to.is_some()) {
@@ -329,13 +329,13 @@ impl World {
     }
 }
 
-/// Until what a handover writes is durable.
+/// The time until a handover's write is durable.
 const WRITE: Range = Range::millis(1, 20);
-/// How long the new side may take to be near.
+/// How long the new side may take to nearly catch up.
 const CATCH_UP: Duration = Duration::from_secs(5);
-/// How long writes may be held back.
+/// How long writes may be paused.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
-/// How often it looks at the clock.
+/// How often a handover checks its timeouts.
 const TICK: Duration = Duration::from_millis(50);
-/// When the new side is asked again.
+/// The delay before the new side is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);

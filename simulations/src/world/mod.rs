@@ -2,7 +2,8 @@
 //! of events.
 //!
 //! [`Event`] lists what may happen. Each event is handled completely before the next. This code does not know what the
-//! core should do. That is for the checkers, which see what becomes durable, what is acknowledged and what is reported.
+//! core should do. That is left to the checkers, which observe what becomes durable, what is acknowledged and what is
+//! reported.
 
 mod archive;
 mod batches;
@@ -74,13 +75,13 @@ use shards::{Node, NodeId};
 use streams::{Connection, ConnectionId, End, Line, Parcel};
 use workers::Job;
 
-/// Many clusters and all that surrounds them.
+/// Several clusters and their simulated environment.
 pub struct World {
     plan: Plan,
     steps: VecDeque<What>,
-    /// Whether hosts may take shards from each other.
+    /// Whether hosts may acquire each other's shards.
     has_rivals: bool,
-    /// Whether nothing breaks in this world.
+    /// Whether this world has no faults.
     is_faultless: bool,
     now: Timestamp,
     agenda: Agenda<Event>,
@@ -88,28 +89,28 @@ pub struct World {
     nodes: BTreeMap<NodeId, Node>,
     network: Network,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// Dials under way.
+    /// Dials in flight.
     dialling: BTreeSet<(NodeId, Line)>,
     calls: BTreeMap<CallId, Call>,
     orders: Vec<Order>,
     namespaces: Vec<Tenant>,
-    /// Graceful failovers under way, by namespace.
+    /// Graceful failovers in progress, by namespace.
     handovers: BTreeMap<usize, handovers::Running>,
-    /// Namespaces whose next switch cuts the two clusters apart, for so long.
+    /// Namespaces whose next switch cuts the link between the two clusters, with the duration of the cut.
     cut_at_switch: BTreeMap<usize, Duration>,
     /// Pairs of clusters that operators disconnected, and until when; the lower number first.
     apart: BTreeMap<(usize, usize), Timestamp>,
     /// Clusters that are in no namespace yet.
     late: BTreeSet<usize>,
-    /// The world outside, where activities do what they do.
+    /// The external system in which activities have side effects.
     bank: Bank,
     random: Concerns,
     is_healed: bool,
-    /// Whether clusters had time to tell each other everything since.
+    /// Whether replication has had time to catch up since the faults were healed.
     is_calm: bool,
-    /// Runs that no cluster had any more when a store was restored.
+    /// Runs that no cluster had after a store was restored.
     lost_runs: BTreeSet<RunId>,
-    /// Until when a worker may have a workflow task of each run.
+    /// Until when a worker may hold a workflow task of each run.
     busy_until: BTreeMap<RunId, Timestamp>,
     /// When each run was last seen paused.
     seen_paused: BTreeMap<RunId, Timestamp>,
@@ -122,33 +123,33 @@ pub struct World {
     is_at_rest: bool,
 }
 
-/// A cluster: its host, its store, and what it knows.
+/// A cluster: its host, its store and its metadata.
 struct Cluster {
     topology: Topology,
-    /// The node that has each shard, as far as routing knows.
+    /// The node that owns each shard, as far as routing knows.
     owners: Vec<Option<NodeId>>,
-    /// Counts its starts: what an earlier process asked for is not answered.
+    /// The process incarnation. Requests of an earlier process get no response.
     incarnation: u64,
     is_up: bool,
     paused_until: Timestamp,
-    /// What happens in it when it goes on, in order.
+    /// The events that are deferred until the cluster resumes, in order.
     asleep: Vec<Event>,
-    /// What its clock is ahead of the world's, in nanoseconds.
+    /// How far its clock is ahead of the world's, in nanoseconds.
     skew: i64,
     store: Store,
     /// Writes that wait for the next sync.
     group: Vec<(NodeId, Box<Transaction>)>,
-    /// Writes that are under way, or whose shard has not heard yet what became of them.
+    /// Writes that are in flight, or whose outcome has not reached their shard yet.
     writing: BTreeSet<(NodeId, TransactionId)>,
     stalled_until: Timestamp,
     full_until: Timestamp,
     matching: Matching,
     records: BTreeMap<NamespaceId, Namespace>,
-    /// What an operator kept of it.
+    /// The last backup.
     backup: Option<restore::Backup>,
-    /// Since its store was brought back: clusters that it has not asked what they know of namespaces.
+    /// After a restore: the clusters whose namespace records it has not fetched yet.
     unasked: BTreeSet<usize>,
-    /// Where each stored run stands.
+    /// A summary of each stored run.
     runs: BTreeMap<RunKey, Standing>,
     /// How many runs it has removed.
     removed: u64,
@@ -157,18 +158,18 @@ struct Cluster {
     random: Random,
 }
 
-/// Where a stored run stands.
+/// A summary of a stored run.
 #[derive(Clone, Debug, PartialEq)]
 struct Standing {
     last: VersionHistoryItem,
     phase: Stand,
     branches: usize,
     current_branch: BranchId,
-    /// Inputs of losers that it was given.
+    /// The number of inputs that were reapplied to the run.
     reapplied: usize,
 }
 
-/// How a run stands.
+/// The phase of a run, without details.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Stand {
     Running,
@@ -204,11 +205,11 @@ struct Tenant {
     version: FailoverVersion,
     is_registered: bool,
     is_removed: bool,
-    /// When it last moved.
+    /// When it last failed over.
     moved: Timestamp,
 }
 
-/// Sequences of chance for what belongs to no link and no store.
+/// The random streams for everything that belongs to no link and no store.
 struct Concerns {
     clients: Random,
     workers: Random,
@@ -218,77 +219,77 @@ struct Concerns {
 
 /// Everything that can happen.
 enum Event {
-    /// The plan goes on.
+    /// The plan's next step is due.
     Step,
-    /// What a shard waits for is due, unless it waits for something else by now.
+    /// A shard's timer fires, unless it was rearmed meanwhile.
     Timeout(NodeId, u64),
-    /// A shard hears of a namespace.
+    /// A shard receives a namespace record.
     Told(NodeId, NamespaceId),
-    /// A shard hears whether a run was archived.
+    /// A shard learns whether a run was archived.
     Archived(NodeId, NamespaceId, TaskKey, bool),
     /// A write reaches the store.
     Written(usize, u64, NodeId, Box<Transaction>),
-    /// A store syncs what waits.
+    /// A store syncs its waiting writes.
     Sync(usize, u64),
-    /// A shard hears what became of its write.
+    /// A shard receives the outcome of its write.
     Decided(NodeId, TransactionId, CommitOutcome),
     /// A read reaches the store.
     Read(usize, u64, NodeId, LoadId, Box<Load>),
-    /// A shard hears what was read.
+    /// A shard receives the result of its read.
     Loaded(NodeId, LoadId, Box<Loaded>),
     /// A shard dials.
     Dial(Line),
     /// A dial reaches the other cluster.
     Dialled(Line, NodeId),
-    /// Something arrives at an end of a stream.
+    /// A message arrives at one end of a stream.
     Arrives(ConnectionId, End, Parcel),
-    /// An end notices that its stream is gone.
+    /// One end notices that its stream is broken.
     Noticed(ConnectionId, End),
     /// A call reaches a cluster.
     Request(CallId, usize),
-    /// The answer to a call reaches its caller.
+    /// The reply to a call reaches its caller.
     Answer(CallId, Box<Reply>),
-    /// A caller has waited long enough.
+    /// A call times out.
     Deadline(CallId),
-    /// A client goes on.
+    /// A client retries.
     Client(usize),
     /// Matching offers a task to workers.
     Offer(Offer),
-    /// A worker has done its work.
+    /// A worker has finished its work.
     Work(Box<Job>),
-    /// A cluster tells another one about a namespace.
+    /// A cluster sends a namespace record to another.
     Publish(usize, usize, usize),
-    /// A cluster hears about a namespace.
+    /// A cluster receives a namespace record.
     Published(usize, usize, Box<NamespaceTaskAttributes>),
-    /// A cluster asks another one about a namespace.
+    /// A cluster fetches a namespace record from another.
     Refresh(usize, usize, NamespaceId),
-    /// Operators see whether a cluster is in a namespace.
+    /// Operators check whether a cluster is in a namespace.
     Join(usize, usize),
-    /// A cluster deletes what it has of a removed namespace.
+    /// A cluster deletes its runs of a removed namespace.
     Sweep(usize, usize),
-    /// Something happens to a handover of a namespace.
+    /// An event of a namespace's handover.
     Handover(usize, u64, handovers::News),
-    /// A cluster looks whether writes to a namespace were to be held back until now.
+    /// A cluster checks whether a namespace's write pause has expired.
     EndPause(usize, usize),
-    /// A cluster starts again.
+    /// A cluster restarts.
     Restart(usize, u64),
-    /// A cluster whose store was brought back asks another one what it knows of namespaces.
+    /// A restored cluster requests another cluster's namespace records.
     Recall(usize, usize),
-    /// It is told.
+    /// The restored cluster receives those records.
     Recalled(usize, usize, Vec<NamespaceTaskAttributes>),
-    /// A clock is a little further off, and so many times more.
+    /// A clock drifts a little further; carries the number of remaining adjustments.
     Drift(usize, i64, u32),
-    /// A host that lost its shard ends.
+    /// A host that lost its shard stops.
     Retire(NodeId),
-    /// A cluster that paused goes on.
+    /// A paused cluster resumes.
     Wake(usize),
     /// Faults end.
     Heal,
-    /// Is anything late, and do shards say how they stand? This changes nothing.
+    /// Checks promptness and the status that shards report. Changes nothing.
     Inspect,
-    /// Is everything at rest?
+    /// Checks whether the world is quiescent.
     Look,
-    /// Clients signal what waits for signals.
+    /// Clients signal the workflows that wait for signals.
     Nudge,
 }
 
@@ -360,7 +361,7 @@ impl World {
         world
     }
 
-    /// Let the next thing happen. Whether there is more to come.
+    /// Handles the next event. Returns whether there are more.
     pub fn step(&mut self) -> bool {
         if self.violation.is_some() || self.is_at_rest {
             return false;
@@ -379,7 +380,7 @@ impl World {
         true
     }
 
-    /// A cluster that paused goes on, unless it pauses for longer.
+    /// Resumes a paused cluster, unless its pause was extended.
     fn wake(&mut self, cluster: usize) {
         if self.clusters[cluster].paused_until <= self.now {
             let missed = std::mem::take(&mut self.clusters[cluster].asleep);
@@ -434,7 +435,7 @@ impl World {
         }
     }
 
-    /// The cluster in which something happens, if it pauses: then it happens later.
+    /// The cluster in which an event occurs, if that cluster is paused. The event is then deferred.
     fn sleeper(&self, event: &Event) -> Option<usize> {
         let of_node = |node: &NodeId| self.nodes.get(node).map(|node| node.cluster);
         let cluster = match event {
@@ -481,21 +482,21 @@ impl World {
         self.trace.note(self.now, place, kind, subject, text);
     }
 
-    /// Show the checkers something.
+    /// Passes an observation to the checkers.
     fn show(&mut self, seen: &Seen<'_>) {
         if let Err((promise, finding)) = self.checkers.see(seen) {
             self.find(promise, finding);
         }
     }
 
-    /// A promise was broken. The first is kept: others may follow from it.
+    /// Reports a violation. Only the first is kept, because others may follow from it.
     fn find(&mut self, promise: &'static str, finding: Finding) {
         let subject = finding.subject.clone();
         self.note(Place::World, "VIOLATION", subject.as_ref(), format_args!("{promise}: {}", finding.text));
         self.violation.get_or_insert(Violation { at: self.now.since(BEGIN), promise, finding });
     }
 
-    /// What time a cluster believes it is.
+    /// The time on a cluster's clock.
     fn local(&self, cluster: usize) -> Timestamp {
         Timestamp(self.now.0 + self.clusters[cluster].skew)
     }
@@ -511,7 +512,7 @@ impl World {
         owners[shard.0 as usize - 1]
     }
 
-    /// What the run came to.
+    /// Ends the run and returns its outcome.
     #[must_use]
     pub fn end(self) -> Outcome {
         let endings = if self.trace.keeps_lines() { self.endings() } else { Vec::new() };
@@ -566,42 +567,42 @@ impl Cluster {
     }
 }
 
-/// The id by which clusters know the cluster of a number.
+/// The id of the cluster with this number.
 pub(crate) fn cluster_id(number: usize) -> ClusterId {
     ClusterId(i32::try_from(number + 1).expect("few clusters"))
 }
 
-/// The number of a cluster that clusters know by an id.
+/// The number of the cluster with this id.
 fn number_of(id: ClusterId) -> usize {
     usize::try_from(id.0 - 1).expect("a known cluster")
 }
 
-/// The version that a namespace has when it is registered in a cluster.
+/// The failover version of a namespace that is registered in this cluster.
 fn first_version(cluster: usize) -> FailoverVersion {
     FailoverVersion(i64::from(cluster_id(cluster).0))
 }
 
-/// What a run came to.
+/// The outcome of a run.
 pub struct Outcome {
-    /// The promise that was broken, if one was.
+    /// The violation, if there was one.
     pub violation: Option<Violation>,
     /// What was exercised.
     pub coverage: Coverage,
     /// Simulated time.
     pub elapsed: Duration,
-    /// When it began.
+    /// When the run began.
     pub begin: Timestamp,
-    /// Number of happenings.
+    /// The number of trace events.
     pub happenings: u64,
-    /// Stands for all happenings.
+    /// The hash of the trace.
     pub hash: u64,
-    /// The happenings, if they were kept.
+    /// The trace, if it was kept.
     pub lines: Vec<crate::trace::Line>,
-    /// What each cluster holds at the end, if the happenings were kept.
+    /// What each cluster holds at the end, if the trace was kept.
     pub endings: Vec<Ending>,
 }
 
 /// The failover version increment of every cluster.
 const INCREMENT: i64 = 10;
-/// Events at one moment; more is a shard that never rests.
+/// The maximum number of events at one instant. More than that means that a shard is in a busy loop.
 const MOST_AT_A_MOMENT: u64 = 100_000;

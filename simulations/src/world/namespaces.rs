@@ -1,4 +1,4 @@
-//! Namespaces and failovers. Each cluster has records of its own, which reach peers late and out of order.
+//! Namespaces and failovers. Each cluster has its own records, which reach peers late and out of order.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ use crate::{
 };
 
 impl World {
-    /// A namespace comes to be, in its first cluster.
+    /// Registers a namespace in its first cluster.
     pub(super) fn register(&mut self, number: usize) {
         let (id, home) = (self.namespaces[number].id, self.namespaces[number].active);
         if !self.clusters[home].is_up || self.late.contains(&home) {
@@ -38,7 +38,7 @@ impl World {
         }
         self.namespaces[number].is_registered = true;
         let retention = self.plan.retention.map_or(RETENTION, Duration::from_millis);
-        // The first of the list is active.
+        // The first cluster in the list is active.
         let all = (0..self.clusters.len()).map(|cluster| (home + cluster) % self.clusters.len());
         let there = all.filter(|cluster| !self.late.contains(cluster));
         let clusters: Vec<ClusterName> = there.map(|cluster| name(cluster).into()).collect();
@@ -51,7 +51,7 @@ impl World {
         self.publish(home, number);
     }
 
-    /// Tell every peer how a namespace stands.
+    /// Replicates a namespace record to every peer.
     pub(super) fn publish(&mut self, from: usize, number: usize) {
         let all: Vec<usize> = (0..self.clusters.len()).filter(|to| *to != from && !self.late.contains(to)).collect();
         for to in all {
@@ -87,7 +87,7 @@ impl World {
         self.learn(to, &task);
     }
 
-    /// A cluster makes its own of what it was told.
+    /// Merges a replicated namespace record into a cluster's own.
     pub(super) fn learn(&mut self, cluster: usize, task: &NamespaceTaskAttributes) {
         let id = NamespaceId::parse(&task.id).expect("told by a cluster of ours");
         let here = &mut self.clusters[cluster];
@@ -125,11 +125,12 @@ impl World {
         }
     }
 
-    /// An operator changes what a namespace says of itself.
+    /// An operator updates a namespace's settings.
     pub(super) fn edit(&mut self, number: usize, by: usize) {
         let id = self.namespaces[number].id;
         let here = &self.clusters[by];
-        // Who took a cluster out while it made itself the active one has to move the namespace, or to add it again, first.
+        // If a cluster was removed while it made itself active, the operator must first fail the namespace over or add
+        // the cluster again.
         let is_whole = |record: &Namespace| record.clusters.contains(&record.active) && !record.is_removed();
         if !here.is_up || !here.records.get(&id).is_some_and(is_whole) {
             return;
@@ -151,7 +152,7 @@ impl World {
             self.coverage.hit("path: cluster came late");
             for number in 0..self.namespaces.len() {
                 self.join_one(cluster, number);
-                // It reads what every other one has to tell of namespaces, from the beginning.
+                // The cluster reads every other cluster's namespace queue from the beginning.
                 for from in (0..self.clusters.len()).filter(|from| *from != cluster) {
                     self.after(Duration::ZERO, Event::Publish(from, cluster, number));
                 }
@@ -159,7 +160,7 @@ impl World {
         }
     }
 
-    /// Operators take a cluster out of every namespace that is not active there, until it joins again.
+    /// Operators remove a cluster from every namespace that is not active there, until it joins again.
     pub(super) fn leave(&mut self, cluster: usize) {
         let is_there = |number: &usize| self.namespaces[*number].is_registered && !self.namespaces[*number].is_removed;
         let all = (0..self.namespaces.len()).filter(is_there);
@@ -190,8 +191,8 @@ impl World {
         self.late.insert(cluster);
     }
 
-    /// Operators add a cluster to a namespace in which it is not. They look again: who edits it elsewhere at the same moment
-    /// may undo it.
+    /// Operators add a cluster to a namespace that lacks it. They check again later, because a concurrent edit
+    /// elsewhere may undo the change.
     pub(super) fn join_one(&mut self, cluster: usize, number: usize) {
         if self.late.contains(&cluster) {
             return;
@@ -220,14 +221,14 @@ impl World {
         *record = update(record, request, now, &federation).expect("a proper request").namespace;
     }
 
-    /// An operator moves a namespace.
+    /// An operator fails a namespace over.
     pub(super) fn fail_over(&mut self, number: usize, to: usize, by: usize) {
         let tenant = &self.namespaces[number];
         let (from, kind) = (tenant.active, self.plan.kind);
         if !tenant.is_registered || tenant.is_removed || from == to && kind != Kind::Forced {
             return;
         }
-        // Where clusters must hear each other first, they get the time to.
+        // If the plan requires replication to catch up first, it gets the time for that.
         if kind == Kind::Heard && self.now.since(tenant.moved) < HEARD_WITHIN {
             return;
         }
@@ -262,7 +263,7 @@ impl World {
         });
         let tenant = &mut self.namespaces[number];
         tenant.moved = self.now;
-        // Of two operators who know nothing of each other the one with the higher version wins.
+        // Of two concurrent failovers, the one with the higher version wins.
         if version > tenant.version {
             (tenant.active, tenant.version) = (to, version);
         }
@@ -270,7 +271,7 @@ impl World {
     }
 }
 
-/// A namespace as peers are told of it.
+/// A namespace record as it is replicated.
 pub(super) fn attributes(record: &Namespace) -> NamespaceTaskAttributes {
     match replication::task(record, NamespaceOperation::Update).attributes {
         Some(Attributes::NamespaceTaskAttributes(attributes)) => attributes,
@@ -278,13 +279,13 @@ pub(super) fn attributes(record: &Namespace) -> NamespaceTaskAttributes {
     }
 }
 
-/// Runs are kept for longer than any world lasts.
+/// The default retention, longer than any world lasts.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
-/// When to tell again what did not arrive.
+/// The delay before an undelivered record is sent again.
 const RETRY: Duration = Duration::from_millis(200);
-/// Every cluster has heard of a failover after this long, where clusters hear each other well.
+/// In a well-connected world, every cluster knows of a failover after this long.
 const HEARD_WITHIN: Duration = Duration::from_millis(1_500);
-/// When operators look whether a cluster is still in a namespace.
+/// How often operators check whether a cluster is still in a namespace.
 const LOOKS_AGAIN: Duration = Duration::from_secs(1);
-/// When an operator tries again.
+/// The delay before an operator retries.
 const OPERATOR_PAUSE: Duration = Duration::from_millis(500);

@@ -1,5 +1,5 @@
-//! What a transaction did to branches and runs, as far as it is seen from outside: which rare paths of conflict resolution
-//! a world has taken.
+//! Records coverage from a transaction's externally visible effect on branches and runs: which rare paths of conflict
+//! resolution a world has taken.
 
 use proto::temporal::api::{enums::v1::EventType, failure::v1::failure::FailureInfo, history::v1::HistoryEvent};
 use replicator::{
@@ -11,14 +11,14 @@ use replicator::{
 use super::{Stand, Standing};
 use crate::{coverage::Coverage, store::Events};
 
-/// Time that was up for a worker: for a workflow task an event tells, for an activity that is tried again only the state.
+/// Counts timeouts. An event records that of a workflow task; only the state records that of a retried activity.
 pub(super) fn count_timeouts(
     coverage: &mut Coverage,
     transaction: &Transaction,
     written: impl Iterator<Item = Events>,
     state: &MutableState,
 ) {
-    // Whoever had the time measured; others only hear of it.
+    // Only the cluster whose timer fired counts; the others merely replicate the timeout.
     if !transaction.completed.iter().any(|(category, _)| *category == Category::Timer) {
         return;
     }
@@ -35,7 +35,7 @@ pub(super) fn count_timeouts(
     }
 }
 
-/// What a run was before a transaction, and is after it.
+/// Counts the paths taken by comparing a run before and after a transaction.
 pub(super) fn count(
     coverage: &mut Coverage,
     transaction: &Transaction,

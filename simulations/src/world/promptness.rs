@@ -1,5 +1,5 @@
-//! Where nothing breaks, nothing is late: answers, timers, replication and failovers. Retries and timeouts hide many
-//! mistakes from the other checkers, and this one sees them.
+//! In a world without faults nothing is late: replies, timers, replication and failovers. Retries and timeouts hide
+//! many bugs from the other checkers, but not from this one.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::{Event, World, exchanges::Arrived};
 use crate::{checkers::Finding, trace::name};
 
 impl World {
-    /// Look at all clusters, and change nothing.
+    /// Checks all clusters, and changes nothing.
     pub(super) fn inspect(&mut self) {
         if self.must_be_prompt() {
             let paused = self.clusters.iter().flat_map(|here| &here.states).filter(|(_, state)| state.is_paused());
@@ -29,12 +29,12 @@ impl World {
         self.after(EVERY, Event::Inspect);
     }
 
-    /// Large worlds have queues of work, and a shard without memory reads all the time.
+    /// Large worlds queue up work, and a shard without a cache reads all the time.
     fn must_be_prompt(&self) -> bool {
         self.is_faultless && self.plan.is_varied && self.plan.memory.is_none() && 3 < self.plan.store.page
     }
 
-    /// This holds during and after a handover, too, whether or not it was given up.
+    /// This also applies during and after a handover, even an aborted one.
     fn late_answer(&self) -> Option<Finding> {
         let mut waiting = self.calls.values().filter_map(|call| call.arrived.as_ref()).filter(|_| !self.plan.is_paired);
         let late = waiting
@@ -45,7 +45,7 @@ impl World {
         })
     }
 
-    /// Whether a call waits for a worker, and none has a task of its run or will get one.
+    /// Whether a call waits for a worker although no worker has, or will get, a task of its run.
     fn is_forsaken(&self, call: &Arrived) -> bool {
         let Some(tenant) = self.tenant_of(call.request.workflow.namespace).map(|number| &self.namespaces[number])
         else {
@@ -54,7 +54,7 @@ impl World {
         let here = &self.clusters[tenant.active];
         let is_idle = here.state(&call.request.workflow, None).is_some_and(|state| {
             let is_held = state.is_paused() || state.execution.backoff_pending || !state.updates.open.is_empty();
-            // A speculative task is not stored. It is over a while after its offer.
+            // A speculative task is not stored. It ends some time after its offer.
             let has_task = state.workflow_task.pending.is_some()
                 || self.busy_until.get(&state.run.run).is_some_and(|until| self.now < *until);
             !is_held && !has_task
@@ -65,10 +65,10 @@ impl World {
     fn late_timer(&self) -> Option<Finding> {
         self.namespaces.iter().filter(|tenant| SOON < self.now.since(tenant.moved)).find_map(|tenant| {
             let tasks = self.clusters[tenant.active].store.tasks().map(|(_, task)| task);
-            // The archive refuses even here.
+            // The archive fails even in a world without faults.
             let mut timers =
                 tasks.filter(|task| matches!(task.kind, TaskKind::Timer(timer) if timer != TimerTask::Archive));
-            // A reset brings back timers whose time has passed. So does the end of a pause, for the delay of a start.
+            // A reset brings back overdue timers. So does unpausing a run, for its start delay.
             let reset = |run: &RunKey| Some(self.clusters[tenant.active].states.get(run)?.lineage.begin(run.run)?.time);
             let late = timers.find(|task| {
                 let is_past = |time| SOON < self.now.since(time);
@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    /// A handover that nobody stopped has ended.
+    /// Checks the outcome of a handover that was not aborted.
     pub(super) fn check_handover(&mut self, outcome: &Outcome) {
         if self.must_be_prompt() && !matches!(outcome, Outcome::Moved { .. }) {
             self.find(PROMPT, Finding::of_all(format!("a handover ends as {outcome:?}")));

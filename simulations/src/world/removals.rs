@@ -1,4 +1,4 @@
-//! An operator removes a namespace. Each cluster that hears of it deletes what it has.
+//! An operator removes a namespace. Each cluster that learns of the removal deletes its runs.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl World {
-    /// An operator removes a namespace where it is active.
+    /// An operator removes a namespace in its active cluster.
     pub(super) fn remove_namespace(&mut self, number: usize) {
         let (id, active) = (self.namespaces[number].id, self.namespaces[number].active);
         let now = self.local(active);
@@ -33,7 +33,7 @@ impl World {
         self.after(Duration::ZERO, Event::Sweep(active, number));
     }
 
-    /// A cluster deletes some of what it has of a removed namespace, and looks again.
+    /// A cluster deletes some runs of a removed namespace, and schedules the next sweep.
     pub(super) fn sweep(&mut self, cluster: usize, number: usize) {
         let (id, here) = (self.namespaces[number].id, &self.clusters[cluster]);
         if !here.records.get(&id).is_some_and(Namespace::is_removed) {
@@ -48,7 +48,7 @@ impl World {
         self.after(AGAIN, Event::Sweep(cluster, number));
     }
 
-    /// What a removed namespace still has in a cluster.
+    /// Describes what a cluster still has of a removed namespace.
     pub(super) fn remains(&self, cluster: usize, number: usize) -> Option<String> {
         let (id, here) = (self.namespaces[number].id, &self.clusters[cluster]);
         if here.records.get(&id).is_some_and(|record| !record.is_removed()) {
@@ -58,7 +58,7 @@ impl World {
         Some(format!("still has run {}", run.run))
     }
 
-    /// A shard that knows that a namespace was removed begins nothing there.
+    /// A shard that knows that a namespace was removed creates no run in it.
     pub(super) fn check_removed(&mut self, id: NodeId, transaction: &Transaction) {
         let Some(node) = self.nodes.get(&id) else { return };
         let is_new = |change: &RunChange| matches!(change, RunChange::Put { .. });
@@ -70,8 +70,8 @@ impl World {
     }
 }
 
-/// How many runs are deleted at the same time.
+/// How many runs are deleted concurrently.
 const AT_ONCE: usize = 10;
 
-/// When a cluster looks again.
+/// The interval between sweeps.
 const AGAIN: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! The requests of clients, as messages.
+//! Builds the protobuf messages of client requests.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ use crate::{
     program::{self, BAD_UPDATE, Program, WORKFLOW_TASK_TIME},
 };
 
-/// The request id of an order.
+/// The request id of the client with this number.
 pub(super) fn request_id(number: usize) -> String {
     format!("request-{number}")
 }
@@ -205,7 +205,7 @@ fn with_signal(start: api::StartWorkflowExecutionRequest) -> Call {
     }))
 }
 
-/// Other options for all activities, or those with which they were scheduled.
+/// Updates the options of all activities, or restores those with which they were scheduled.
 fn retune(number: usize) -> Call {
     let mut request = api::UpdateActivityOptionsRequest {
         activity: Some(update_activity_options_request::Activity::MatchAll(true)),

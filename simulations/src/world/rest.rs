@@ -1,4 +1,4 @@
-//! After the faults: everything is mended, and must come to rest within a stated time.
+//! After the faults: everything is healed, and the world must become quiescent within a time limit.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use crate::{
 };
 
 impl World {
-    /// Faults end here.
+    /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.is_healed = true;
         self.note(Place::World, "heals", None, format_args!("everything"));
@@ -51,8 +51,7 @@ impl World {
         self.after(LOOK_EVERY, Event::Look);
     }
 
-    /// Workflows that wait for signals get some, until they are over. Neither they nor their activities stay
-    /// paused.
+    /// Signals the workflows that wait for signals, until they close. Also unpauses workflows and their activities.
     pub(super) fn nudge(&mut self) {
         let mut wishes = Vec::new();
         let all = self.namespaces.iter().enumerate();
@@ -62,7 +61,7 @@ impl World {
             for (run, _) in open {
                 let id = run.workflow.workflow.as_str();
                 let (name, is_schedule) = id.strip_prefix(PREFIX).map_or((id, false), |name| (name, true));
-                // What a schedule has begun is named by the time, too, and waits for nobody.
+                // A workflow that a schedule started has a timestamp in its id, and waits for no signal.
                 let Ok(workflow) = name.trim_start_matches("order-").parse() else { continue };
                 let wish = |call| Wish { from: tenant.active, namespace: number, workflow, call };
                 if is_schedule {
@@ -87,7 +86,8 @@ impl World {
         self.after(NUDGE_EVERY, Event::Nudge);
     }
 
-    /// Whether a run waits for a child that was lost with a store before any peer had it. An operator has to end it.
+    /// Whether a run waits for a child that was lost with a store before any peer had it. An operator must terminate
+    /// the run.
     fn has_lost_child(&self, cluster: usize, run: &RunKey) -> bool {
         let Some(state) = self.clusters[cluster].states.get(run).filter(|_| self.is_calm) else { return false };
         state.ties.table.iter().any(|(_, tie)| {
@@ -95,7 +95,7 @@ impl World {
         })
     }
 
-    /// Is everything at rest, or should it be?
+    /// Checks whether the world is quiescent, or should be by now.
     pub(super) fn look(&mut self) {
         let Some(reason) = self.unrest() else {
             self.is_at_rest = true;
@@ -120,7 +120,7 @@ impl World {
         self.after(LOOK_EVERY, Event::Look);
     }
 
-    /// What is not at rest.
+    /// Why the world is not quiescent, if it is not.
     fn unrest(&self) -> Option<String> {
         if !self.steps.is_empty() {
             return Some("the plan has more steps".into());
@@ -164,7 +164,7 @@ impl World {
         }
         for here in &self.clusters {
             for (run, standing) in &here.runs {
-                // What was deleted, and comes back because somebody went on with it, comes without branches that lost.
+                // A deleted run that comes back, because a cluster continued it, lacks its losing branches.
                 let was_deleted = || self.orders.iter().any(|order| order.deletes(&run.workflow));
                 let same = |there: &super::Standing| {
                     (there.last, there.phase) == (standing.last, standing.phase)
@@ -209,12 +209,13 @@ impl World {
                 let wanted: Vec<_> = node.core.seeding().collect();
                 return Some(format!("{}/{} is catching up, and wants {wanted:?}", name(node.cluster), node.shard));
             }
-            // Of a run that was deleted, and of whose deletion nobody is left to tell, an operator has to let go.
+            // If a run was deleted and no cluster is left to replicate the deletion, an operator must discard its
+            // tasks.
             let was_deleted = |run: &RunKey| self.orders.iter().any(|order| order.deletes(&run.workflow));
             let waits = |kept: &QuarantinedTask| match kept.reason.as_str() {
                 GONE => self.clusters[node.cluster].runs.contains_key(&kept.run),
                 CAME_BACK => !was_deleted(&kept.run),
-                // It waits behind another one, which is judged.
+                // The task waits behind another one, which is checked instead.
                 "" => false,
                 _ => true,
             };
@@ -230,7 +231,7 @@ impl World {
     }
 }
 
-/// Whether a run waits for nothing but a signal. A signal to any other run could wake one that is stuck by a mistake.
+/// Whether a run waits only for a signal. A signal to any other run could wake one that is stuck because of a bug.
 fn waits_for_signal(state: &MutableState) -> bool {
     let Program(steps) = Program::of_input(state.execution.start.attributes.input.as_ref());
     let mut own = steps.iter().take_while(|step| **step != Do::Again);
@@ -241,17 +242,17 @@ fn waits_for_signal(state: &MutableState) -> bool {
         && own.any(|step| matches!(step, Do::Signals(wanted) if state.signals.count < i64::from(*wanted)))
 }
 
-/// What a reason is about: the workflow that it begins with.
+/// A finding about the workflow whose id begins the reason, if there is one.
 fn reason_of(reason: &str) -> Finding {
     let first = reason.split(' ').next().filter(|word| word.starts_with("order-"));
     Finding { subject: first.map(Into::into), text: String::new() }
 }
 
-/// So long after the last fault clusters have told each other what they had to tell.
+/// This long after the last fault, replication has caught up.
 const CALM_AFTER: Duration = Duration::from_secs(30);
-/// How often clients signal what waits.
+/// How often clients signal waiting workflows.
 const NUDGE_EVERY: Duration = Duration::from_secs(1);
-/// How often it is looked whether everything is at rest.
+/// How often quiescence is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Everything must be at rest so long after the last fault. Retries of what failed before may be a minute apart.
+/// The world must be quiescent this long after the last fault. Retries of earlier failures may be a minute apart.
 const REST_WITHIN: Duration = Duration::from_secs(300);

@@ -1,4 +1,4 @@
-//! Stores that are restored from a backup, and what a cluster does before it is active again.
+//! Restores stores from backups, and simulates what a cluster does before it is active again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,20 +21,20 @@ use crate::{
     trace::{Place, name},
 };
 
-/// What an operator keeps of a cluster.
+/// A backup of a cluster.
 pub(super) struct Backup {
     store: Store,
     records: BTreeMap<NamespaceId, Namespace>,
 }
 
 impl World {
-    /// Keep a copy of what is durable.
+    /// Copies a cluster's durable state.
     pub(super) fn back_up(&mut self, cluster: usize) {
         let here = &mut self.clusters[cluster];
         here.backup = Some(Backup { store: here.store.clone(), records: here.records.clone() });
     }
 
-    /// The store is lost, and the copy takes its place.
+    /// Replaces a cluster's store with its backup.
     pub(super) fn restore(&mut self, cluster: usize, time: Duration) {
         if self.clusters[cluster].backup.is_none() || !self.clusters[cluster].is_up {
             return;
@@ -62,11 +62,11 @@ impl World {
         for other in self.clusters[cluster].unasked.clone() {
             self.after(time, Event::Recall(cluster, other));
         }
-        // Where there is nobody to ask.
+        // For the case that there are no peers to ask.
         self.resume_all(cluster);
     }
 
-    /// Workflows of which a cluster has something that no other one has.
+    /// The workflows of which a cluster has data that no other cluster has.
     fn known_nowhere_else(&self, cluster: usize) -> BTreeSet<WorkflowKey> {
         let store = &self.clusters[cluster].store;
         let others = || self.clusters.iter().enumerate().filter(|(other, _)| *other != cluster).map(|(_, other)| other);
@@ -85,7 +85,7 @@ impl World {
         states.filter(|state| !is_elsewhere(state)).map(|state| state.run.workflow).collect()
     }
 
-    /// It asks another cluster what that one knows of namespaces, until it is told.
+    /// Requests another cluster's namespace records, and retries until they arrive.
     pub(super) fn on_recall(&mut self, cluster: usize, from: usize) {
         if !self.clusters[cluster].unasked.contains(&from) {
             return;
@@ -116,7 +116,7 @@ impl World {
         all.into_iter().for_each(|id| self.resume_if_asked(cluster, id));
     }
 
-    /// When all others were asked, what is active here goes on.
+    /// Once the records of all peers are fetched, resumes a namespace that is active here.
     pub(super) fn resume_if_asked(&mut self, cluster: usize, id: NamespaceId) {
         let Some(number) = self.tenant_of(id).filter(|_| self.clusters[cluster].unasked.is_empty()) else { return };
         let now = self.local(cluster);
@@ -151,5 +151,5 @@ fn stored(store: &Store, run: &replicator::ids::RunKey) -> MutableState {
     MutableState::decode(store.run(run).expect("it is listed")).expect("a shard wrote it")
 }
 
-/// When it asks again.
+/// The delay before the request is retried.
 const RETRY: Duration = Duration::from_millis(200);

@@ -1,4 +1,5 @@
-//! Three builds of workers take turns at being current and ramping. Each cluster hears of that at another time.
+//! Three worker builds take turns as the current and the ramping version. Each cluster learns of a change at a
+//! different time.
 
 use std::sync::{Arc, LazyLock};
 
@@ -27,7 +28,7 @@ use super::World;
 use crate::{plan::Plan, program::QUEUE, rule};
 
 impl World {
-    /// The deployments and rules that a cluster knows now, if there are any.
+    /// The deployments and rules that a cluster currently knows, if there are any.
     pub(super) fn routings(&self, cluster: usize) -> Option<Arc<Routings>> {
         let routing = self.routing(cluster)?;
         Some(Arc::new(self.namespaces.iter().map(|tenant| (tenant.id, routing.clone())).collect()))
@@ -55,7 +56,7 @@ impl World {
     }
 }
 
-/// A worker, and the ways in which it says its version.
+/// A worker, and the fields in which it reports its version.
 #[derive(Default)]
 pub(super) struct Worker(Option<Version>);
 
@@ -106,7 +107,7 @@ fn stage(current: u32) -> Arc<Routing> {
     Arc::new(Routing::new(record))
 }
 
-/// Two workflows of three stay on their version.
+/// Two out of three workflows are pinned to their version.
 pub(super) fn behavior(run: &RunKey) -> VersioningBehavior {
     match run.workflow.workflow.as_str().bytes().last().unwrap_or_default() % 3 {
         0 => VersioningBehavior::AutoUpgrade,
@@ -114,7 +115,7 @@ pub(super) fn behavior(run: &RunKey) -> VersioningBehavior {
     }
 }
 
-/// An operator pins a run to a build, or takes that back.
+/// An operator pins a run to a build, or unpins it.
 pub(super) fn pin(build: Option<u32>) -> Call {
     let versioning_override = build.map(|build| {
         let pinned =

@@ -1,4 +1,4 @@
-//! Schedules that clients begin: each starts a workflow every few seconds, a few times.
+//! Schedules that clients create: each starts a workflow every few seconds, a few times.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use replicator::{
 use super::World;
 use crate::program::{self, Do, Program, WORKFLOW_TASK_TIME};
 
-/// A schedule that starts workflows, whose ids begin with its own.
+/// A schedule that starts workflows whose ids are prefixed with its own.
 pub(super) fn request(workflow_id: &str, identity: String, request_id: String) -> CreateScheduleRequest {
     let id = workflow_id.trim_start_matches(schedule::PREFIX);
     let started = NewWorkflowExecutionInfo {
@@ -43,7 +43,7 @@ pub(super) fn request(workflow_id: &str, identity: String, request_id: String) -
     CreateScheduleRequest { schedule_id: id.to_owned(), schedule, identity, request_id, ..Default::default() }
 }
 
-/// What becomes of an action whose predecessor still runs: every schedule has another rule.
+/// The overlap policy, which varies between schedules.
 fn policy(request_id: &str) -> ScheduleOverlapPolicy {
     use ScheduleOverlapPolicy::{AllowAll, BufferAll, BufferOne, CancelOther, Skip, TerminateOther};
     const POLICIES: [ScheduleOverlapPolicy; 6] = [AllowAll, Skip, BufferOne, BufferAll, CancelOther, TerminateOther];
@@ -51,7 +51,7 @@ fn policy(request_id: &str) -> ScheduleOverlapPolicy {
 }
 
 impl World {
-    /// Whether a schedule has done all that it had to.
+    /// Whether a schedule has taken all of its actions.
     pub(super) fn has_acted(&self, cluster: usize, run: &RunKey) -> bool {
         let stored = self.clusters[cluster].store.run(run).and_then(|stored| MutableState::decode(stored).ok());
         let state = stored.and_then(|run| run.kind_state::<SchedulerState>()).map(|it| it.state);
@@ -63,8 +63,8 @@ impl World {
     }
 }
 
-/// How often a schedule acts.
+/// The interval between a schedule's actions.
 const EVERY: Duration = Duration::from_secs(4);
 
-/// How often it acts in all.
+/// The total number of a schedule's actions.
 const ACTIONS: i64 = 6;

@@ -1,4 +1,4 @@
-//! Drives the shards: gives them what happens in the world, and carries out what they want.
+//! Drives the shards: feeds them the world's events, and executes their outputs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,31 +31,31 @@ use crate::{
     trace::{Place, name},
 };
 
-/// A shard in the hands of a host.
+/// Identifies a shard instance on a host.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct NodeId(pub(super) u64);
 
-/// A shard in the hands of a host.
+/// A shard instance on a host.
 pub(super) struct Node {
     pub(super) cluster: usize,
     pub(super) shard: ShardId,
     pub(super) core: Shard,
-    /// The range under which it is ready, as it believes.
+    /// The range id under which the shard believes that it is ready.
     range: Option<RangeId>,
-    /// When it will be told that time has passed, by its own clock, and the number of that arming.
+    /// When its timer fires, by its own clock, and the generation of that timer.
     armed: (Option<Timestamp>, u64),
     pub(super) callers: BTreeMap<RequestId, CallId>,
     pub(super) streams: BTreeMap<StreamKey, ConnectionId>,
-    /// Versions of the namespaces that it was told of.
+    /// The failover version of each namespace that it has received.
     pub(super) told: BTreeMap<NamespaceId, FailoverVersion>,
-    /// Namespaces of which it was told that they are removed.
+    /// The namespaces that it knows to be removed.
     pub(super) removed: BTreeSet<NamespaceId>,
-    /// Namespaces that it reported to have written everything of.
+    /// The namespaces for which it has reported the end of its writes.
     pub(super) silent: BTreeMap<NamespaceId, Silence>,
 }
 
 impl World {
-    /// A host takes a shard: the process that has it begins.
+    /// A host acquires a shard: starts a node for it.
     pub(super) fn start_node(&mut self, cluster: usize, shard: u32) -> NodeId {
         let id = NodeId(self.fresh());
         let seed = self.plan.seed ^ (id.0 << 20);
@@ -92,7 +92,7 @@ impl World {
         id
     }
 
-    /// The process of a shard ends, and everything it had in memory with it.
+    /// Stops a shard's process, which loses everything in its memory.
     pub(super) fn end_node(&mut self, id: NodeId) {
         let Some(node) = self.nodes.remove(&id) else { return };
         self.note(Place::Shard(node.cluster, node.shard.0), "ends", None, format_args!("as {}", id.0));
@@ -104,7 +104,7 @@ impl World {
         self.hang_up(id);
     }
 
-    /// Tell a shard something, and carry out what it wants.
+    /// Gives a shard an input, and executes its outputs.
     pub(super) fn tell(&mut self, id: NodeId, input: impl FnOnce(&mut Shard, Timestamp)) {
         let Some(cluster) = self.nodes.get(&id).map(|node| node.cluster) else { return };
         let now = self.local(cluster);
@@ -114,12 +114,12 @@ impl World {
         self.drain(id);
     }
 
-    /// The same for every shard of a cluster.
+    /// Gives every shard of a cluster an input, and executes their outputs.
     pub(super) fn tell_all(&mut self, cluster: usize, input: fn(&mut Shard, Timestamp)) {
         self.clusters[cluster].owners.clone().into_iter().flatten().for_each(|owner| self.tell(owner, input));
     }
 
-    /// Whether a host still has its shard, so that the store shows what it knows.
+    /// Whether a host still owns its shard, so that the store reflects the shard's state.
     pub(super) fn is_owner(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_some_and(|node| node.range == self.clusters[node.cluster].store.range(node.shard))
     }
@@ -144,13 +144,13 @@ impl World {
         self.tell(id, |core, now| core.handle_namespace(now, record));
     }
 
-    /// A namespace with the cluster that confirms its writes, if this world has that.
+    /// A namespace record with its synchronous replica, if this world has one.
     fn paired(&self, cluster: usize, record: Namespace) -> Namespace {
         let partner = self.plan.is_paired.then(|| name(1 - cluster).into());
         Namespace { partner, ..record }
     }
 
-    /// Take everything that a shard wants, then set its timer.
+    /// Executes all outputs of a shard, then sets its timer.
     fn drain(&mut self, id: NodeId) {
         while let Some(node) = self.nodes.get_mut(&id) {
             let (cluster, shard) = (node.cluster, node.shard);
@@ -192,7 +192,7 @@ impl World {
         self.arm(id);
     }
 
-    /// Set the timer of a shard, if it waits for another moment than before.
+    /// Sets a shard's timer, if its deadline has changed.
     pub(super) fn arm(&mut self, id: NodeId) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let due = node.core.poll_timeout();
@@ -202,13 +202,13 @@ impl World {
         node.armed = (due, node.armed.1 + 1);
         let arming = node.armed.1;
         if let Some(due) = due {
-            // A timer is never early, and nothing wakes up at the moment at which it went to sleep.
+            // A timer never fires early, and never at the instant at which it was set.
             let at = Timestamp(due.0 - self.clusters[node.cluster].skew).max(self.now + TICK);
             self.agenda.put(at, Event::Timeout(id, arming));
         }
     }
 
-    /// The clock of a cluster has changed: what its shards wait for comes sooner or later.
+    /// Resets the timers of a cluster's shards after its clock has changed.
     pub(super) fn arm_again(&mut self, cluster: usize) {
         let nodes = self.nodes.iter_mut().filter(|(_, node)| node.cluster == cluster);
         let ids: Vec<NodeId> = nodes
@@ -224,7 +224,7 @@ impl World {
 
     fn dispatch(&mut self, id: NodeId, cluster: usize, dispatch: Dispatch) {
         let here = &self.clusters[cluster];
-        // What another host has taken over stands as that one left it.
+        // If another host has acquired the shard, the store reflects that host's writes.
         if self.is_owner(id) {
             let seen = Seen::Dispatched {
                 cluster,
@@ -272,7 +272,7 @@ impl World {
         self.show(&Seen::Reported { cluster, report });
     }
 
-    /// Every shard of a cluster begins.
+    /// Starts every shard of a cluster.
     pub(super) fn start_cluster(&mut self, cluster: usize) {
         self.release_orphans(cluster);
         self.clusters[cluster].is_up = true;
@@ -282,7 +282,7 @@ impl World {
         }
     }
 
-    /// Every shard of a cluster ends, and with them the store's process.
+    /// Stops every shard of a cluster, and the store's process with them.
     pub(super) fn crash_cluster(&mut self, cluster: usize) {
         let ids: Vec<NodeId> =
             self.nodes.iter().filter(|(_, node)| node.cluster == cluster).map(|(id, _)| *id).collect();
@@ -304,7 +304,7 @@ impl World {
         }
     }
 
-    /// Let every shard of a cluster hear of a namespace, each a little later than the cluster.
+    /// Announces a namespace record to every shard of a cluster, each after a short delay.
     pub(super) fn announce(&mut self, cluster: usize, namespace: NamespaceId) {
         let ids: Vec<NodeId> =
             self.nodes.iter().filter(|(_, node)| node.cluster == cluster).map(|(id, _)| *id).collect();
@@ -316,7 +316,7 @@ impl World {
     }
 }
 
-/// The least time that passes between two looks at the clock.
+/// The minimum time between setting a timer and its firing.
 const TICK: Duration = Duration::from_micros(1);
 
 /// The limits of runs in every cluster.

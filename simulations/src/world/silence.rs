@@ -1,5 +1,5 @@
-//! A shard that has reported that it wrote everything of a namespace writes nothing more for it: neither when it is to be
-//! handed over, nor when it is active elsewhere. The new side goes on from there.
+//! A shard that has reported the end of its writes for a namespace writes nothing more for it, whether the namespace is
+//! being handed over or is active elsewhere. The new side continues from there.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use replicator::{
 use super::{World, shards::NodeId};
 use crate::checkers::Finding;
 
-/// What a shard has promised not to write.
+/// The writes that a shard has guaranteed not to make.
 #[derive(Clone, Copy)]
 pub(super) struct Silence {
     until: Timestamp,
@@ -27,7 +27,7 @@ pub(super) struct Silence {
 }
 
 impl World {
-    /// A shard reports that everything of a namespace is on the new side, while its writes are held back.
+    /// A shard reports that a namespace is drained to the new side, while its writes are paused.
     pub(super) fn on_drained(&mut self, id: NodeId, namespace: NamespaceId) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let pause = self.clusters[node.cluster].records[&namespace].replication_state.pause();
@@ -36,7 +36,8 @@ impl World {
         }
     }
 
-    /// A shard tells a peer that it writes no more under earlier versions of the namespaces that are active elsewhere.
+    /// A shard announces to a peer that it has stopped writing under earlier versions of the namespaces that are active
+    /// elsewhere.
     pub(super) fn on_frame_sent(&mut self, id: NodeId, frame: &Frame) {
         let Frame::Tasks(messages) = frame else { return };
         let Some(node) = self.nodes.get_mut(&id) else { return };
@@ -48,12 +49,13 @@ impl World {
         }
     }
 
-    /// A shard writes. It may still end a run of its own that lost. After a restore, peers give it back what it wrote before.
+    /// Checks a shard's write. The shard may still close a losing run of its own. After a restore, peers send its
+    /// earlier writes back to it.
     pub(super) fn check_silence(&mut self, id: NodeId, transaction: &Transaction) {
         let Some((node, run)) = self.nodes.get(&id).zip(transaction.runs.first()) else { return };
         let Some(silence) = node.silent.get(&run.run.workflow.namespace) else { return };
         let topology = &self.clusters[node.cluster].topology;
-        // The same write may copy a peer's run, which may begin with old events of this cluster.
+        // The same write may replicate a peer's run, which may begin with old events of this cluster.
         let is_told = |branch| {
             transaction.tasks.iter().any(|task| match &task.kind {
                 TaskKind::Replication(ReplicationTask::History(stretch)) => {
@@ -63,7 +65,8 @@ impl World {
             })
         };
         let own = transaction.history.iter().filter(|write| is_told(write.branch));
-        // The last batch of each run tells. A speculative task of a run that lost is written in a batch before its end.
+        // Only the last batch of each run counts. A losing run's speculative task is written in a batch before its
+        // close.
         let last: BTreeMap<_, _> = own.map(|write| (write.branch, &write.events)).collect();
         let batches = last.into_values().filter_map(|events| HistoryBatch::received(events.clone()).ok());
         let mut versions = batches.filter(|batch| !ends_a_run(batch)).map(|batch| batch.version());
@@ -76,8 +79,8 @@ impl World {
     }
 }
 
-/// Whether the events only end a run. Inputs that a workflow task held back come with the end of one that lost: it owes them
-/// to the run that won.
+/// Whether the events only close a run. A losing run's buffered inputs are written with its close, to be reapplied to
+/// the winner.
 fn ends_a_run(batch: &HistoryBatch) -> bool {
     let lost = |event: &HistoryEvent| match event.attributes.as_ref() {
         Some(Attributes::WorkflowExecutionTerminatedEventAttributes(end)) => end.reason == reapplied::LOST,
@@ -86,5 +89,5 @@ fn ends_a_run(batch: &HistoryBatch) -> bool {
     batch.events().last().is_some_and(lost) || batch.events().iter().all(|event| ENDS.contains(&event.event_type()))
 }
 
-/// What ends a run. A workflow task that was under way fails with it.
+/// The events that close a run. An in-flight workflow task fails with it.
 const ENDS: [EventType; 2] = [EventType::WorkflowTaskFailed, EventType::WorkflowExecutionTerminated];

@@ -1,5 +1,5 @@
-//! What a shard says of itself agrees with its store: to operators who plan a failover, and to callers who wait for
-//! history.
+//! What a shard reports about itself agrees with its store, both for operators who plan a failover and for callers who
+//! wait for history.
 
 use replicator::{
     io::Notification,
@@ -31,14 +31,15 @@ impl World {
         }
     }
 
-    /// A shard has lost its range. Operators ask what its peers lack just then, because its store is in trouble.
+    /// A shard has lost its range. Operators ask what its peers lack at exactly that time, because its store is
+    /// unhealthy.
     pub(super) fn check_lost(&mut self, id: NodeId) {
         if let Some(text) = self.nodes.get(&id).and_then(|node| self.wrong_standing(node)) {
             self.find(TRUE, Finding::of_all(text));
         }
     }
 
-    /// What a forced failover would lose is at least what the peer has not acknowledged.
+    /// The reported loss of a forced failover covers at least what the peer has not acknowledged.
     fn wrong_standing(&self, node: &Node) -> Option<String> {
         if let Some(lag) = node.core.lags().find(|lag| lag.is_open && !node.streams.contains_key(&lag.stream)) {
             return Some(format!("{} has no such stream: {lag:?}", name(node.cluster)));
@@ -67,9 +68,9 @@ impl World {
         })
     }
 
-    /// The world is at rest, and over. So every stream is open, and a shard can drop every workflow.
+    /// The world is quiescent and has ended, so every stream is open, and a shard can evict every workflow.
     pub(super) fn check_quiet(&mut self) {
-        // In other worlds, shards are not told of callers who have gone.
+        // In other worlds, shards are not notified of callers that have left.
         let wrong = self.nodes.values_mut().filter(|_| self.plan.is_varied).find_map(|node| {
             node.core.limit_cache(0);
             node.core.trim();

@@ -1,5 +1,5 @@
-//! What happens between a shard and its store: how long writes and reads take, in which order they finish, which are
-//! lost, and which have an unknown outcome.
+//! Simulates the path between a shard and its store: how long writes and reads take, in which order they finish, which
+//! are lost, and which have an unknown outcome.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl World {
-    /// A shard wants something written.
+    /// Starts a shard's write.
     pub(super) fn write(&mut self, id: NodeId, transaction: Box<Transaction>) {
         let Some(cluster) = self.nodes.get(&id).map(|node| node.cluster) else { return };
         let place = Place::Shard(cluster, transaction.shard.0);
@@ -51,7 +51,7 @@ impl World {
         here.group.push((id, transaction));
     }
 
-    /// A group becomes durable.
+    /// A commit group becomes durable.
     pub(super) fn on_sync(&mut self, cluster: usize, incarnation: u64) {
         if self.clusters[cluster].incarnation != incarnation {
             return;
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// Write, and show the checkers what is durable now.
+    /// Writes a transaction, and shows the checkers the new durable state.
     fn make_durable(&mut self, cluster: usize, transaction: &Transaction) -> CommitOutcome {
         let outcome = self.clusters[cluster].store.write(transaction);
         let place = Place::Shard(cluster, transaction.shard.0);
@@ -144,7 +144,7 @@ impl World {
         outcome
     }
 
-    /// A shard will hear what became of its write.
+    /// Schedules the delivery of a write's outcome to its shard.
     fn decide(&mut self, cluster: usize, id: NodeId, transaction: TransactionId, outcome: CommitOutcome) {
         let here = &mut self.clusters[cluster];
         if !self.nodes.contains_key(&id) {
@@ -162,8 +162,8 @@ impl World {
         self.tell(id, |core, now| core.handle_commit(now, transaction, outcome));
     }
 
-    /// The process ends in the middle: of the group that waits for its sync, all is lost or some of it, or it was synced
-    /// and nobody was told.
+    /// The process crashes mid-write: the group that waits for its sync is lost entirely or in part, or was synced but
+    /// not acknowledged.
     pub(super) fn lose_unsynced(&mut self, cluster: usize) {
         let here = &mut self.clusters[cluster];
         let group = std::mem::take(&mut here.group);
@@ -185,7 +185,7 @@ impl World {
         }
     }
 
-    /// A shard wants something read.
+    /// Starts a shard's read.
     pub(super) fn read(&mut self, id: NodeId, load: LoadId, what: Load) {
         let Some(cluster) = self.nodes.get(&id).map(|node| node.cluster) else { return };
         if let Load::Backlog { .. } = what {
@@ -207,7 +207,7 @@ impl World {
         let Some(shard) = self.nodes.get(&id).map(|node| node.shard) else { return };
         let here = &mut self.clusters[cluster];
         let fails = here.random.chance(self.plan.store.failed);
-        // A read that fails may have failed on its way back: a shard may be taken without its taker knowing.
+        // A failed read may have lost only its response: a host may acquire a shard without knowing it.
         let serves = !fails || here.random.chance(500_000);
         let loaded = serves.then(|| here.store.read(shard, what, self.plan.store.page));
         let loaded = loaded.filter(|_| !fails).unwrap_or_else(|| {
@@ -228,7 +228,7 @@ impl World {
         self.tell(id, |core, now| core.handle_loaded(now, load, loaded));
     }
 
-    /// From now on stores do what they are told.
+    /// Ends all store faults.
     pub(super) fn heal_stores(&mut self) {
         self.plan.store.unknown = 0;
         self.plan.store.failed = 0;
@@ -239,10 +239,10 @@ impl World {
     }
 }
 
-/// Nobody waits for the outcome of a write that was answered in doubt.
+/// The writer of a late write whose outcome was reported as unknown. No shard waits for it.
 const LATE: NodeId = NodeId(0);
 
-/// A transaction, in a few words.
+/// A short description of a transaction.
 struct Summary<'a>(&'a Transaction);
 
 impl std::fmt::Display for Summary<'_> {
@@ -265,14 +265,14 @@ impl std::fmt::Display for Summary<'_> {
     }
 }
 
-/// Whether a transaction has news of a run for all peers. One that follows a peer has none.
+/// Whether a transaction replicates a change of a run to all peers. A transaction that applies a peer's tasks does not.
 #[must_use]
 pub fn is_decided_here(cluster: usize, transaction: &Transaction, run: &RunKey) -> bool {
     transaction.tasks.iter().any(|task| match &task.kind {
         TaskKind::Replication(ReplicationTask::History(stretch)) if stretch.to.is_none() => {
             task.run == *run || stretch.new_run.as_ref().is_some_and(|(next, _)| *next == run.run)
         }
-        // A cluster passes some attempts of others on.
+        // A cluster forwards some activity attempts of other clusters.
         TaskKind::Replication(ReplicationTask::SyncActivity { to: None, .. }) => {
             task.run == *run && task.version.0 % INCREMENT == first_version(cluster).0
         }

@@ -1,5 +1,5 @@
-//! Replication streams: dialled by the target, ordered, and broken at any moment. The two ends notice that at different
-//! times, and a new stream may replace an old one at an end that has not noticed yet.
+//! Replication streams: dialled by the target, ordered, and liable to break at any time. The two ends notice a break at
+//! different times, and a new stream may replace an old one at an end that has not noticed yet.
 
 use replicator::{
     ids::{ShardId, TaskId},
@@ -10,17 +10,17 @@ use replicator::{
 use super::{Event, World, cluster_id, number_of, shards::NodeId};
 use crate::{checkers::Seen, network::Verdict, random::Range, trace::Place};
 
-/// The pair of shards that a stream joins.
+/// The pair of shards that a stream connects.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Line {
-    /// The cluster that dials, and is told.
+    /// The cluster that dials, and receives the tasks.
     pub(super) target: usize,
     target_shard: u32,
     pub(super) source: usize,
     source_shard: u32,
 }
 
-/// Identifies a stream; never given twice.
+/// Identifies a stream; never reused.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct ConnectionId(u64);
 
@@ -31,9 +31,9 @@ pub(super) enum End {
     Source,
 }
 
-/// What travels on a stream.
+/// A message on a stream.
 pub(super) enum Parcel {
-    /// The stream is there.
+    /// The stream is open.
     Opened,
     Frame(Box<Frame>),
 }
@@ -43,11 +43,11 @@ pub(super) struct Connection {
     line: Line,
     target: NodeId,
     source: NodeId,
-    /// When the last parcel arrives, by the end that it arrives at.
+    /// For each end, when the last message to it arrives.
     arrives: [Timestamp; 2],
-    /// Whether a parcel was lost on its way to an end: none that follows it arrives.
+    /// For each end, whether a message to it was lost. No later message arrives there.
     lost: [bool; 2],
-    /// Ends that will still notice that it is gone.
+    /// For each end, whether it has yet to notice that the stream is broken.
     unaware: [bool; 2],
     is_broken: bool,
 }
@@ -74,7 +74,7 @@ impl Connection {
 }
 
 impl World {
-    /// A shard begins: it dials every shard of every peer that it shares workflows with.
+    /// A starting shard dials every peer shard with which it shares workflows.
     pub(super) fn dial_from(&mut self, cluster: usize, shard: u32) {
         for peer in (0..self.clusters.len()).filter(|peer| *peer != cluster) {
             for (ours, theirs) in pairs(self.plan.shards[cluster], self.plan.shards[peer]) {
@@ -89,7 +89,7 @@ impl World {
 
     pub(super) fn on_dial(&mut self, line: Line) {
         let Some(node) = self.clusters[line.target].owners[line.target_shard as usize - 1] else { return };
-        // A process keeps one stream to a shard, and dials when that is gone.
+        // A process keeps one stream to a shard, and dials again when that stream is closed.
         let is_there = |connection: &Connection| {
             connection.target == node && connection.line == line && connection.unaware[End::Target as usize]
         };
@@ -144,14 +144,14 @@ impl World {
         let place = Place::Shard(node.cluster, node.shard.0);
         let replaced = node.streams.insert(key, id).filter(|replaced| *replaced != id);
         self.note(place, "opens", None, format_args!("{}", Shown(key)));
-        // Whoever is at the other end of the one that was replaced will notice.
+        // The other end of the replaced stream will notice the break.
         if let Some(replaced) = replaced {
             self.break_connection(replaced);
         }
         self.tell(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Opened));
     }
 
-    /// A shard sends a frame.
+    /// Sends a shard's frame.
     pub(super) fn send_frame(&mut self, id: NodeId, key: StreamKey, mut frame: Frame) {
         let Some(node) = self.nodes.get(&id) else { return };
         let (cluster, shard) = (node.cluster, node.shard);
@@ -171,7 +171,7 @@ impl World {
         self.send(connection, end, Parcel::Frame(Box::new(frame)));
     }
 
-    /// Something is sent to an end.
+    /// Sends a message to one end.
     fn send(&mut self, id: ConnectionId, end: End, parcel: Parcel) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.lost[end as usize] || connection.is_broken {
@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    /// A parcel is lost: the stream stands still in that direction, and after a while both ends give up on it.
+    /// A message is lost: the stream stalls in that direction, and after a while both ends give up on it.
     fn lose(&mut self, id: ConnectionId, end: End) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if !std::mem::replace(&mut connection.lost[end as usize], true) {
@@ -215,7 +215,7 @@ impl World {
         match parcel {
             Parcel::Opened => self.open(id, end, key),
             Parcel::Frame(frame) => {
-                // What comes on a stream that was replaced is not heard.
+                // Frames on a replaced stream are dropped.
                 let Some(node) = self.nodes.get(&node_id).filter(|node| node.streams.get(&key) == Some(&id)) else {
                     return;
                 };
@@ -248,7 +248,7 @@ impl World {
         }
     }
 
-    /// A stream breaks at once. Its ends notice soon, one before the other.
+    /// Breaks a stream immediately. Its ends notice soon, at different times.
     fn break_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.is_broken = true;
@@ -258,7 +258,7 @@ impl World {
         }
     }
 
-    /// The process of a shard ended: its streams break.
+    /// Breaks the streams of a shard whose process has ended.
     pub(super) fn hang_up(&mut self, node: NodeId) {
         let its = |connection: &Connection| connection.target == node || connection.source == node;
         let ids: Vec<ConnectionId> =
@@ -266,7 +266,7 @@ impl World {
         ids.into_iter().for_each(|id| self.break_connection(id));
     }
 
-    /// All streams between two clusters break.
+    /// Breaks all streams between two clusters.
     pub(super) fn break_streams(&mut self, one: usize, other: usize) {
         let between = |line: &Line| [(one, other), (other, one)].contains(&(line.target, line.source));
         let ids: Vec<ConnectionId> = self
@@ -279,7 +279,7 @@ impl World {
     }
 }
 
-/// What is left of a frame where one end does not know our newest fields.
+/// Strips our newest fields from a frame, because one end does not know them.
 fn forget_newest(frame: &mut Frame) {
     if let Frame::Tasks(messages) = frame {
         messages.meridian = None;
@@ -294,7 +294,7 @@ fn pairs(ours: u32, theirs: u32) -> Vec<(u32, u32)> {
     all.filter(|(one, other)| (one - 1) % fewer == (other - 1) % fewer).collect()
 }
 
-/// The other end of a stream.
+/// Displays the other end of a stream.
 struct Shown(StreamKey);
 
 impl std::fmt::Display for Shown {
@@ -304,7 +304,7 @@ impl std::fmt::Display for Shown {
     }
 }
 
-/// What a frame says.
+/// Displays the contents of a frame.
 struct Said<'a>(&'a Frame);
 
 impl std::fmt::Display for Said<'_> {

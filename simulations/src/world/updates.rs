@@ -1,5 +1,5 @@
-//! What workers say about updates: they reject bad ones. Of the others they complete some at once, and the rest with
-//! their next task.
+//! How workers respond to updates: they reject bad ones, complete some of the others immediately, and complete the
+//! remainder with their next task.
 
 use prost::Name;
 use proto::temporal::api::{
@@ -13,7 +13,7 @@ use replicator::{history::event::brings_update, io::StartedWorkflowTask};
 
 use crate::program;
 
-/// The messages of a completion, and the commands that say where they take effect.
+/// Returns the messages of a completion, and the commands that position them.
 pub(super) fn answer_updates(task: &StartedWorkflowTask, history: &[&HistoryEvent]) -> (Vec<Command>, Vec<Message>) {
     let Open { admitted, accepted } = Open::of(history);
     let sent = task.messages.iter().map(|message| message.protocol_instance_id.clone());
@@ -37,7 +37,7 @@ pub(super) fn answer_updates(task: &StartedWorkflowTask, history: &[&HistoryEven
     (commands, bad.iter().map(|id| message(id, "rejected", &rejection)).chain(messages).collect())
 }
 
-/// Updates without an outcome, as the history tells.
+/// The updates that have no outcome according to the history.
 #[derive(Default)]
 struct Open {
     admitted: Vec<String>,

@@ -1,5 +1,5 @@
-//! Workers take what matching offers, replay the workflow's program or carry out an activity, and answer any cluster
-//! that is near. They may die with tasks in their hands, fail, and get tasks twice.
+//! Workers take the tasks that matching offers, replay the workflow's program or run an activity, and respond to any
+//! nearby cluster. They may crash while holding a task, fail, and get tasks twice.
 
 use std::time::Duration;
 
@@ -37,31 +37,31 @@ use crate::{
     trace::{Place, name},
 };
 
-/// A worker takes what was offered.
+/// A worker's request to start an offered task.
 pub(super) struct Take {
     offer: Offer,
     request_id: String,
     worker: Worker,
 }
 
-/// Work that is done, but for saying so.
+/// Finished work whose result has yet to be reported.
 pub(super) struct Job {
     region: usize,
     to: usize,
     run: RunKey,
-    /// What the worker does before, in another workflow: a signal, and its request id.
+    /// A signal that the worker first sends to another workflow, and its request id.
     before: Option<(WorkflowKey, String)>,
     call: Call,
     tries: u32,
-    /// What will be true when it is acknowledged.
+    /// What the acknowledgement of the result guarantees.
     fact: Option<Fact>,
-    /// The heartbeats that the worker sends first.
+    /// The number of heartbeats that the worker sends first.
     beats: u64,
     worker: Worker,
 }
 
 impl World {
-    /// Workers will be offered a task, once or twice.
+    /// Schedules the offer of a task to workers, once or twice.
     pub(super) fn offer_later(&mut self, cluster: usize, run: RunKey, scheduled: EventId, ticket: u64) {
         let incarnation = self.clusters[cluster].incarnation;
         let delay = self.random.workers.duration(self.plan.workers.poll);
@@ -104,7 +104,7 @@ impl World {
             },
             DispatchQueue::Workflow(name) | DispatchQueue::Sticky(name, _) => {
                 let is_sticky = matches!(dispatch.queue, DispatchQueue::Sticky(..));
-                // The one worker that polls this queue is gone.
+                // The only worker that polls this queue is gone.
                 if is_sticky && self.random.workers.chance(self.plan.workers.vanish * 2) {
                     return;
                 }
@@ -157,7 +157,7 @@ impl World {
         self.hand_over(cluster, run.clone(), response, Worker::default(), identity);
     }
 
-    /// A worker has got a workflow task with the answer to another call.
+    /// Delivers a workflow task that a worker got in the response to another call.
     pub(super) fn go_on_with(
         &mut self,
         cluster: usize,
@@ -168,7 +168,7 @@ impl World {
         self.hand_over(cluster, task.view.run.clone(), Response::WorkflowTask(task), worker, identity);
     }
 
-    /// Whether a worker does something unusual. `chance`: in a million.
+    /// Whether a worker does something unusual. `chance` is per million.
     fn varies(&mut self, chance: u32) -> bool {
         self.plan.is_varied && !self.is_healed && self.random.workers.chance(chance)
     }
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// What was taken goes to its worker, who may never get it.
+    /// Sends a started task to its worker, which may never receive it.
     fn hand_over(&mut self, cluster: usize, run: RunKey, response: Response, worker: Worker, identity: String) {
         if matches!(response, Response::WorkflowTask(_)) {
             self.note_busy(&run, program::WORKFLOW_TASK_TIME);
@@ -217,7 +217,7 @@ impl World {
         self.after(way + time, Event::Work(Box::new(job)));
     }
 
-    /// Replay the program over the history that the task brings.
+    /// Replays the program over the task's history.
     fn think(
         &mut self,
         cluster: usize,
@@ -262,7 +262,7 @@ impl World {
             worker_task_queue: Some(TaskQueue { name: format!("sticky-{}", name(cluster)), ..TaskQueue::default() }),
             schedule_to_start_timeout: Some(proto_duration(STICKY_TIME)),
         });
-        // Some mistakes end the run. The callers of a Nexus handler count on its own end.
+        // Some invalid completions close the run, but the callers of a Nexus handler rely on its regular outcome.
         let is_handler = self.clusters[cluster]
             .states
             .get(run)
@@ -310,7 +310,7 @@ impl World {
         (Call::CompleteActivity { activity, result, identity }, Some(fact))
     }
 
-    /// What an activity does at the bank, if that is what it is for. The result is the receipt.
+    /// Books an activity's bank transaction, if it has one. The result is the receipt.
     fn book(&mut self, run: &RunKey, task: &StartedActivity) -> Option<Payloads> {
         let errand = errand(task);
         if !bank::is_booked(errand) {
@@ -383,7 +383,7 @@ impl World {
                 job.to = self.random.workers.index(self.clusters.len());
                 Range::millis(20, 400)
             }
-            // Who is to be signalled is not there, or not any more.
+            // The signal's target does not exist, or no longer does.
             Some(Err(_)) if job.before.take().is_some() => return self.on_work(job),
             Some(Err(_)) => return,
         };
@@ -393,7 +393,7 @@ impl World {
         }
     }
 
-    /// From now on workers do what they take.
+    /// Ends all worker faults.
     pub(super) fn heal_workers(&mut self) {
         self.plan.workers.vanish = 0;
         self.plan.workers.fail = 0;
@@ -420,13 +420,13 @@ fn claim_of(call: &Call) -> Option<(ActivityClaim, String)> {
     }
 }
 
-/// What an activity is for.
+/// The kind of an activity.
 fn errand(task: &StartedActivity) -> Errand {
     let kind = task.poll.activity_type.as_ref().map_or("", |kind| &kind.name);
     Errand::of(kind, task.poll.input.as_ref())
 }
 
-/// The signal that an activity sends, if that is what it is for. However often it is tried, it is the same one.
+/// The signal that an activity sends, if any. Every attempt sends the same signal.
 fn before(run: &RunKey, task: &StartedActivity) -> Option<(WorkflowKey, String)> {
     let Errand::Pass(to) = errand(task) else { return None };
     let workflow = WorkflowKey { namespace: run.workflow.namespace, workflow: workflow_name(to).into() };
@@ -436,7 +436,7 @@ fn before(run: &RunKey, task: &StartedActivity) -> Option<(WorkflowKey, String)>
 /// The attempt that a worker was given.
 fn attempt(run: &RunKey, scheduled: EventId, branch: BranchId, response: &Response) -> Option<Attempt> {
     let (attempt, version) = match response {
-        // A speculative task may be forgotten. The next one has the same id.
+        // A speculative task may be discarded. The next one then has the same id.
         Response::WorkflowTask(task) if task.claim.attempt == 1 && !task.transient.is_empty() => return None,
         Response::WorkflowTask(task) => (task.claim.attempt, task.claim.version),
         Response::ActivityTask(task) => (task.attempt, task.version),
@@ -445,9 +445,9 @@ fn attempt(run: &RunKey, scheduled: EventId, branch: BranchId, response: &Respon
     Some(Attempt { run: run.clone(), scheduled, attempt, version, branch })
 }
 
-/// How long matching waits before it offers again what could not be started.
+/// How long matching waits before it offers a task again that could not be started.
 const PUT_OFF: Duration = Duration::from_millis(100);
-/// How long a task waits for the worker that has the run cached.
+/// The schedule-to-start timeout of a sticky queue.
 const STICKY_TIME: Duration = Duration::from_millis(700);
-/// A worker that is not heard gives up.
+/// A worker gives up after this many tries.
 const MOST_TRIES: u32 = 12;

@@ -1,4 +1,4 @@
-//! What workers want of activities.
+//! Checks the calls that workers make about activities.
 
 use prost::Message;
 use proto::temporal::api::{enums::v1::RetryState, failure::v1::Failure, history::v1::history_event::Attributes as E};
@@ -101,7 +101,7 @@ pub(super) fn check_task(
     )?;
     let given = if is_ordinary(run) { (&options.input, &options.header) } else { (&start.input, &start.header) };
     same("what it is given", (&has.input, &has.header), given)?;
-    // An eager activity starts before a change of the run's priority that has waited behind the workflow task.
+    // An eager activity starts before a change of the run's priority that was buffered during the workflow task.
     let inherited = [run, exchange.before.unwrap_or(run)]
         .map(|run| filled::priority(options.priority.as_ref(), run.execution.priority()));
     require(inherited.contains(&has.priority.clone().unwrap_or_default()), "it has its priority")?;
@@ -124,7 +124,7 @@ pub(super) fn check_task(
     )
 }
 
-/// The worker that has the attempt says something.
+/// Checks a heartbeat, completion, failure or cancellation from the worker that holds the attempt.
 fn check_report<'a>(
     exchange: &Exchange<'a>,
     old: &Activity,
@@ -199,7 +199,7 @@ fn check_report<'a>(
     }
 }
 
-/// What follows when a worker fails an attempt.
+/// The expected retry state when a worker fails an attempt.
 fn retry_state(activity: &Activity, failure: Option<&Failure>, now: Timestamp) -> RetryState {
     let (policy, attempt) = (activity.attributes.retry_policy.as_ref(), activity.attempt - activity.control.passed);
     match activity.cancel_requested {
@@ -209,7 +209,7 @@ fn retry_state(activity: &Activity, failure: Option<&Failure>, now: Timestamp) -
     }
 }
 
-/// Whether an operator wants its next attempt to be the first.
+/// Whether an operator's reset makes the activity's next attempt its first.
 fn begins_anew(activity: &Activity) -> bool {
     activity.control.reset.is_some_and(|reset| reset.is_deferred)
 }

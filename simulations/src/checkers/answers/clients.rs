@@ -1,4 +1,4 @@
-//! What clients, operators and other workflows want of a run.
+//! Checks the calls that clients, operators and other workflows make on a run.
 
 use proto::{
     meridian::errand::v1::{Cancel, Errand, Signal, errand::What},
@@ -28,7 +28,7 @@ use crate::{
 pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after: &'a MutableState) -> Verdict {
     match (exchange.call, exchange.reply) {
         (Call::Signal(wanted), _) => {
-            // A run that is over still answers for a signal that it has.
+            // A closed run still acknowledges a duplicate of a signal that it has.
             let is_known = exchange.signals(before).any(|id| *id == wanted.request_id && !id.is_empty());
             let is_new = exchange.succeeds(is_known || runs(before))? && !is_known;
             same(
@@ -43,7 +43,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             };
             require(!is_new || exchange.events(after).rev().any(is_it), "the run has the signal")
         }
-        // These mean the last run of the chain that they name.
+        // These requests target the last run of the chain that they name.
         (Call::RequestCancel(it), _) if !it.first_execution_run_id.is_empty() => {
             is_of_chain(exchange, &it.first_execution_run_id)
         }
@@ -101,7 +101,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             if before.local.buffered.is_empty() && !paths.iter().any(is_of_version) {
                 same("its override", told.versioning_override.as_ref(), had)?;
             }
-            // A failover ends a workflow task that was started.
+            // A failover ends a started workflow task.
             if is_same
                 && told.versioning_override.as_ref() == had
                 && before.last_write_version() == after.last_write_version()
@@ -121,7 +121,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             let has_reason = match failure {
                 Failure::NotFound(_) => !runs(after),
                 Failure::FailedPrecondition(_) => is_paused(exchange, before),
-                // A task that fails at once takes the update with it.
+                // A workflow task that fails immediately fails the update, too.
                 _ => is_failing || exchange.is_refused_for("unexpected workflow task failure"),
             };
             require(has_reason, "a run that workers can decide takes an update")
@@ -179,7 +179,7 @@ fn is_of_chain(exchange: &Exchange<'_>, first_run: &str) -> Verdict {
     require(is_meant || exchange.reply.is_err(), "only a run of the chain is meant")
 }
 
-/// Whether a signal or a request to cancel is for this run, if that can be told.
+/// Whether a signal or cancellation request targets this run; `None` if that cannot be determined.
 fn is_meant(errand: &Errand, run: &MutableState) -> Option<bool> {
     let (Some(What::Signal(Signal { child_only, .. }) | What::Cancel(Cancel { child_only, .. })), Some(from)) =
         (&errand.what, &errand.from)
@@ -221,7 +221,7 @@ fn is_paused<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> bool {
     paused_by(exchange, state).is_some()
 }
 
-/// The id of the request that has paused a run.
+/// The id of the request that paused a run.
 fn paused_by<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> Option<&'a String> {
     let last = exchange.events(state).rfind(|event| {
         matches!(event, E::WorkflowExecutionPausedEventAttributes(_) | E::WorkflowExecutionUnpausedEventAttributes(_))
@@ -232,7 +232,7 @@ fn paused_by<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> Option<&'a
     }
 }
 
-/// Calls that wait for a worker or for a read. Other things happen meanwhile.
+/// Checks calls that wait for a worker or a read, during which the run may change.
 pub(super) fn check_waiting<'a>(exchange: &Exchange<'a>, after: &'a MutableState) -> Verdict {
     let Some(before) = exchange.before.filter(|_| after.histories.all().len() == 1) else { return Ok(()) };
     match (exchange.call, exchange.reply) {

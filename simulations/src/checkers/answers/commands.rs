@@ -1,4 +1,4 @@
-//! Each command of a completion becomes the event that an SDK expects when it replays.
+//! Each command of a completion becomes the event that an SDK expects on replay.
 #![allow(deprecated, reason = "workers may still send `inherit_build_id`")]
 
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::checkers::{
     verdict::Verdict,
 };
 
-/// `run`: the run after the completion. `current`: the workflow's run then.
+/// `run`: the run after the completion. `current`: the workflow's current run at that time.
 pub(super) fn check(command: &Command, event: &E, run: &MutableState, current: Option<&MutableState>) -> Verdict {
     let (start, current) = (&run.execution.start, current.ok_or("the workflow has no run")?);
     let run_timeout = span(start.attributes.workflow_run_timeout);
@@ -108,8 +108,8 @@ pub(super) fn check(command: &Command, event: &E, run: &MutableState, current: O
     if is_alike { Ok(()) } else { Err(format!("{command:?} became {event:?}")) }
 }
 
-/// No timeout of an activity is longer than the one around it, and a retry policy has defaults. `wanted`: the times for all
-/// attempts, for one, for its wait, and between heartbeats.
+/// Whether an activity's timeouts are capped by the enclosing ones and its retry policy has its defaults. `wanted`: the
+/// schedule-to-close, start-to-close, schedule-to-start and heartbeat timeouts.
 pub(super) fn has_options(
     has: &ActivityTaskScheduledEventAttributes,
     wanted: [Option<prost_types::Duration>; 4],
@@ -129,7 +129,8 @@ pub(super) fn has_options(
         && has.retry_policy == Some(filled::policy(&policy.cloned().unwrap_or_default()))
 }
 
-/// The next run has what the command says. Its names and timeouts are otherwise those of the run before.
+/// Whether the next run has the command's options. Names and timeouts that the command omits come from the previous
+/// run.
 fn is_next(wanted: &ContinueAsNewWorkflowExecutionCommandAttributes, run: &MutableState, next: &MutableState) -> bool {
     let (old, new) = (&run.execution.start.attributes, &next.execution.start.attributes);
     let or = |asked, before| if span(asked).is_zero() { before } else { asked };
@@ -138,7 +139,7 @@ fn is_next(wanted: &ContinueAsNewWorkflowExecutionCommandAttributes, run: &Mutab
         [old.workflow_execution_timeout, run_timeout, or(wanted.workflow_task_timeout, old.workflow_task_timeout)];
     let kind = wanted.workflow_type.as_ref().filter(|kind| !kind.name.is_empty()).or(old.workflow_type.as_ref());
     let queue = wanted.task_queue.as_ref().filter(|queue| !queue.name.is_empty()).or(old.task_queue.as_ref());
-    // A loop of runs that do nothing goes round once a second.
+    // Runs that continue as new immediately are throttled to one per second.
     let rest = Duration::from_secs(1).saturating_sub(next.execution.start.time.since(run.execution_time()));
     let stays = queue.map(|queue| &queue.name) == old.task_queue.as_ref().map(|queue| &queue.name)
         && wanted.initial_versioning_behavior == 0;
@@ -158,7 +159,7 @@ fn is_next(wanted: &ContinueAsNewWorkflowExecutionCommandAttributes, run: &Mutab
         && (!stays || next.affinity() == Some(run.affinity()).filter(is_bound).unwrap_or_default() || has_one_time(run))
 }
 
-/// Whether an operator chose a version for one task of the run.
+/// Whether an operator overrode the version for one task of the run.
 fn has_one_time(run: &MutableState) -> bool {
     let given =
         run.execution.versioning.as_ref().and_then(|versioning| versioning.overridden.as_ref()?.r#override.as_ref());

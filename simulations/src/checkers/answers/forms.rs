@@ -1,4 +1,4 @@
-//! Which values are proper, whatever request or command has them.
+//! Validation rules for values, in whichever request or command they appear.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) fn is_short(name: &str) -> bool {
     name.len() <= 1_000
 }
 
-/// A queue without a name is that of the workflow.
+/// An empty queue name means the workflow's own queue.
 pub(super) fn is_queue(queue: Option<&TaskQueue>) -> bool {
     queue.is_none_or(|queue| is_short(&queue.name) && !queue.name.starts_with("/_sys/"))
 }
@@ -33,7 +33,7 @@ pub(super) fn is_cron(text: &str) -> bool {
     text.is_empty() || Cron::read(text).is_some()
 }
 
-/// Of a policy that allows one attempt, nothing else matters.
+/// If a policy allows only one attempt, its other fields are ignored.
 pub(super) fn is_policy(policy: Option<&RetryPolicy>) -> bool {
     let Some(policy) = policy.filter(|policy| policy.maximum_attempts != 1) else { return true };
     let (first, longest) = (span(policy.initial_interval), span(policy.maximum_interval));
@@ -45,12 +45,12 @@ pub(super) fn is_policy(policy: Option<&RetryPolicy>) -> bool {
         && timeouts.all(|kind| matches!(kind, "StartToClose" | "ScheduleToStart" | "ScheduleToClose" | "Heartbeat"))
 }
 
-/// Whether search attributes are proper in every namespace. Of others this model knows nothing.
+/// Whether search attributes are valid in every namespace. The model cannot judge other attributes.
 pub(super) fn are_plain(attributes: Option<&SearchAttributes>) -> bool {
     attributes.iter().flat_map(|all| &all.indexed_fields).all(|(name, value)| name == NOTE && value.data.len() < 100)
 }
 
-/// `times`: for all attempts, for one, for its wait, and between heartbeats.
+/// `times`: the schedule-to-close, start-to-close, schedule-to-start and heartbeat timeouts.
 pub(super) fn is_activity(
     id: &str,
     kind: Option<&ActivityType>,

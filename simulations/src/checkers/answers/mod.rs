@@ -1,5 +1,5 @@
-//! A call does what the API says, and its answer is true. The rules compare the run before and after the call. Most of them
-//! apply only if nothing else happened to the run in between.
+//! A call does what the API specifies, and its reply is accurate. The rules compare the run before and after the call.
+//! Most of them apply only if nothing else changed the run in between.
 
 mod activities;
 mod clients;
@@ -27,46 +27,46 @@ use crate::store::Store;
 
 pub use workflow_tasks::is_pending_task;
 
-/// Whether a reply is a refusal with these words.
+/// Whether a reply is an error whose text contains `words`.
 pub fn is_refused_for(reply: &Reply, words: &str) -> bool {
     reply.as_ref().is_err_and(|failure| format!("{failure:?}").contains(words))
 }
 
 /// A request and its reply.
 pub struct Exchange<'a> {
-    /// What was asked.
+    /// The request.
     pub call: &'a Call,
-    /// What was answered.
+    /// The reply.
     pub reply: &'a Reply,
-    /// When the request came, by the cluster's clock.
+    /// When the request arrived, by the cluster's clock.
     pub now: Timestamp,
     /// Whether nothing else changed the run in between.
     pub is_alone: bool,
-    /// The run that the request meant, as it was stored then.
+    /// The target run, as it was stored when the request arrived.
     pub before: Option<&'a MutableState>,
-    /// The same run when the reply left.
+    /// The same run when the reply was sent.
     pub after: Option<&'a MutableState>,
-    /// The workflow's current run when the reply left.
+    /// The workflow's current run when the reply was sent.
     pub current: Option<&'a MutableState>,
-    /// The store then.
+    /// The store when the reply was sent.
     pub store: &'a Store,
-    /// What else is known of the cluster.
+    /// Other facts about the cluster.
     pub setting: Setting<'a>,
 }
 
-/// What rules have to know of the cluster that answers.
+/// What the rules need to know about the cluster that replies.
 pub struct Setting<'a> {
-    /// Its limits.
+    /// The cluster's limits.
     pub limits: &'a RunLimits,
     /// Whether the namespace is known to be active there.
     pub is_surely_active: bool,
-    /// Whether rules, rates or versions of workers may hold tasks back.
+    /// Whether workflow rules, rate limits or worker versioning may hold tasks back.
     pub may_route: bool,
-    /// Whether the simulator's own programs are the workers.
+    /// Whether the workers run the simulator's own programs.
     pub has_programs: bool,
 }
 
-/// This needs no memory.
+/// Stateless.
 pub(super) struct Answers;
 
 impl Checker for Answers {
@@ -86,7 +86,7 @@ impl Checker for Answers {
 
 impl<'a> Exchange<'a> {
     fn check(&self) -> Verdict {
-        // A cluster refuses what its peers have not announced.
+        // A cluster rejects features that its peers have not announced.
         if self.is_refused_for("upgrade it") && !self.setting.is_surely_active {
             return Ok(());
         }
@@ -111,7 +111,7 @@ impl<'a> Exchange<'a> {
         self.check_growth(before, after)
     }
 
-    /// A refusal writes no event, and no call lets a history grow far beyond its limits.
+    /// A rejected call writes no event, and no call lets a history grow far beyond its limits.
     fn check_growth(&self, before: &MutableState, after: &MutableState) -> Verdict {
         let length = |state: &MutableState| state.next_event_id().0 + state.local.buffered.len() as i64;
         let is_answer = matches!(self.call, Call::CompleteWorkflowTask(..));
@@ -135,22 +135,22 @@ impl<'a> Exchange<'a> {
 
     fn check_outgrown(&self) -> Verdict {
         let (Some(after), limits) = (self.after, self.setting.limits) else { return Ok(()) };
-        // The run was not stored when the call came. Another one may have followed it before the reply left.
+        // The run was not stored when the call arrived. Another run may have succeeded it before the reply was sent.
         if self.before.is_none() && !self.is_alone {
             return Ok(());
         }
-        // What the call would have written is not known.
+        // The events that the call would have written are unknown.
         let most = if let Call::CompleteWorkflowTask(_, all) = self.call { 2 * all.commands.len() as i64 } else { 0 };
         let mut is_long = limits.history_count.most < after.next_event_id().0 + most + 3;
         if let (Call::Signal(_), Some(before)) = (self.call, self.before.filter(|_| self.is_alone)) {
-            // A signal counts with the task that follows it.
+            // A signal is counted together with the workflow task that follows it.
             let task = before.workflow_task.pending.as_ref();
             let count = before.next_event_id().0 + i64::from(task.is_none() && !before.execution.backoff_pending);
             let is_plain = task.is_none_or(|task| task.is_recorded && task.started.is_none());
             is_long &= !is_plain || limits.history_count.most < count;
         }
         let closes = matches!(self.call, Call::CompleteWorkflowTask(_, all) if all.commands.last().is_some_and(commands::closes));
-        // An answer to a task that is over closes nothing. A failover ends the task.
+        // Completing a task that has already ended closes nothing. A failover ends the task.
         let has_seen_all = self.before.is_some_and(|before| {
             before.local.buffered.is_empty()
                 && before.workflow_task.pending.as_ref().is_some_and(|it| it.started.is_some())
@@ -163,12 +163,12 @@ impl<'a> Exchange<'a> {
         )
     }
 
-    /// Whether the call is refused with these words.
+    /// Whether the call failed with an error whose text contains `words`.
     fn is_refused_for(&self, words: &str) -> bool {
         is_refused_for(self.reply, words)
     }
 
-    /// Whether the call is refused as wrong in itself.
+    /// Whether the call was rejected as an invalid argument.
     fn is_invalid(&self) -> bool {
         match self.reply {
             Err(Failure::OfStart(failure)) => matches!(**failure, Failure::InvalidArgument(_)),
@@ -176,12 +176,12 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// The call has to succeed, or to fail. Answers which.
+    /// Checks that the call succeeded exactly if `is_proper`, and returns `is_proper`.
     fn succeeds(&self, is_proper: bool) -> Result<bool, String> {
         same("whether it succeeds", self.reply.is_ok(), is_proper).map(|()| is_proper)
     }
 
-    /// The events of a run, with those that wait behind a workflow task.
+    /// The events of a run, including buffered ones.
     fn events(&self, state: &'a MutableState) -> impl DoubleEndedIterator<Item = &'a Attributes> + use<'a> {
         history(state, self.store)
             .into_iter()

@@ -1,4 +1,4 @@
-//! Why a cluster has to refuse a completion, and why it may.
+//! The reasons for which a cluster must, or may, reject a workflow task completion.
 #![allow(deprecated, reason = "workers may still send `namespace`")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,38 +22,38 @@ use super::{
     variant,
 };
 
-/// The reasons against a completion. Each is how the refusal would begin.
+/// The expected errors of a completion. Each is a prefix of the error message.
 #[derive(Default)]
 pub(super) struct Objections {
-    /// Those against its first wrong command or message.
+    /// The errors of its first invalid command or message.
     pub(super) sure: Vec<&'static str>,
-    /// Those that rest on what this model does not know.
+    /// Errors that depend on state that this model lacks.
     pub(super) possible: Vec<&'static str>,
-    /// Whether that command has too many bytes. That ends the run.
+    /// Whether that command exceeds a size limit, which closes the run.
     pub(super) is_large: bool,
 }
 
-/// Goes through a completion, and remembers what its earlier commands did.
+/// Validates a completion in order, tracking the effects of its earlier commands.
 struct Reader<'a> {
     run: &'a MutableState,
     limits: &'a RunLimits,
     found: Objections,
-    /// The ids that are taken.
+    /// The ids in use.
     activities: BTreeSet<&'a str>,
     timers: BTreeSet<&'a str>,
-    /// Those that this completion starts.
+    /// The children that this completion starts.
     children: BTreeSet<&'a str>,
-    /// How many are pending of each [`Kind`].
+    /// The pending count of each [`Kind`].
     counts: [usize; 5],
     cancelled: BTreeSet<i64>,
-    /// Events that the worker has not seen.
+    /// The number of events that the worker has not seen.
     unseen: usize,
     /// Whether each accepted update has its outcome.
     updates: BTreeMap<&'a str, bool>,
     messages: Vec<&'a Message>,
 }
 
-/// What a run may have only so many of.
+/// The kinds of pending items whose number per run is limited.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Activity,
@@ -78,7 +78,7 @@ impl Objections {
                 reader.read(command);
             }
         }
-        // Nothing is written behind the end of a run.
+        // Nothing is written after the run closes.
         while reader.found.sure.is_empty() && !reader.messages.is_empty() && !commands.iter().any(closes) {
             reader.read_message(0);
         }
@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
     fn new(completion: &'a Completion, run: &'a MutableState, limits: &'a RunLimits) -> Self {
         let ties = |is_meant: fn(&What) -> bool| run.ties.table.iter().filter(|(_, tie)| is_meant(&tie.what)).count();
         let activities = run.activities.table.iter().map(|(_, activity)| activity);
-        // One that was cancelled before it started is over in the worker's eyes.
+        // To the worker, an activity that was cancelled before it started is already closed.
         let activities =
             activities.filter(|activity| activity.started.is_some() || activity.cancel_requested.is_none());
         let accepted = run.updates.table.iter().filter(|(_, it)| !matches!(it.progress, Progress::Admitted { .. }));
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
 
     fn one_more(&mut self, kind: Kind, most: usize) {
         self.counts[kind as usize] += 1;
-        // Only of operations, zero allows none.
+        // A limit of zero means unlimited, except for operations, where it allows none.
         self.unless(self.counts[kind as usize] <= most || most == 0 && kind != Kind::Operation, "Pending");
     }
 
@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
         self.unless(is_proper.unwrap_or(true), BAD);
     }
 
-    /// Commands about the run itself. Answers whether their fields are proper.
+    /// Validates a command that affects the run itself. Returns whether its fields are valid.
     fn read_own(&mut self, command: &'a C) -> Option<bool> {
         let limits = self.limits;
         Some(match command {
@@ -171,7 +171,7 @@ impl<'a> Reader<'a> {
             }
             C::RequestCancelActivityTaskCommandAttributes(c) => {
                 let Some(activity) = self.run.activities.table.get(&EventId(c.scheduled_event_id)) else {
-                    // It may be of this very completion.
+                    // This same completion may have scheduled the activity.
                     self.perhaps(true, BAD);
                     self.perhaps(true, "ScheduleActivityDuplicateId");
                     let is_new = self.run.next_event_id().0 < c.scheduled_event_id;
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
                 is_name(&c.marker_name)
             }
             C::ModifyWorkflowPropertiesCommandAttributes(c) => {
-                // The whole memo counts.
+                // The limit applies to the whole memo.
                 self.perhaps(limits.memo < 10_000, BAD);
                 self.fits(c.upserted_memo.as_ref(), limits.memo);
                 c.upserted_memo.as_ref().is_some_and(|memo| !memo.fields.is_empty())
@@ -243,7 +243,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Commands for other workflows and for Nexus handlers.
+    /// Validates a command for another workflow or a Nexus handler.
     fn read_for_others(&mut self, command: &'a C) -> Option<bool> {
         let limits = self.limits;
         let is_run = |id: &str| id.is_empty() || RunId::parse(id).is_ok();
@@ -309,7 +309,7 @@ impl<'a> Reader<'a> {
             (false, true)
         };
         self.unless(is_proper, BAD);
-        // Until a worker accepts an update, only the shard's memory has it.
+        // Until a worker accepts an update, it exists only in the shard's memory.
         self.perhaps(!has_request, "BadUpdateWorkflowExecutionMessage: update ");
     }
 }

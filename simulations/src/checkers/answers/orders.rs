@@ -1,4 +1,4 @@
-//! What operators do to pending activities.
+//! Checks the calls with which operators pause, unpause, reset and update pending activities.
 
 use proto::temporal::api::{
     activity::v1::ActivityOptions,
@@ -25,7 +25,7 @@ use crate::checkers::{
     verdict::{Verdict, require, same},
 };
 
-/// Which activities a call means.
+/// Selects the activities that a call targets.
 #[derive(Clone, Copy, PartialEq)]
 enum Meant<'a> {
     Id(&'a str),
@@ -97,7 +97,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
     Ok(())
 }
 
-/// What the call does to one activity.
+/// Checks the effect of the call on one activity.
 fn check_order(exchange: &Exchange<'_>, run: &MutableState, old: &Activity, new: &Activity) -> Verdict {
     let (was_paused, is_paused) = (old.control.pause.is_some(), new.control.pause.is_some());
     let (was, attempt) = (old.attempt - old.control.passed, new.attempt - new.control.passed);
@@ -107,7 +107,7 @@ fn check_order(exchange: &Exchange<'_>, run: &MutableState, old: &Activity, new:
         }
         _ => None,
     };
-    // An attempt that has not started begins anew.
+    // An attempt that has not started is rescheduled.
     let is_ready = |forgets: bool, jitter| {
         let keeps_progress = old.started.is_some() || !forgets;
         same("its progress", new.heartbeat.as_ref(), old.heartbeat.as_ref().filter(|_| keeps_progress))?;
@@ -135,7 +135,7 @@ fn check_order(exchange: &Exchange<'_>, run: &MutableState, old: &Activity, new:
             let options = if wanted.restore_original_options { original() } else { Some(shown(&old.attributes)) };
             same("its options", Some(shown(&new.attributes)), options)?;
             let notice = new.control.reset.map(|reset| (reset.is_told, reset.forgets_progress));
-            // The attempt of a standalone activity that a worker has keeps its number.
+            // A running attempt of a standalone activity keeps its number.
             let number = if run.is_activity() && old.started.is_some() { was } else { 1 };
             same(
                 "its pause, attempt and notice",
@@ -174,7 +174,7 @@ fn check_order(exchange: &Exchange<'_>, run: &MutableState, old: &Activity, new:
     }
 }
 
-/// The options of an activity with those that a mask names. `None`: they are wrong.
+/// An activity's options after the masked update; `None` if they are invalid.
 fn changed(old: &Activity, wanted: &Change) -> Option<ActivityOptions> {
     let (mut new, given, paths) =
         (shown(&old.attributes), wanted.activity_options.clone()?, &wanted.update_mask.as_ref()?.paths);

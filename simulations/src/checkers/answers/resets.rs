@@ -1,4 +1,4 @@
-//! A reset begins a run in the middle of another one, and brings along what came from outside since.
+//! A reset starts a run from a point in another run, and reapplies the external inputs that arrived after that point.
 #![allow(deprecated, reason = "callers still use `reset_reapply_type`")]
 
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use crate::checkers::{
     verdict::{Verdict, require, same},
 };
 
-/// `base`: the run that was meant, as it is now.
+/// `base`: the run that was reset, in its current state.
 pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verdict {
     let (Call::Reset(wanted), Some(before)) = (exchange.call, exchange.before) else { return Ok(()) };
     if let Ok(Response::Reset(told)) = exchange.reply
@@ -53,7 +53,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
         );
     };
     let is_new = |new: &&MutableState| new.run.run.to_string() == told.run_id && new.local.record.0 == 1;
-    // An earlier try may have made it, in one write with other calls.
+    // An earlier attempt may have created the run, in one write with other calls.
     let is_made_now = |new: &&MutableState| new.run != base.run && before.local.reset_run != Some(new.run.run);
     let Some(new) = exchange.current.filter(is_new).filter(is_made_now) else { return Ok(()) };
     if base.local.reset_run != Some(new.run.run) {
@@ -70,13 +70,13 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
             && matches!(it.event_type(), EventType::WorkflowTaskFailed | EventType::WorkflowTaskTimedOut)
     });
     require(replay.task.is_some() || is_repeated, "a workflow task is pending where it begins")?;
-    // Another call may have ended it in the same write.
+    // Another call may have closed the run in the same write.
     require(new.workflow_task.pending.is_some() || new.is_paused() || !runs(new), "a worker will go on with it")?;
     check_ties(exchange, wanted, base, new)?;
     check_inputs(exchange, wanted, base, new)
 }
 
-/// What other workflows have answered since reaches the new run at once, in its order.
+/// Results that other workflows reported after the reset point reach the new run immediately and in order.
 fn check_ties<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableState, new: &'a MutableState) -> Verdict {
     let finish = wanted.workflow_task_finish_event_id;
     let news = |state| {
@@ -86,7 +86,7 @@ fn check_ties<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableStat
     require(!exchange.is_alone || news(new).starts_with(&news(base)), "it hears what other workflows have answered")
 }
 
-/// What a reset brings along.
+/// An input that a reset reapplies.
 #[derive(PartialEq)]
 enum Input<'a> {
     Signal(&'a Signaled),
@@ -114,7 +114,7 @@ fn check_inputs<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableSt
     let has_updates =
         !excludes(Exclude::Update) && !matches!(wanted.reset_reapply_type(), Reapply::None | Reapply::Signal);
     let inputs = |state, kind: fn(&E) -> Option<Input<'_>>| -> Vec<_> {
-        // An update may be admitted, and accepted later. One that came before the reset's place does not come again.
+        // An update may be admitted first and accepted later. An update from before the reset point is not reapplied.
         let (mut seen, first) = (BTreeSet::new(), wanted.workflow_task_finish_event_id as usize - 1);
         let mut is_new = |input: &Input<'a>| match input {
             Input::Signal(_) => true,
@@ -125,7 +125,7 @@ fn check_inputs<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableSt
     };
     let added =
         wanted.post_reset_operations.iter().filter(|it| matches!(it.variant, Some(Variant::SignalWorkflow(_)))).count();
-    // Later runs of the chain bring more.
+    // Later runs of the chain contribute more inputs.
     let has_more = base.execution.close().is_some_and(|close| close.next_run.is_some());
     for (what, kind, is_wanted, added) in
         [("signals", signal as fn(&E) -> Option<Input<'_>>, has_signals, added), ("updates", update, has_updates, 0)]

@@ -1,4 +1,4 @@
-//! Starts: whether a run begins, and with what.
+//! Checks start requests: whether a run starts, and with which options.
 #![allow(deprecated, reason = "callers still use TERMINATE_IF_RUNNING")]
 
 use std::{borrow::Cow, time::Duration};
@@ -35,9 +35,9 @@ use crate::{
     program::NOTE,
 };
 
-/// What all kinds of starts have in common, and whether the rest of the request is proper.
+/// Returns the fields common to all kinds of start, and whether the rest of the request is valid.
 fn wanted(call: &Call) -> Option<(Cow<'_, Start>, bool)> {
-    /// A start with these fields of another request.
+    /// Builds a start request from these fields of another request.
     macro_rules! with {
         ($from:ident: $($field:ident)*) => { Start { $($field: $from.$field.clone(),)* ..Start::default() } };
     }
@@ -109,7 +109,7 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
     if let Some(run) = begun.filter(|run| is_ordinary(run) && run.lineage.resets().is_empty()) {
         check_new(exchange, &start, run)?;
     }
-    // An update may be known already, and it may wait.
+    // The update may be a duplicate, and the call may wait.
     if matches!(exchange.call, Call::UpdateWithStart(..)) {
         return require(begun.is_none() || is_proper(&start), "only a proper start begins a run");
     }
@@ -128,7 +128,7 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
     check_answer(exchange, &start)
 }
 
-/// The policies decide what becomes of a start whose id is taken.
+/// The reuse and conflict policies decide the outcome of a start whose workflow id is in use.
 fn check_taken<'a>(
     exchange: &Exchange<'a>,
     start: &Start,
@@ -147,7 +147,7 @@ fn check_taken<'a>(
     };
     let is_repeated =
         !id.is_empty() && (before.execution.start.request_id == *id || !signals && exchange.events(before).any(joins));
-    // A schedule knows its workflows also without the request.
+    // A schedule recognizes its workflows even without the request id.
     if before.execution.start.request_id.is_empty() && before.scheduled_by().is_some() {
         return Ok(());
     }
@@ -162,7 +162,7 @@ fn check_taken<'a>(
     let callbacks = if attach.attach_completion_callbacks { start.completion_callbacks.len() } else { 0 };
     let has_room = callbacks == 0 || before.callbacks.table.len() + callbacks <= exchange.setting.limits.callbacks;
     let may_join = uses && has_room && (attach.attach_request_id || !attach.attach_completion_callbacks);
-    // Callbacks that wait behind a workflow task count, too.
+    // Buffered callbacks count, too.
     if callbacks == 0 || before.local.buffered.is_empty() {
         exchange.succeeds(is_repeated || begins || may_join)?;
     }
@@ -211,7 +211,7 @@ fn check_answer(exchange: &Exchange<'_>, start: &Start) -> Verdict {
     same("its run, and whether that is new", (id, has_started), (&run.run.run.to_string(), should))
 }
 
-/// A new run has the options of its start.
+/// A new run has the options of its start request.
 fn check_new(exchange: &Exchange<'_>, wanted: &Start, state: &MutableState) -> Verdict {
     let (start, has) = (&state.execution.start, &state.execution.start.attributes);
     let delay = span(has.first_workflow_task_backoff);

@@ -1,4 +1,4 @@
-//! What a worker is given joins what it has, and only the worker that has a task can end it.
+//! A workflow task continues the history that its worker already has, and only the worker that holds a task can end it.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ pub(super) fn check_given(exchange: &Exchange<'_>) -> Verdict {
         if queue.kind() == TaskQueueKind::Sticky { &queue.normal_name } else { &queue.name },
         &task.task_queue,
     )?;
-    // From the fourth attempt on, a task gets more time.
+    // From the fourth attempt on, a task gets a longer timeout.
     let more = u32::try_from(scheduled.attempt - 4).map_or(0, |doublings| (5 << doublings.min(7)).min(600));
     same(
         "its timeout",
@@ -131,7 +131,7 @@ fn has(state: &MutableState, claim: &TaskClaim) -> bool {
     runs(state) && is_pending_task(state, claim)
 }
 
-/// Whether a task token names the workflow task that is started in a run.
+/// Whether a task token identifies the run's started workflow task.
 pub fn is_pending_task(state: &MutableState, claim: &TaskClaim) -> bool {
     state.workflow_task.pending.as_ref().is_some_and(|task| {
         (task.scheduled, task.attempt, task.version, task.started.as_ref().map(|start| (start.event, start.time)))
@@ -202,7 +202,7 @@ fn check_completion<'a>(
         matches!(events.next(), Some(E::WorkflowTaskCompletedEventAttributes(end)) if end.identity == completion.identity),
         "the history names the worker",
     )?;
-    // A rejection has no event.
+    // A rejection writes no event.
     let rejections = completion
         .messages
         .iter()
@@ -216,7 +216,8 @@ fn check_completion<'a>(
     })
 }
 
-/// Whether a task has no events, its worker only rejects updates, and can forget what it was shown with the task.
+/// Whether a task is discarded: it is speculative, and its worker only rejects updates and can discard the events that
+/// came with the task.
 fn leaves_nothing(claim: &TaskClaim, completion: &RespondWorkflowTaskCompletedRequest, before: &MutableState) -> bool {
     let (completed, mut messages) = (before.workflow_task.last_completed.0, completion.messages.iter());
     let can_forget = completion.capabilities.is_some_and(|can| can.discard_speculative_workflow_task_with_events);
@@ -228,7 +229,8 @@ fn leaves_nothing(claim: &TaskClaim, completion: &RespondWorkflowTaskCompletedRe
         && claim.scheduled.0 - completed - 1 <= if can_forget { 10 } else { 0 }
 }
 
-/// A refusal has a reason. It fails the task, so that another one can follow; only too many bytes end the run.
+/// A rejection has a valid cause and fails the task, so that another task can follow. Only an exceeded size limit
+/// closes the run.
 fn check_refusal(
     exchange: &Exchange<'_>,
     against: &Objections,
@@ -248,12 +250,12 @@ fn check_refusal(
     if against.possible.is_empty() && (!against.is_large || against.sure.len() == 1) {
         same("whether the run goes on", runs(after), !against.is_large)?;
     }
-    // Later attempts are left to time out, so that a worker does not fail at full speed.
+    // Later attempts are left to time out, so that a worker does not fail in a tight loop.
     let fails = claim.attempt == 1 || why.starts_with("UnhandledCommand") || !runs(after);
     same("whether the task ends", !has(after, claim), fails)
 }
 
-/// An activity that is asked to stop ends at once, unless a worker has it.
+/// An activity whose cancellation is requested closes immediately, unless a worker is running it.
 fn check_cancels(
     completion: &RespondWorkflowTaskCompletedRequest,
     before: &MutableState,
@@ -268,7 +270,7 @@ fn check_cancels(
     Ok(())
 }
 
-/// A worker takes those activities for itself that it asks for.
+/// A worker gets the activities that it requests for eager execution.
 fn check_eager(
     exchange: &Exchange<'_>,
     completion: &RespondWorkflowTaskCompletedRequest,

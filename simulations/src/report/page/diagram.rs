@@ -1,4 +1,4 @@
-//! The lanes: an SVG in which every happening has a row.
+//! The lane diagram: an SVG with one row per trace event.
 
 use std::{
     fmt::{self, Write},
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::trace::{Line, Place, name};
 
-/// Write the lanes.
+/// Writes the diagram.
 pub(super) fn write(to: &mut String, clusters: usize, rows: &Rows<'_>, begin: Timestamp) -> fmt::Result {
     let width = x(clusters) + LANE;
     let height = y(rows.rows.len()) + ROW;
@@ -96,14 +96,14 @@ fn arrow(to: &mut String, message: &Message) -> fmt::Result {
     }
 }
 
-/// What goes across all lanes.
+/// Whether a line spans all lanes.
 fn is_banner(line: &Line) -> bool {
     line.kind == "VIOLATION"
         || line.kind == "failover"
         || line.place == Place::World && matches!(line.kind, "fate" | "heals" | "rests")
 }
 
-/// What it looks like.
+/// The CSS class of a line.
 fn class(line: &Line) -> &'static str {
     match line.kind {
         "failover" => "failover",
@@ -118,7 +118,7 @@ fn class(line: &Line) -> &'static str {
     }
 }
 
-/// A happening in few words.
+/// A short label for a line.
 fn shown(line: &Line) -> String {
     let text = &line.text;
     match line.kind {
@@ -143,7 +143,7 @@ fn shown(line: &Line) -> String {
         "failover" => format!("⇄ failover {text}"),
         "fate" => text.clone(),
         "asks" => {
-            // Whoever asks is near the cluster that is asked first; what is asked is of interest.
+            // The client is near the cluster that it tries first, so only the request is of interest.
             let (asked, what) = text.split_once(": client of ").unwrap_or(("", text));
             format!("a client asks {asked}: {}", what.split_once(' ').map_or(what, |(_, what)| what))
         }
@@ -153,7 +153,7 @@ fn shown(line: &Line) -> String {
     }
 }
 
-/// A value without its fields: they are in what is shown when somebody points at it.
+/// A value without its fields, which the tooltip shows.
 fn without_fields(text: &str) -> &str {
     text.split_once(" {").map_or(text, |(what, _)| what)
 }
@@ -187,9 +187,9 @@ fn y(row: usize) -> usize {
     8 + row * ROW
 }
 
-/// A longer pause shows.
+/// A longer pause is marked in the diagram.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Pixels.
+/// Dimensions in pixels.
 const TIME: usize = 96;
 const LANE: usize = 372;
 const GAP: usize = 32;

@@ -1,8 +1,8 @@
-//! One run as a page that a browser shows, without anything from elsewhere: for a person who was not there.
+//! One run as a self-contained HTML page, for a reader who did not watch the run.
 //!
-//! A lane for each cluster and one for the world around them. Time goes down, a row for each happening that concerns the
-//! workflow in question; what fate did to all goes across. Arrows are messages between clusters that told of it. At the
-//! end stand the branches that each cluster holds, and what the plan was.
+//! There is a lane for each cluster and one for the surrounding world. Time runs downwards, with a row for each event
+//! that concerns the workflow in question; global faults span all lanes. Arrows are the messages that replicated the
+//! workflow. The page ends with the branches that each cluster holds, and with the plan.
 
 mod diagram;
 mod rows;
@@ -14,7 +14,7 @@ use replicator::ids::WorkflowId;
 
 use crate::{plan::Plan, trace::name, world::Outcome};
 
-/// The page of a run that kept its lines, and the command that replays it.
+/// Renders the page of a run that kept its trace, including the command that replays it.
 #[must_use]
 pub fn page(title: &str, command: &str, plan: &Plan, outcome: &Outcome) -> String {
     let mut text = String::new();
@@ -73,8 +73,8 @@ fn head(
     )
 }
 
-/// The workflow that the page is about: that of the broken promise, else one that was told of in branches, else the one of
-/// which most is told.
+/// The workflow that the page is about: that of the violation, else one with several branches, else the one with the
+/// most trace lines.
 fn subject(outcome: &Outcome) -> Option<WorkflowId> {
     if let Some(violation) = &outcome.violation
         && violation.finding.subject.is_some()
@@ -91,7 +91,7 @@ fn subject(outcome: &Outcome) -> Option<WorkflowId> {
     })
 }
 
-/// Text as it may stand in a page, between quotes too.
+/// Text that is escaped for HTML, including attribute values.
 struct Escaped<'a>(&'a str);
 
 impl fmt::Display for Escaped<'_> {

@@ -1,4 +1,4 @@
-//! Which happenings a page shows, in which order, and which of them are the two ends of a message.
+//! Selects and orders the trace lines that a page shows, and pairs the two ends of each message.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,14 +15,14 @@ pub(super) struct Rows<'a> {
     pub(super) messages: Vec<Message>,
 }
 
-/// A happening that is shown.
+/// A trace line that is shown.
 pub(super) struct Row<'a> {
     pub(super) line: &'a Line,
-    /// Rows that are left out before this one.
+    /// The number of rows omitted before this one.
     pub(super) omitted: usize,
 }
 
-/// A message from one cluster to another, from row to row. One that was never heard was lost.
+/// A message between two clusters, from one row to another. A message that was never received was lost.
 pub(super) struct Message {
     pub(super) from: usize,
     pub(super) to: usize,
@@ -30,7 +30,7 @@ pub(super) struct Message {
     pub(super) heard: Option<usize>,
 }
 
-/// Choose what concerns a workflow, and what fate did meanwhile.
+/// Selects the lines that concern a workflow, and the global events in between.
 pub(super) fn select<'a>(outcome: &'a Outcome, subject: Option<&WorkflowId>) -> Rows<'a> {
     let mut told = Told::default();
     let mut chosen: Vec<&Line> = Vec::new();
@@ -56,7 +56,7 @@ pub(super) fn select<'a>(outcome: &'a Outcome, subject: Option<&WorkflowId>) -> 
                 }
             }
             ("hears", None) if line.place != Place::World => {}
-            // What was ordered and what was done at once need not be said twice.
+            // A failover step that took effect immediately is not shown twice.
             ("failover", _) if chosen.last().is_some_and(|last| last.at == line.at && last.kind == "fate") => {
                 chosen.pop();
                 chosen.push(line);
@@ -71,7 +71,7 @@ pub(super) fn select<'a>(outcome: &'a Outcome, subject: Option<&WorkflowId>) -> 
     trim(chosen, messages)
 }
 
-/// Of what is too long the beginning and the end are kept.
+/// If there are too many rows, keeps the first and the last ones.
 fn trim(chosen: Vec<&Line>, messages: Vec<Message>) -> Rows<'_> {
     let gone = chosen.len().saturating_sub(FIRST + LAST);
     let place = |row: usize| match row {
@@ -90,12 +90,12 @@ fn trim(chosen: Vec<&Line>, messages: Vec<Message>) -> Rows<'_> {
     Rows { rows: rows.collect(), messages: messages.into_iter().filter_map(kept).collect() }
 }
 
-/// What each shard has told its peers of the workflow: ids of tasks.
+/// The ids of each shard's replication tasks for the workflow.
 #[derive(Default)]
 struct Told(BTreeSet<(Place, String)>);
 
 impl Told {
-    /// A write says at its end which tasks it leaves for peers.
+    /// The line of a write ends with the ids of its replication tasks.
     fn note(&mut self, place: Place, text: &str) {
         let ids = text.split_once(", tells ").map_or("", |(_, ids)| ids);
         self.0.extend(ids.split(' ').filter(|id| !id.is_empty()).map(|id| (place, id.to_owned())));
@@ -106,7 +106,7 @@ impl Told {
     }
 }
 
-/// The other end of a frame of tasks, and what it says.
+/// The peer and the contents of a task frame.
 fn frame(line: &Line) -> Option<(Place, &str)> {
     let direction = if line.kind == "sends" { "to " } else { "from " };
     let (peer, said) = line.text.strip_prefix(direction)?.split_once(' ')?;
@@ -122,6 +122,6 @@ fn cluster(place: Place) -> usize {
     }
 }
 
-/// So many rows are shown of the beginning, and of the end.
+/// The number of rows shown from the beginning and from the end.
 const FIRST: usize = 60;
 const LAST: usize = 240;

@@ -10,7 +10,7 @@ use crate::{
     world::{Ending, Outcome},
 };
 
-/// Write them.
+/// Writes the branches.
 pub(super) fn write(to: &mut String, clusters: usize, outcome: &Outcome, subject: &WorkflowId) -> fmt::Result {
     writeln!(
         to,
