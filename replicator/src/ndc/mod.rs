@@ -1,8 +1,8 @@
-//! Histories that diverged: what a peer's events mean for the branches of a run, which branch is current, and which run of
-//! a workflow is.
+//! Conflict resolution for diverged histories: where a peer's events belong among a run's branches, which branch is
+//! current, and which run of a workflow is current.
 //!
-//! The decisions are pure functions over version histories and clocks (`preparation`, `policy`), and their
-//! tests are the tables of the rules. `resolution`, `placement` and `reapplication` carry them out on a draft.
+//! The decisions are pure functions over version histories and clocks (`preparation`, `policy`), and their table-driven
+//! tests list the rules. `resolution`, `placement` and `reapplication` apply the decisions to a draft.
 
 pub mod placement;
 pub mod policy;

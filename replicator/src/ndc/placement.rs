@@ -1,4 +1,4 @@
-//! Which run of the workflow is current, as of the draft. At most one run runs; the others are closed or zombies.
+//! Maintains the workflow's current run within a draft. At most one run is running; the others are closed or zombies.
 
 use alloc::boxed::Box;
 
@@ -20,28 +20,28 @@ use crate::{
     },
 };
 
-/// Whether the draft's changes to the current run have to be written before that run gives way to one of this clock. A
-/// transaction either follows a peer in a run or writes to it.
+/// Whether the draft's changes to the current run must be written before a run with clock `target` suppresses it. For
+/// any one run, a transaction either applies replicated changes or makes local ones, never both.
 #[must_use]
 pub fn must_wait(draft: &Draft<'_>, run: RunId, target: RunClock) -> bool {
     giving_way(draft, run, target).is_some_and(|(_, other)| other.changes.is_touched())
 }
 
-/// The run that this cluster would terminate, because it is current and gives way to a run of this clock.
+/// The current run, if a run with clock `target` would suppress it and this cluster would have to terminate it.
 #[must_use]
 pub fn loser<'a>(draft: &'a Draft<'_>, run: RunId, target: RunClock) -> Option<(RunId, &'a MutableState)> {
     let (current, other) = giving_way(draft, run, target)?;
     ends_by_us(draft, &other.state, target.version).then_some((current, &other.state))
 }
 
-/// The current run, if it is open and gives way to another one of this clock.
+/// The current run, if it is open and a different run with clock `target` would suppress it.
 fn giving_way<'a>(draft: &'a Draft<'_>, run: RunId, target: RunClock) -> Option<(RunId, &'a Run)> {
     let current = draft.current.filter(|current| *current != run)?;
     let other = draft.runs.get(&current)?;
     (other.state.is_open() && target > RunClock::of(&other.state)).then_some((current, other))
 }
 
-/// Add a run that was not here.
+/// Add a run that is new to this cluster, and decide whether it becomes current.
 pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
     let has_successor = run.state.execution.close().is_some_and(|close| close.next_run.is_some());
     let placement = policy::place(Change::Created { has_successor }, RunClock::of(&run.state), current(draft, id));
@@ -50,7 +50,7 @@ pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
     apply(draft, id, placement);
 }
 
-/// Place a run whose history has changed.
+/// Decide whether a run is current after its history was extended or rebuilt.
 pub fn update(draft: &mut Draft<'_>, id: RunId, rebuilt: bool) {
     let run = draft.runs.get(&id).expect("the run was just changed");
     let clock = RunClock::of(&run.state);
@@ -84,13 +84,13 @@ fn current(draft: &Draft<'_>, target: RunId) -> Option<Current> {
     })
 }
 
-/// Whether the run is over, and had another end elsewhere. Whatever it did after that end does not count against the runs
-/// that followed.
+/// Whether the run is closed here and was closed differently in another cluster. Events after that remote close are
+/// ignored when the run is compared with its successors.
 fn is_outlived(state: &MutableState) -> bool {
     !state.is_open() && state.local.gave_way.is_some_and(|winner| winner.run == state.run.run)
 }
 
-/// The run is the current one from here on; `suppresses` one that is open.
+/// Make the run current. `suppresses`: the previous current run is open and must be suppressed.
 fn become_current(draft: &mut Draft<'_>, id: RunId, suppresses: bool) {
     let before = *draft.current;
     if suppresses && let Some(before) = before {
@@ -107,15 +107,15 @@ fn become_current(draft: &mut Draft<'_>, id: RunId, suppresses: bool) {
     }
 }
 
-/// Whether a run closed before this cluster started the current one, which began at `current`. If a peer started the
-/// current run, it may follow another end of this one.
+/// Whether the run closed before this cluster started the current run, whose start clock is `current`. A current run
+/// that a peer started does not count: it may follow a different close of this run.
 #[must_use]
 pub fn is_followed(state: &MutableState, current: Option<RunClock>, topology: &Topology) -> bool {
     let is_ours = |current: RunClock| topology.is_mine(current.version) && RunClock::of(state) < current;
     current.is_some_and(is_ours) && !state.is_open()
 }
 
-/// The run stays beside the current one. If it is open it is a zombie from here on.
+/// Keep the run as a non-current run. If it is open, it becomes a zombie.
 fn become_zombie(draft: &mut Draft<'_>, id: RunId) {
     if let Some(run) = draft.runs.get_mut(&id)
         && run.state.execution.phase == Phase::Running
@@ -128,8 +128,8 @@ fn become_zombie(draft: &mut Draft<'_>, id: RunId) {
     note_loss(draft, id);
 }
 
-/// The current run won over one that only another cluster can end. When it is removed, it leaves a tombstone for every
-/// cluster that was away, because that cluster may have to learn of it.
+/// Record that the current run won over a run that only another cluster can terminate. When the winner is removed, it
+/// leaves a tombstone for every cluster that was disconnected, because such a cluster may still have to learn of it.
 fn note_win(draft: &mut Draft<'_>) {
     let Some(run) = draft.current.and_then(|current| draft.runs.get_mut(&current)) else { return };
     if !run.changes.is_touched() {
@@ -140,8 +140,8 @@ fn note_win(draft: &mut Draft<'_>) {
     run.changes.is_winner = true;
 }
 
-/// An open run gives way to a newer one. The cluster that wrote its last event terminates it, under the version of that
-/// event, and the others receive that. Until then they keep it as a zombie.
+/// Suppress an open run in favour of a newer one. The cluster that wrote the run's last event terminates it under that
+/// event's version. Other clusters keep it as a zombie until the termination is replicated to them.
 fn suppress(draft: &mut Draft<'_>, id: RunId, by: RunId) {
     let ends = ends_by_us(draft, &draft.runs[&id].state, RunClock::of(&draft.runs[&by].state).version);
     let mut transition = draft.transition(id).expect("the policy has compared both runs");
@@ -156,9 +156,8 @@ fn suppress(draft: &mut Draft<'_>, id: RunId, by: RunId) {
     transition.run.changes.regenerate = true;
 }
 
-/// Terminate a zombie whose last event this cluster wrote, together with its buffered events: no other cluster does
-/// that. The run lost while this cluster recovered from a backup, when it could not decide. Meanwhile all full resends
-/// have come.
+/// Terminate a zombie whose last event this cluster wrote, flushing its buffered events; no other cluster will. The run
+/// lost while this cluster was recovering from a backup and could not write. All resyncs have completed since.
 pub fn end_forgotten(draft: &mut Draft<'_>, id: RunId) {
     if !is_forgotten(draft, id) || draft.runs[&id].changes.is_touched() {
         return;
@@ -170,7 +169,7 @@ pub fn end_forgotten(draft: &mut Draft<'_>, id: RunId) {
     note_loss(draft, id);
 }
 
-/// Whether a run is a zombie that this cluster has to end.
+/// Whether the run is a zombie that this cluster must terminate.
 #[must_use]
 pub fn is_forgotten(draft: &Draft<'_>, id: RunId) -> bool {
     let current = draft.current.and_then(|current| draft.runs.get(&current));
@@ -179,8 +178,8 @@ pub fn is_forgotten(draft: &Draft<'_>, id: RunId) -> bool {
     })
 }
 
-/// Terminate an open run that had closed in another cluster and was removed there. Its events after `shared` reached no
-/// other cluster.
+/// Terminate an open run that another cluster has closed and removed. Its events after `shared` never reached another
+/// cluster.
 pub fn end_outlived(draft: &mut Draft<'_>, id: RunId, version: FailoverVersion, shared: Option<VersionHistoryItem>) {
     let (is_active, time) = (draft.require_active_for(id).is_ok(), draft.now);
     let Some(mut transition) = draft.transition(id) else { return };
@@ -193,8 +192,8 @@ pub fn end_outlived(draft: &mut Draft<'_>, id: RunId, version: FailoverVersion, 
     transition.run.state.local.gave_way = Some(GaveWay { run: id, version, time, shared });
 }
 
-/// A run ended in another cluster and was removed there. If it is newer than the current one here, it would have taken that
-/// one's place. Answers whether the current one was ended for that.
+/// Terminate the current run if it is older than run `by`, which another cluster has closed and removed and which would
+/// otherwise have suppressed it. Returns whether the current run was terminated.
 pub fn end_superseded(draft: &mut Draft<'_>, by: RunId, version: FailoverVersion) -> bool {
     let Some(current) = draft.current.filter(|current| *current != by) else { return false };
     let ends = |run: &Run| run.state.is_open() && ends_by_us(draft, &run.state, version);
@@ -211,8 +210,8 @@ pub fn end_superseded(draft: &mut Draft<'_>, by: RunId, version: FailoverVersion
     true
 }
 
-/// A closed run had another end elsewhere, which the successor followed. It becomes current if it is here, else when it
-/// comes. Answers whether anything changed.
+/// Record that a closed run was closed differently in another cluster, where `successor` followed it. The successor
+/// becomes current immediately if it exists here, otherwise when it arrives. Returns whether anything changed.
 pub fn give_way_to_successor(
     draft: &mut Draft<'_>,
     id: RunId,
@@ -234,15 +233,15 @@ pub fn give_way_to_successor(
     succeed(draft, successor) || is_news
 }
 
-/// The current run had another end elsewhere. This one followed later, though not at once, and takes its place. Answers
-/// whether it did.
+/// Make `successor` current if the current run was closed differently in another cluster. The successor followed that
+/// run, though not directly. Returns whether it became current.
 pub fn follow_outlived(draft: &mut Draft<'_>, successor: RunId) -> bool {
     let Some(clock) = draft.runs.get(&successor).map(|run| RunClock::of(&run.state)) else { return false };
     let placement = policy::place(Change::Successor, clock, current(draft, successor));
     placement == Placement::BecomesCurrent && succeed(draft, successor)
 }
 
-/// Let a zombie be the current run, if it is one.
+/// Make `successor` the current run if it is a zombie. Returns whether it was one.
 fn succeed(draft: &mut Draft<'_>, successor: RunId) -> bool {
     let Some(next) = draft.runs.get_mut(&successor).filter(|run| run.state.execution.is_zombie()) else { return false };
     next.changes.changed = true;
@@ -266,14 +265,14 @@ fn end(transition: &mut Transition<'_>, reason: &str) {
     terminate::terminate(transition, order);
 }
 
-/// Whether this cluster terminates an open run that gives way. It does not if both have the same version: the event
-/// that ends the run would make it the newer one again.
+/// Whether this cluster is the one that terminates a suppressed run. It is not if both runs have the same version: the
+/// termination event would make the suppressed run the newer one again.
 fn ends_by_us(draft: &Draft<'_>, state: &MutableState, target: FailoverVersion) -> bool {
     let last = state.last_write_version();
     draft.topology.is_mine(last) && last < target && !draft.recovers
 }
 
-/// A zombie runs again.
+/// Turn a zombie back into a running run, and clear any record that it lost.
 fn revive(run: &mut Run) {
     if run.state.execution.is_zombie() {
         run.state.execution.phase = Phase::Running;
@@ -286,7 +285,8 @@ fn revive(run: &mut Run) {
     }
 }
 
-/// The current run was ended for one that was removed, but another cluster went on with it. So it has not lost after all.
+/// The current run was terminated in favour of a removed run, but another cluster continued it, so it has not lost
+/// after all.
 fn forget_loss(draft: &mut Draft<'_>, id: RunId) {
     if let Some(run) = draft.runs.get_mut(&id)
         && run.state.local.owed.lost
@@ -296,14 +296,14 @@ fn forget_loss(draft: &mut Draft<'_>, id: RunId) {
     }
 }
 
-/// Note whether a run that is not current has certainly lost, so that its inputs belong to the current one.
+/// Record whether a non-current run has definitely lost, in which case its inputs must be reapplied to the current run.
 ///
-/// If the run ended and another followed, its inputs had their effect. That may be so even if the run is still open
-/// here, because its end is on the way. So it has certainly lost only in these cases:
+/// If the run closed and another run followed it, its inputs have taken effect. That is possible even while the run is
+/// still open here, because its close event may be in flight. The run has therefore definitely lost only if:
 /// - it was terminated because it lost;
-/// - it is open and was started after the current one, by version: whoever starts a run knows those that came before
-///   under that version;
-/// - this cluster started the current one, and did not know this run.
+/// - it is open and started after the current run, by version: a cluster that starts a run knows all earlier runs of
+///   that version; or
+/// - this cluster started the current run without knowing this one.
 fn note_loss(draft: &mut Draft<'_>, id: RunId) {
     let Some(current) = draft.current.filter(|current| *current != id) else { return };
     let (Some(run), Some(other)) = (draft.runs.get(&id), draft.runs.get(&current)) else { return };
@@ -323,5 +323,5 @@ fn note_loss(draft: &mut Draft<'_>, id: RunId) {
     }
 }
 
-/// Why a run is terminated that a cluster still has when it is connected again.
+/// Termination reason for a run that a reconnecting cluster still has open, but that was closed and removed elsewhere.
 const OUTLIVED: &str = "it had ended in another cluster, which has removed it since; this cluster was away";

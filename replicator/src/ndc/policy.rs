@@ -1,10 +1,11 @@
-//! The choice of a workflow's current run, after a peer's events were applied to one of its runs.
+//! The policy that chooses a workflow's current run after replicated events were applied to one of its runs.
 
 use super::RunClock;
 
-/// Decides whether a run is the workflow's current one. `clock` is that of its last event.
+/// Decides whether a run becomes the workflow's current run. `clock` is the clock of its last event.
 ///
-/// The run with the highest clock is current. Without a current run, what became of the last one decides.
+/// The run with the highest clock is current. If there is no current run, the decision depends on what happened to the
+/// last one.
 #[must_use]
 pub fn place(change: Change, clock: RunClock, current: Option<Current>) -> Placement {
     let Some(current) = current else {
@@ -27,27 +28,27 @@ pub fn place(change: Change, clock: RunClock, current: Option<Current>) -> Place
 /// What happened to the run that is being placed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Change {
-    /// It is new in this cluster.
+    /// The run is new to this cluster.
     Created {
-        /// Whether it is closed and names a next run. If there is no current run, that one was deleted or arrives
-        /// later, and an earlier run does not take its place.
+        /// Whether the run is closed and names a next run. If the workflow has no current run, that next run was
+        /// deleted or has yet to arrive, and an earlier run must not take its place.
         has_successor: bool,
     },
-    /// Its history was extended or rebuilt.
+    /// The run's history was extended or rebuilt.
     Updated {
-        /// Whether it is ahead of the newest deleted run of the workflow: its writer knew of the deletion, and has it
-        /// as the current run. Otherwise it had lost to a run that was since removed. Temporal then fails the task
+        /// Whether the run is ahead of the workflow's newest deleted run: its writer knew of the deletion and treats it
+        /// as current. Otherwise it lost to a run that has since been removed. In that case Temporal fails the task
         /// unless the run is closed; here the run stays a zombie.
         survives_deletion: bool,
     },
-    /// A peer reports that it follows, directly or not, a run that the peer has removed.
+    /// A peer reports that the run follows, directly or indirectly, a run that the peer has removed.
     Successor,
 }
 
 /// The workflow's current run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Current {
-    /// The clock by which it is compared.
+    /// The clock used for comparison.
     pub clock: RunClock,
     /// Whether it is the run that is being placed.
     pub is_target: bool,
@@ -57,7 +58,7 @@ pub struct Current {
     pub is_closed_remotely: bool,
 }
 
-/// What becomes of the run.
+/// The decision for the run that is being placed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Placement {
     /// It already is the current run.
@@ -68,7 +69,7 @@ pub enum Placement {
     SuppressesCurrent,
     /// It is not current. If it is open, it is a zombie.
     Zombie,
-    /// It is an earlier run of a chain whose last run is not here.
+    /// It is an earlier run of a chain whose last run does not exist here.
     Past,
 }
 

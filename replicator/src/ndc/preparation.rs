@@ -1,4 +1,5 @@
-//! Where a peer's events go: onto a branch that is here, onto a new one, nowhere, or after events that are missing.
+//! Locates replicated events in a run's version histories: they extend a branch, fork a new one, are duplicates, or
+//! come after a gap.
 
 use crate::{
     defects::{Defect, planted},
@@ -7,32 +8,32 @@ use crate::{
     version::{FailoverVersion, VersionHistories, VersionHistory, VersionHistoryItem},
 };
 
-/// What is to be done with the batches of a task.
+/// Where the batches of a replication task belong.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Preparation {
-    /// They follow the end of a branch.
+    /// The batches continue an existing branch.
     Append {
-        /// The branch.
+        /// Index of the branch.
         branch: usize,
-        /// So many of the batches are here already.
+        /// Number of leading batches that are already stored.
         skip: usize,
     },
-    /// They follow an event in the middle of a branch.
+    /// The batches diverge in the middle of an existing branch.
     Fork {
-        /// The branch.
+        /// Index of the branch to fork.
         from: usize,
-        /// The last event that both have.
+        /// The lowest common ancestor (LCA): the last event that both branches share.
         after: VersionHistoryItem,
-        /// So many of the batches are here already.
+        /// Number of leading batches that are already stored.
         skip: usize,
     },
-    /// All of them are here.
+    /// All batches are already stored.
     Duplicate,
-    /// Events between are missing; both ends exclusive.
+    /// Events before the batches are missing. Both bounds are exclusive.
     Gap {
-        /// The last event of theirs that is here.
+        /// The last event of the incoming branch that is stored here.
         after: VersionHistoryItem,
-        /// The first event that came.
+        /// The first event received.
         before: VersionHistoryItem,
     },
 }
@@ -40,22 +41,23 @@ pub enum Preparation {
 /// Why batches can never be applied.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Unfit {
-    /// They are of a run that began differently.
+    /// The incoming branch has no common ancestor with any local branch.
     Unrelated,
-    /// A batch begins before the last shared event and ends after it, so the events were batched differently.
+    /// A batch starts at or before the LCA and ends after it, so the two clusters batched the events differently.
     Overlap,
-    /// They would make a second branch under one version. But only one cluster writes under a version.
+    /// The batches would create a second branch with the same version, although only one cluster writes under a
+    /// version.
     SameVersion,
 }
 
-/// Events that were written together, without their contents.
+/// The event ids and version of a batch, without its contents.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Span {
     /// First event.
     pub first: EventId,
     /// Last event.
     pub last: EventId,
-    /// Version of all of them.
+    /// Version of all events in the batch.
     pub version: FailoverVersion,
 }
 
@@ -65,18 +67,18 @@ impl From<&HistoryBatch> for Span {
     }
 }
 
-/// Find the place of batches, which follow one another without a hole, on the branch that `incoming` describes.
+/// Locate contiguous batches, which lie on the branch described by `incoming`, among the local branches.
 ///
 /// # Errors
 ///
-/// [`Unfit`] when there is none.
+/// [`Unfit`] if the batches fit nowhere.
 pub fn prepare(
     known: &VersionHistories,
     incoming: &VersionHistory,
     batches: impl Iterator<Item = Span> + Clone,
 ) -> Result<Preparation, Unfit> {
     let (branch, shared) = known.lowest_common_ancestor(incoming).ok_or(Unfit::Unrelated)?;
-    // So far only versions were compared. Branches that share a version must also share what comes before it.
+    // The LCA only compares versions. Branches that share a version must also share everything before it.
     let up_to = |versions: &VersionHistory| versions.contains(shared).then(|| versions.truncated(shared));
     if up_to(&known.all()[branch].versions).is_none_or(|ours| Some(ours) != up_to(incoming)) {
         return Err(Unfit::SameVersion);
@@ -93,7 +95,7 @@ pub fn prepare(
     }
     let appends = known.all()[branch].versions.last() == shared;
     let is_current = appends && branch == known.current_index();
-    // If it ended under the version of the current branch, there would be two branches under that version.
+    // A non-current branch that ends with the current branch's version would be a second branch with that version.
     if !is_current && last.version == known.current().versions.last().version {
         return Err(Unfit::SameVersion);
     }
@@ -170,7 +172,8 @@ mod tests {
         check("5@1", "5@2", "1-5@2", "Unrelated");
     }
 
-    /// Branches as `3@1 5@2 | 3@1 6@3`, the current one being that of the highest version; batches as `4-5@2 6-6@2`.
+    /// Branches are written as `3@1 5@2 | 3@1 6@3`, and the one with the highest version is current. Batches are
+    /// written as `4-5@2 6-6@2`.
     #[track_caller]
     fn check(known: &str, incoming: &str, batches: &str, expected: &str) {
         let mut entropy = Entropy::new(3);

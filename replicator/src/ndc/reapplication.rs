@@ -1,9 +1,10 @@
-//! Inputs of losing branches and runs are applied to the workflow's current run, by the active cluster.
+//! Event reapplication: the active cluster reapplies the inputs of losing branches and runs to the workflow's current
+//! run.
 //!
-//! When a branch loses, every cluster notes in the same transaction that its inputs are owed, and adds a task. The
-//! active cluster carries out the task at once. A standby keeps it, and carries it out if it is promoted first. So no
-//! cluster depends on another one for this. The events of the current run show which inputs were applied before
-//! (`workflow/conflicts/reapplied.rs`).
+//! When a branch loses, every cluster records its inputs as pending reapplication and adds a task, in the same
+//! transaction. The active cluster executes the task immediately. A standby keeps the task, and executes it if it is
+//! promoted first, so no cluster depends on another for reapplication. The current run's events show which inputs have
+//! already been reapplied (`workflow/conflicts/reapplied.rs`).
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
@@ -33,38 +34,38 @@ use crate::{
     },
 };
 
-/// The outcome for what a run owes.
+/// The result of reapplying a run's pending inputs.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reapplied {
-    /// The run owes nothing: the task is stale.
+    /// Nothing is pending: the task is stale.
     Nothing,
-    /// Another cluster is active; the task stays.
+    /// Another cluster is active; the task stays queued.
     NotActive,
-    /// This has to be read first. Nothing was changed.
+    /// A read is required first. Nothing was changed.
     Needs(Need),
-    /// What the draft did so far has to be written first.
+    /// The draft's changes must be written first.
     AfterWrite,
-    /// Nothing is owed any more.
+    /// All pending inputs were processed.
     Done {
-        /// The run that has the inputs now.
+        /// The run to which the inputs were reapplied.
         into: Option<RunId>,
-        /// Inputs that were applied to it.
+        /// Number of inputs reapplied.
         given: usize,
-        /// Inputs that it had already.
+        /// Number of inputs that the run already had.
         known: usize,
-        /// Inputs that cannot be applied any more: the workflow is over, and its namespace does not have closed runs
-        /// reset.
+        /// Number of inputs that can no longer be reapplied: the workflow is closed, and its namespace is not
+        /// configured to reset closed runs.
         lost: usize,
     },
 }
 
-/// One stretch of events whose inputs are owed.
+/// An event range whose inputs are pending reapplication.
 struct Debt {
     branch: usize,
     stretch: Stretch,
 }
 
-/// Apply the inputs that a run owes.
+/// Reapply a run's pending inputs to the workflow's current run.
 pub fn pay(draft: &mut Draft<'_>, debtor: RunId) -> Reapplied {
     if planted(Defect::DebtIsForgotten) {
         return Reapplied::Nothing;
@@ -104,7 +105,7 @@ pub fn pay(draft: &mut Draft<'_>, debtor: RunId) -> Reapplied {
         Again::Needs(stretch) => return Reapplied::Needs(Need::Stretch(stretch)),
         Again::AfterWrite => return Reapplied::AfterWrite,
     }
-    // The inputs were meant for this run. It may be replaced by its reset.
+    // The run that the inputs were intended for. A reset may just have replaced it.
     let meant = current;
     let current = *draft.current;
     let (mut given, mut known, mut lost) = (0, 0, 0);
@@ -133,14 +134,14 @@ pub fn pay(draft: &mut Draft<'_>, debtor: RunId) -> Reapplied {
     Reapplied::Done { into: current, given, known, lost }
 }
 
-/// Whether the workflow's current run was reset.
+/// Whether reapplication can proceed after [`begin_again`], or needs a read or a write first.
 enum Again {
     No,
     Needs(Stretch),
     AfterWrite,
 }
 
-/// Reset the current run if it is closed, its namespace wants that, and there are inputs to apply.
+/// Reset the current run if it is closed, the namespace is configured for that, and there are inputs to reapply.
 fn begin_again(draft: &mut Draft<'_>, debtor: RunId, inputs: &[HistoryEvent], had_effect: &BTreeSet<Origin>) -> Again {
     let Some(current) = *draft.current else { return Again::No };
     if draft.namespace.closed_runs() != ClosedRuns::Reset {
@@ -171,7 +172,7 @@ fn begin_again(draft: &mut Draft<'_>, debtor: RunId, inputs: &[HistoryEvent], ha
     }
     let id = draft.entropy.run_id_at(draft.now);
     let order = reset::Order { base: current, finish, reason: BEGUN_AGAIN, request_id: "" };
-    // A run that cannot be reset stays closed, and its lost inputs are reported.
+    // A run that cannot be reset stays closed, and its discarded inputs are reported.
     if reset::reset(draft, order, id).is_ok() {
         reset::give_messages(draft, id, &[(current, stretch)], finish, |event| {
             is_message(event) || is_of_operation(event)
@@ -192,13 +193,13 @@ fn is_cancel(event: &HistoryEvent) -> bool {
     matches!(event.attributes, Some(Attributes::WorkflowExecutionCancelRequestedEventAttributes(_)))
 }
 
-/// Whether a run was started later than the one that inputs were written in.
+/// Whether run `by` started later than the run in which the inputs were written.
 fn is_outlived(draft: &Draft<'_>, debtor: RunId, by: Option<RunId>) -> bool {
     let starts = [Some(debtor), by].map(|run| draft.runs.get(&run?).map(|run| RunClock::of_start(&run.state)));
     starts[0] < starts[1]
 }
 
-/// Children tell their end once. If only a losing branch has it, the current run has to ask them.
+/// A child reports its close only once. If only a losing branch recorded it, the current run must recheck the child.
 fn doubt_children(draft: &mut Draft<'_>, owed: &[Debt], current: Option<RunId>) {
     let Some(run) = current.and_then(|current| draft.runs.get_mut(&current)) else { return };
     let stretches = owed.iter().filter_map(|debt| draft.read.get(&debt.stretch));
@@ -210,8 +211,9 @@ fn doubt_children(draft: &mut Draft<'_>, owed: &[Debt], current: Option<RunId>) 
     }
 }
 
-/// A handler calls back once. If only a losing branch has that, the current run gets it from there. And whoever waits for
-/// a run that lost is called back by the winner. Answers whether the current run got anything.
+/// Reapply Nexus events and callbacks. A handler calls back only once, so if only a losing branch recorded the
+/// callback, the current run takes it from there. The winner also takes over the completion callbacks of a run that
+/// lost. Returns whether the current run changed.
 fn give_nexus(draft: &mut Draft<'_>, debtor: RunId, owed: &[Debt], current: RunId) -> bool {
     let read = draft.read;
     let loser = draft.runs.get(&debtor).filter(|run| run.state.local.owed.lost);
@@ -225,8 +227,8 @@ fn give_nexus(draft: &mut Draft<'_>, debtor: RunId, owed: &[Debt], current: RunI
     has_heard
 }
 
-/// The inputs among owed events, in the order in which they were written. If the current run continues the branch, they
-/// had their effect there, and are left out.
+/// The inputs in the pending ranges, in the order in which they were written. A branch that the current run succeeds is
+/// skipped, because its inputs took effect there.
 fn inputs(draft: &Draft<'_>, owed: &[Debt], current: Option<RunId>) -> Vec<HistoryEvent> {
     let leads_on = |batches: &&Vec<HistoryBatch>| {
         let end = batches.last().and_then(|batch| batch.events().last()).and_then(|event| event.attributes.as_ref());
@@ -238,13 +240,13 @@ fn inputs(draft: &Draft<'_>, owed: &[Debt], current: Option<RunId>) -> Vec<Histo
     let events = batches.flat_map(|batch| batch.events().iter());
     let mut inputs: Vec<HistoryEvent> =
         events.filter(|event| event.attributes.as_ref().is_some_and(is_input)).cloned().collect();
-    // Each version was written on one branch only, so this is the order of writing.
+    // Each version was written on only one branch, so this is the write order.
     inputs.sort_by_key(|event| (event.version, event.event_id));
     inputs
 }
 
-/// Apply one input to the current run, unless that run or one before it had it. `meant`: the run that was current
-/// before a reset.
+/// Reapply one input to the current run, unless that run or a predecessor already has it. `meant`: the run that was
+/// current before any reset.
 fn give(
     draft: &mut Draft<'_>,
     debtor: RunId,
@@ -255,8 +257,8 @@ fn give(
     let Some(current) = *draft.current else { return Fate::Over };
     let origin = draft.runs[&debtor].state.origin(event);
     let (namespace, workflow) = (draft.namespace.name.clone(), draft.key.workflow.clone());
-    // A request to stop is meant for the run at that time, not for one that was started later. A signal or an update
-    // is meant for both.
+    // A cancellation or termination applies to the run of that time, not to one started later. A signal or an update
+    // applies to both.
     let is_outlived = !is_message(event) && is_outlived(draft, debtor, meant);
     let Some(mut transition) = draft.transition(current) else { return Fate::Over };
     if had_effect.contains(&origin) || is_known(&transition, origin, event) {
@@ -293,19 +295,19 @@ fn give(
     Fate::Given
 }
 
-/// Runs that led to the current one: inputs that they had had their effect.
+/// The runs that led to the current run. Their inputs have already taken effect.
 type Predecessors = Vec<(RunId, By)>;
 
-/// The branch at whose end the next run followed.
+/// The branch of a predecessor that started the next run.
 enum By {
-    /// The current one.
+    /// The current branch.
     Current,
-    /// Another one, which ended under this version. If several did, it is not known which.
+    /// A non-current branch that ends with this version. If there are several, it is unknown which.
     Other(FailoverVersion),
 }
 
-/// The runs that the current one continues, as far as they are kept; and the debtor, unless it lost to another run.
-/// Then its bases may count in its place.
+/// The retained runs that the current run continues, plus the source run unless it lost to another run. If it lost, its
+/// reset base runs may count instead.
 fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Result<Predecessors, Need> {
     let is_lost = draft.runs.get(&debtor).is_none_or(|run| run.state.local.owed.lost);
     let mut predecessors = if is_lost { bases_that_went_on(draft, debtor)? } else { [(debtor, By::Current)].into() };
@@ -315,24 +317,24 @@ fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Res
         let start = &run.state.execution.start;
         let Ok(before) = RunId::parse(&start.attributes.continued_execution_run_id) else { break };
         let Some(state) = draft.runs.get(&before).map(|run| &run.state) else {
-            // It was removed after its retention.
+            // The run was removed when its retention expired.
             if draft.absent.contains(&before) {
                 break;
             }
             return Err(Need::Run(before));
         };
-        // The earlier run names the one that it began. A reset of that one has another id.
+        // The earlier run names the run that it started. A reset of that run has a different id.
         let begun = run.state.lineage.writer(run.state.run.run, EventId::FIRST);
         let is_by_current = state.execution.close().and_then(|close| close.next_run) == Some(begun);
-        // A run closes in the transaction that begins the next one, so both have the same version.
+        // A run closes in the transaction that starts the next run, so both events have the same version.
         predecessors.push((before, if is_by_current { By::Current } else { By::Other(start.version) }));
         later = Some(before);
     }
     Ok(predecessors)
 }
 
-/// The base runs of a losing reset to which another cluster wrote under a higher version. That cluster knew their inputs.
-/// It has used them, or a reset of its own has left them out.
+/// The base runs of a losing reset that another cluster continued under a higher version. That cluster knew their
+/// inputs: it either consumed them or excluded them in a reset of its own.
 fn bases_that_went_on(draft: &Draft<'_>, debtor: RunId) -> Result<Predecessors, Need> {
     let mut bases = Predecessors::new();
     let Some(run) = draft.runs.get(&debtor).filter(|_| !planted(Defect::LosingResetOwesItsBase)) else {
@@ -349,8 +351,8 @@ fn bases_that_went_on(draft: &Draft<'_>, debtor: RunId) -> Result<Predecessors, 
     Ok(bases)
 }
 
-/// The inputs that had their effect in a run before the current one. One that was applied again there had it as the event
-/// that it became.
+/// The inputs that already took effect in a predecessor of the current run. An input that was itself reapplied is also
+/// looked up by the position of the event that it became.
 fn with_effect(
     draft: &Draft<'_>,
     debtor: RunId,
@@ -367,7 +369,7 @@ fn with_effect(
     had_effect.map(|[origin, _]| origin).collect()
 }
 
-/// Whether one of these runs has the input, which then had its effect there.
+/// Whether one of the predecessors has the input, which then took effect there.
 fn had_effect(draft: &Draft<'_>, predecessors: &[(RunId, By)], origin: Origin) -> bool {
     let mut runs = predecessors.iter().filter_map(|(run, by)| Some((&draft.runs.get(run)?.state, by)));
     let has_input = |(state, by): (&MutableState, &By)| match by {
@@ -377,8 +379,8 @@ fn had_effect(draft: &Draft<'_>, predecessors: &[(RunId, By)], origin: Origin) -
     runs.any(has_input) && !planted(Defect::InputIsGivenTwice)
 }
 
-/// Whether the run has the input: as an event of its own branch, as one that was applied to it before, or because the
-/// caller sent it again under the same request id.
+/// Whether the run already has the input: as an event on its own branch, through an earlier reapplication, or because
+/// the caller retried it with the same request id.
 fn is_known(transition: &Transition<'_>, origin: Origin, event: &HistoryEvent) -> bool {
     if planted(Defect::InputIsGivenTwice) {
         return false;
@@ -400,8 +402,8 @@ fn is_known(transition: &Transition<'_>, origin: Origin, event: &HistoryEvent) -
     is_same_request || state.has_input(origin) || waits()
 }
 
-/// How many runs back an input is looked for. Older runs are mostly removed by then.
+/// Maximum number of predecessors searched for an input. Older runs have usually been removed.
 const LONGEST_LOOK_BACK: usize = 16;
 
-/// Why a workflow that was over runs again.
+/// Reset reason for a closed workflow that is reopened to reapply inputs.
 const BEGUN_AGAIN: &str = "inputs came from a cluster in which the workflow was active, too";

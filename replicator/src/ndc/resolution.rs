@@ -1,4 +1,5 @@
-//! What a peer's events do to one run: they extend its current branch, another one, or make another one current.
+//! Applies replicated events to one run: they extend the current branch, backfill another branch, or make another
+//! branch current.
 
 use alloc::{
     format,
@@ -16,45 +17,45 @@ use crate::{
     workflow::{conflicts::reapplied::is_input, transaction::draft::Run},
 };
 
-/// What is to be done with the batches of a task about a run that is here.
+/// How to apply the batches of a replication task to an existing run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Resolution {
-    /// All of them are here.
+    /// All batches are already stored.
     Duplicate,
-    /// Events before them are missing; both ends exclusive.
+    /// Events before the batches are missing. Both bounds are exclusive.
     Gap {
-        /// Last event that is here.
+        /// The last event that is stored here.
         after: VersionHistoryItem,
-        /// First event that came.
+        /// The first event received.
         before: VersionHistoryItem,
     },
-    /// They belong to the current branch.
+    /// The batches extend the current branch.
     Extend {
-        /// So many of them are here already.
+        /// Number of leading batches that are already stored.
         skip: usize,
     },
-    /// They belong to a branch that is not current and does not become it.
+    /// The batches belong to a non-current branch, which stays non-current.
     Backfill(Place),
-    /// They belong to a branch that becomes current: its version is higher.
+    /// The batches belong to a branch with a higher version, which becomes current.
     Switch(Place),
 }
 
-/// A branch beside the current one, and which of the batches it lacks.
+/// The non-current branch that receives the batches, and which of them it lacks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Place {
-    /// The branch, or the one it forks from.
+    /// Index of the branch, or of the branch to fork.
     pub branch: usize,
-    /// It forks after this event.
+    /// If a fork is needed, the LCA after which it starts.
     pub fork: Option<VersionHistoryItem>,
-    /// So many of the batches are here already.
+    /// Number of leading batches that are already stored.
     pub skip: usize,
 }
 
-/// Find out what batches mean for a run.
+/// Decide how batches apply to a run.
 ///
 /// # Errors
 ///
-/// Why they can never be applied.
+/// The reason why the batches can never be applied.
 pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -> Result<Resolution, String> {
     let histories = &run.state.histories;
     let place = match prepare(histories, versions, batches.iter().map(Span::from)) {
@@ -77,7 +78,7 @@ pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -
 ///
 /// # Errors
 ///
-/// Why they cannot be applied. The run is half changed then.
+/// The reason why the batches cannot be applied. The run is then partially modified.
 pub fn extend(run: &mut Run, batches: &[HistoryBatch]) -> Result<(), String> {
     for batch in batches {
         run.follow(batch.clone()).map_err(|error| format!("{error}"))?;
@@ -85,8 +86,8 @@ pub fn extend(run: &mut Run, batches: &[HistoryBatch]) -> Result<(), String> {
     Ok(())
 }
 
-/// Add batches to a branch that is not current. Its state is not kept, so the events are not applied. The [`tail`] is
-/// among what was read.
+/// Append batches to a non-current branch. No mutable state is kept for such a branch, so the events are stored but not
+/// applied. `read` must contain the range returned by [`tail`].
 pub fn backfill(run: &mut Run, place: &Place, batches: &[HistoryBatch], read: &Stretches, entropy: &mut Entropy) {
     let index = open(run, place, entropy);
     if place.fork.is_some() {
@@ -97,7 +98,7 @@ pub fn backfill(run: &mut Run, place: &Place, batches: &[HistoryBatch], read: &S
         let item = VersionHistoryItem { event_id: batch.last(), version: batch.version() };
         let before = run.state.histories.all()[index].versions.last().event_id;
         let owed = &mut run.state.local.owed;
-        // A batch without inputs owes nothing, and need not be read again to find that out.
+        // A batch without inputs needs no reapplication. Record that here, so that the batch need not be read back.
         if owed.paid().get(index) == Some(&before) && !holds_input(batch) {
             owed.pay(index, batch.last());
         }
@@ -108,7 +109,7 @@ pub fn backfill(run: &mut Run, place: &Place, batches: &[HistoryBatch], read: &S
     run.changes.changed = true;
 }
 
-/// The stretch of stored history that [`backfill`] needs: everything after the fork on the branch that is forked.
+/// The stored events that [`backfill`] needs: everything after the fork point on the forked branch.
 #[must_use]
 pub fn tail(run: &Run, place: &Place) -> Option<Stretch> {
     let history = &run.state.histories.all()[place.branch];
@@ -121,7 +122,7 @@ fn holds_input(batch: &HistoryBatch) -> bool {
     all.any(|attributes| is_input(attributes) || event::of_operation(attributes).is_some())
 }
 
-/// The stretch of stored history that [`switch`] needs: the whole branch so far.
+/// The stored events that [`switch`] needs to rebuild the mutable state: the whole branch so far.
 #[must_use]
 pub fn base(run: &Run, place: &Place) -> Stretch {
     let history = &run.state.histories.all()[place.branch];
@@ -129,12 +130,12 @@ pub fn base(run: &Run, place: &Place) -> Stretch {
     Stretch { branch: history.branch.clone(), first: EventId::FIRST, end: last.event_id.next() }
 }
 
-/// Make a branch current and apply batches to it. Its [`base`] is among what was read. `is_followed`: the run had
-/// closed, and another one followed.
+/// Make a branch current, rebuild the mutable state from it, and apply the batches. `read` must contain the range
+/// returned by [`base`]. `is_followed`: the run had closed, and another run followed it.
 ///
 /// # Errors
 ///
-/// Why they cannot be applied. The run is half changed then.
+/// The reason why the batches cannot be applied. The run is then partially modified.
 pub fn switch(
     run: &mut Run,
     place: &Place,
@@ -150,7 +151,8 @@ pub fn switch(
     extend(run, batches.get(place.skip..).unwrap_or_default())
 }
 
-/// The branch at the place. A new fork owes nothing before it begins.
+/// Returns the index of the target branch, forking it if needed. A new fork has nothing to reapply before the fork
+/// point.
 fn open(run: &mut Run, place: &Place, entropy: &mut Entropy) -> usize {
     let Some(after) = place.fork else { return place.branch };
     let index = run.state.histories.fork(place.branch, after, entropy);

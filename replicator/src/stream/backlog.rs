@@ -1,8 +1,8 @@
-//! How much the replication queue holds, and which tasks may be deleted.
+//! Tracks the size of the replication queue and decides which tasks may be deleted.
 //!
-//! Tasks wait until every peer has them. But a disconnected peer must not fill the disk: beyond a limit the oldest
-//! tasks are deleted, and the peer gets a full resend when it is back. Rows are not counted one by one but in segments,
-//! which are part of the shard's record.
+//! Tasks are kept until every peer has them, but a disconnected peer must not fill the disk. Beyond a limit the oldest
+//! tasks are deleted, and the peer is resynced when it reconnects. Rows are accounted for in segments rather than
+//! individually, and the segments are stored in the shard's record.
 
 use alloc::{collections::VecDeque, vec::Vec};
 use core::time::Duration;
@@ -11,51 +11,51 @@ use proto::meridian::persistence::v1::BacklogSegment;
 
 use crate::{ids::TaskId, time::Timestamp};
 
-/// How much is kept for a disconnected peer. The oldest tasks that exceed any of these are deleted.
+/// How much is retained for a disconnected peer. The oldest tasks are deleted when any of these limits is exceeded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct BacklogLimit {
-    /// Tasks of a shard.
+    /// Maximum number of tasks per shard.
     pub rows: u64,
-    /// Bytes of their events.
+    /// Maximum total size of their events, in bytes.
     pub bytes: u64,
-    /// Age of the oldest.
+    /// Maximum age of the oldest task.
     pub age: Duration,
 }
 
 impl Default for BacklogLimit {
-    /// A week, because a peer that is away for longer hardly comes back; and as much as a disk can easily hold for each
-    /// shard.
+    /// One week, because a peer that is disconnected for longer rarely returns, and a size per shard that a disk easily
+    /// holds.
     fn default() -> Self {
         Self { rows: 1_000_000, bytes: 4 << 30, age: Duration::from_secs(7 * 24 * 3600) }
     }
 }
 
-/// The replication queue in segments.
+/// The size of the replication queue, in segments.
 #[derive(Debug, Default)]
 pub struct Backlog {
     /// Oldest first; increasing in `last`.
     segments: VecDeque<Segment>,
 }
 
-/// Tasks that were written one after another.
+/// Totals for consecutively written tasks.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Segment {
-    /// The last of them.
+    /// Id of the last task.
     last: TaskId,
     rows: u64,
     bytes: u64,
-    /// When the first of them was written.
+    /// When the first task was written.
     since: Timestamp,
 }
 
-/// How much waits for a peer.
+/// The size of a peer's backlog.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Size {
-    /// Tasks.
+    /// Number of tasks.
     pub rows: u64,
-    /// Bytes of their events.
+    /// Total size of their events, in bytes.
     pub bytes: u64,
-    /// When the oldest was written.
+    /// When the oldest task was written.
     pub since: Option<Timestamp>,
 }
 
@@ -73,13 +73,13 @@ impl Backlog {
         Self { segments: segments.collect() }
     }
 
-    /// Whether there is nothing.
+    /// Whether the backlog is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
 
-    /// To be put into the shard's record.
+    /// The segments as stored in the shard's record.
     #[must_use]
     pub fn store(&self) -> Vec<BacklogSegment> {
         let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -92,8 +92,8 @@ impl Backlog {
         self.segments.iter().map(segment).collect()
     }
 
-    /// A task became durable. Answers whether it begins a segment: then there may be one too many. Transactions commit
-    /// in any order, so a segment may hold a little more or less, which does no harm.
+    /// Account for a task that became durable. Returns whether it starts a new segment, in which case the limit may be
+    /// exceeded. Transactions commit in any order, so a segment's totals may be slightly off, which is harmless.
     pub fn add(&mut self, now: Timestamp, task: TaskId, bytes: usize, limit: &BacklogLimit) -> bool {
         let bytes = bytes as u64;
         let is_full = |segment: &Segment| {
@@ -116,14 +116,15 @@ impl Backlog {
         }
     }
 
-    /// Tasks up to and including this one are deleted.
+    /// Drop the segments whose tasks are all at or below `floor`, and so deleted.
     pub fn forget(&mut self, floor: TaskId) {
         while self.segments.front().is_some_and(|segment| segment.last <= floor) {
             self.segments.pop_front();
         }
     }
 
-    /// What waits for a peer that has everything up to `acked`. A segment that it has in part counts as a whole.
+    /// The backlog of a peer that has acknowledged everything up to `acked`. A partly acknowledged segment counts in
+    /// full.
     #[must_use]
     pub fn after(&self, acked: TaskId) -> Size {
         let waiting = self.segments.iter().filter(|segment| segment.last > acked);
@@ -134,7 +135,7 @@ impl Backlog {
         })
     }
 
-    /// The last task that is beyond the limit, if any is.
+    /// The newest task that exceeds the limit, if any.
     #[must_use]
     pub fn excess(&self, now: Timestamp, limit: &BacklogLimit) -> Option<TaskId> {
         let (mut rows, mut bytes) = (0_u64, 0_u64);
@@ -149,7 +150,8 @@ impl Backlog {
     }
 }
 
-/// Segments that make up the limit. More of them would keep it more exactly, but make the shard's record larger.
+/// Number of segments into which the limit is divided. More would enforce it more precisely, but enlarge the shard's
+/// record.
 const PARTS: u64 = 32;
 
 #[cfg(test)]
@@ -158,7 +160,7 @@ mod tests {
 
     const LIMIT: BacklogLimit = BacklogLimit { rows: 64, bytes: 3200, age: Duration::from_secs(32) };
 
-    /// So many tasks, one a second fraction, of so many bytes each.
+    /// A backlog of `rows` tasks of `bytes` bytes each, written `spacing` apart.
     fn backlog(rows: i64, bytes: usize, spacing: Duration) -> (Backlog, Timestamp) {
         let mut backlog = Backlog::default();
         let mut now = Timestamp::from_millis(1000);

@@ -1,4 +1,5 @@
-//! Tasks from peers, parsed: only here do wire messages become domain values, or are refused.
+//! Parses replication tasks from peers. This is the only place where their wire messages become domain values or are
+//! rejected.
 
 use alloc::{boxed::Box, string::String, vec, vec::Vec};
 
@@ -21,45 +22,45 @@ use crate::{
     version::{Base, FailoverVersion, VersionHistory, VersionHistoryItem},
 };
 
-/// A task from a peer.
+/// A replication task received from a peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Incoming {
-    /// Its id at the source.
+    /// The task's id at the source.
     pub task: TaskId,
-    /// When the source wrote it.
+    /// When the source wrote the task.
     pub written: Timestamp,
-    /// The run it is about.
+    /// The run that the task applies to.
     pub run: RunKey,
-    /// What it reports.
+    /// The task's contents.
     pub kind: IncomingKind,
-    /// A run of the workflow that the source had removed before.
+    /// The deletion of another run of the workflow, which the source removed earlier.
     pub removed: Option<Box<Incoming>>,
 }
 
-/// What a task reports.
+/// The contents of a replication task.
 #[derive(Clone, Debug, PartialEq)]
 pub enum IncomingKind {
     /// Events were written.
     History(Box<IncomingHistory>),
-    /// An attempt of an activity changed, without an event.
+    /// An activity attempt changed without an event.
     Activity {
-        /// Version history of the run when it did.
+        /// The run's version history at the time of the change.
         versions: VersionHistory,
         /// The change.
         attributes: Box<wire::SyncActivityTaskAttributes>,
     },
     /// The run was removed.
     Deletion {
-        /// How far the run had come, if the peer says so.
+        /// How far the run had progressed, if the peer reports it.
         removal: Option<Box<Removal>>,
-        /// Whether the peer only knows that the run's events are gone.
+        /// Whether the peer only knows that the run's events no longer exist.
         is_gone: bool,
     },
-    /// Events were written that are too large for a message. They are to be fetched.
+    /// Events were written that are too large for a message and must be fetched.
     Reference {
         /// Version history of their branch, up to the end of the transaction that wrote them.
         versions: VersionHistory,
-        /// The last of them.
+        /// The last of the events.
         last: VersionHistoryItem,
         /// The run that was started in the same transaction.
         new_run: Option<Box<IncomingRun>>,
@@ -71,30 +72,30 @@ pub enum IncomingKind {
 pub struct IncomingHistory {
     /// Version history of their branch, up to the end of the transaction that wrote them.
     pub versions: VersionHistory,
-    /// The batches, oldest first, without a hole. Never empty.
+    /// The batches, contiguous and oldest first. Never empty.
     pub batches: Vec<HistoryBatch>,
-    /// Request that started the run. A peer that knows of it sends it with the first batch.
+    /// Id of the request that started the run. A peer that knows it sends it with the first batch.
     pub start_request_id: String,
-    /// Request that made the run by a reset. It comes with the first batch, too.
+    /// Id of the reset request that created the run. Also sent with the first batch.
     pub reset_request_id: String,
-    /// Digest of the run afterwards, if the peer sends it.
+    /// Digest of the run's state after these events, if the peer sends it.
     pub digest: Option<u64>,
     /// The run that was started in the same transaction.
     pub new_run: Option<IncomingRun>,
-    /// For a run that a reset made: the run with which it shares the beginning of its history.
+    /// For a run created by a reset: the base run, whose history prefix it shares.
     pub base: Option<Base>,
-    /// Whether the run ends with these events, and the peer has removed a newer one. It need not remember which.
+    /// Whether these events close the run and the peer has removed a newer run. The peer need not remember which.
     pub is_past: bool,
 }
 
-/// A run that was started by another one.
+/// A run that another run started.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IncomingRun {
     /// The run.
     pub run: RunId,
     /// Its first batch.
     pub batch: HistoryBatch,
-    /// Request that started it.
+    /// Id of the request that started it.
     pub start_request_id: String,
     /// Digest of its state, if the peer sends it.
     pub digest: Option<u64>,
@@ -131,7 +132,7 @@ impl Incoming {
         Ok(incoming)
     }
 
-    /// Version under which it was written.
+    /// The failover version under which the task was written.
     #[must_use]
     pub fn version(&self) -> FailoverVersion {
         match &self.kind {
@@ -144,13 +145,13 @@ impl Incoming {
         }
     }
 
-    /// Whether it reports that the run was deleted.
+    /// Whether the task reports that the run was deleted.
     #[must_use]
     pub fn is_deletion(&self) -> bool {
         matches!(self.kind, IncomingKind::Deletion { .. })
     }
 
-    /// Do not compare states: this cluster may lack what has no events.
+    /// Drop the digests so that states are not compared: this cluster may lack state that has no events.
     pub fn forget_digests(&mut self) {
         if let IncomingKind::History(history) = &mut self.kind {
             history.digest = None;
@@ -158,28 +159,28 @@ impl Incoming {
         }
     }
 
-    /// A removed run may be followed by others that were removed, too. `follower` says which run goes on after one.
+    /// Skip successors that were removed as well. `follower` maps a run to the run that continues the chain after it.
     pub fn pass_removed(&mut self, follower: impl Fn(RunId) -> RunId) {
         if let IncomingKind::Deletion { removal: Some(removal), .. } = &mut self.kind {
             removal.successor = removal.successor.map(follower);
         }
     }
 
-    /// The run that followed a removed one at the peer.
+    /// The run that followed the removed run at the peer.
     #[must_use]
     pub fn successor(&self) -> Option<RunId> {
         self.removal()?.successor
     }
 
-    /// What the peer says of a run that it removed.
+    /// What the peer reports about a run that it removed.
     #[must_use]
     pub fn removal(&self) -> Option<&Removal> {
         let IncomingKind::Deletion { removal, .. } = &self.kind else { return None };
         removal.as_deref()
     }
 
-    /// Leave out events of runs that were removed here and had come at least as far. The run that the removed one started
-    /// stays, and what is left is about that one. Answers whether nothing is left.
+    /// Drop the events of runs that were removed here after progressing at least as far. If the removed run started a
+    /// new run, the task is kept and becomes a task of that run. Returns whether nothing is left.
     #[must_use]
     pub fn forget_deleted(&mut self, is_here: bool, is_late: impl Fn(RunId, VersionHistoryItem) -> bool) -> bool {
         let run = self.run.run;
@@ -212,7 +213,7 @@ fn end(batch: &HistoryBatch) -> VersionHistoryItem {
 }
 
 impl From<IncomingRun> for IncomingHistory {
-    /// What a peer would say if it told of the run alone.
+    /// The history that a peer would send if it replicated the new run on its own.
     fn from(new: IncomingRun) -> Self {
         Self {
             versions: VersionHistory::new(end(&new.batch)),
@@ -280,7 +281,7 @@ fn history_task(
                 last: VersionHistoryItem { event_id, version },
                 request_id: extension.reset_request_id.clone(),
             };
-            // The base may come with every task of such a run. It matters only with the first.
+            // The base may be sent with every task of a reset run, but matters only for the first.
             let before = batches[0].first().previous();
             Some(base).filter(|base| base.last.event_id == before && before > EventId::NONE)
         }
@@ -311,8 +312,8 @@ fn activity_task(attributes: &wire::SyncActivityTaskAttributes) -> Result<(RunKe
     Ok((run, IncomingKind::Activity { versions, attributes }))
 }
 
-/// The task's row says all that Temporal knows of a deletion. Only our clusters add how far the run had come; the
-/// previous release added its last event alone.
+/// Temporal carries a deletion entirely in `raw_task_info`. Only Meridian clusters add how far the run had progressed;
+/// the previous release added only its last event.
 fn deletion(task: &wire::ReplicationTask) -> Result<(RunKey, IncomingKind), Malformed> {
     let row = task.raw_task_info.as_ref().ok_or(Malformed("raw_task_info is missing"))?;
     let run = run_key(&row.namespace_id, &row.workflow_id, &row.run_id)?;
@@ -326,7 +327,7 @@ fn deletion(task: &wire::ReplicationTask) -> Result<(RunKey, IncomingKind), Malf
     Ok((run, IncomingKind::Deletion { removal: removal.map(Box::new), is_gone }))
 }
 
-/// The run of a task that cannot be parsed, if that much can be read.
+/// The run of a task that cannot be parsed, if at least that is readable.
 #[must_use]
 pub fn run_of(task: &wire::ReplicationTask) -> Option<RunKey> {
     use Attributes as A;
@@ -343,17 +344,17 @@ pub fn run_of(task: &wire::ReplicationTask) -> Option<RunKey> {
     told.or_else(|| task.raw_task_info.as_ref().and_then(|row| of(&row.namespace_id, &row.workflow_id, &row.run_id)))
 }
 
-/// Copy bytes out of the frame in which they came. What is made of them may live long, and a part of a frame keeps the
+/// Copy bytes out of the frame that carried them. Values built from them may be long-lived, and a slice would keep the
 /// whole frame in memory.
 fn own(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// Parse batches that must follow one another and lie on the branch that `versions` describes.
+/// Parse batches that must be contiguous and lie on the branch described by `versions`.
 ///
 /// # Errors
 ///
-/// [`Malformed`] when they do not.
+/// [`Malformed`] if they are not.
 pub fn batches<'a>(
     blobs: impl Iterator<Item = &'a DataBlob>,
     versions: &VersionHistory,
@@ -373,11 +374,11 @@ pub fn batches<'a>(
     if batches.is_empty() { Err(Malformed("events are missing")) } else { Ok(batches) }
 }
 
-/// Parse the versions of a branch.
+/// Parse a version history.
 ///
 /// # Errors
 ///
-/// [`Malformed`] when no branch could have them.
+/// [`Malformed`] if the items are not a valid version history.
 pub fn versions(items: &[history::VersionHistoryItem]) -> Result<VersionHistory, Malformed> {
     let item = |item: &history::VersionHistoryItem| VersionHistoryItem {
         event_id: EventId(item.event_id),

@@ -1,12 +1,13 @@
-//! Which task is sent next: namespaces take turns.
+//! Fair scheduling of replication tasks across namespaces.
 //!
-//! The queue holds tasks of all namespaces in one order. If they were sent in that order, a quiet namespace would wait
-//! for everything that a loud one wrote before. So each namespace has a lane, and lanes take turns, by bytes. Tasks of
-//! one namespace, and so of one workflow, stay in order. What a lane cannot hold is read again when its turn comes. So
-//! the whole queue is looked through, however much one namespace has in it.
+//! The queue holds the tasks of all namespaces in a single order. Sent in that order, a quiet namespace would wait
+//! behind everything that a busy one wrote earlier. So each namespace has a lane, and lanes are served round-robin with
+//! a byte quantum. The tasks of one namespace, and therefore of one workflow, stay in order. Tasks that do not fit into
+//! a lane are read again when the lane has drained, so the whole queue is scanned however large one namespace's backlog
+//! is.
 //!
 //! ```text
-//!   queue     a1 a2 b1 a3 a4 a5 a6 b2 a7 │ not looked at
+//!   queue     a1 a2 b1 a3 a4 a5 a6 b2 a7 │ not scanned
 //!   lane a    a1 a2 a3 a4 … (the rest is read again after a4)
 //!   lane b    b1 b2
 //!   sent      a1 b1 a2 b2 a3 …              everything below a2 was sent: the watermark
@@ -21,10 +22,10 @@ use crate::{
     io::BacklogTask,
 };
 
-/// The tasks of one stream that were looked at and not sent.
+/// The tasks of one stream that were scanned but not yet sent.
 #[derive(Debug, Default)]
 pub struct Lanes {
-    /// Lanes that hold something or have something to be read again.
+    /// The lanes that hold tasks or have spilled tasks to read again.
     lanes: BTreeMap<Key, Lane>,
     /// The lane that was served last.
     last: Option<Key>,
@@ -32,38 +33,38 @@ pub struct Lanes {
     scanned: TaskId,
 }
 
-/// A namespace; `None`: all in one lane, for a peer that takes tasks only in the order of their ids.
+/// A lane's namespace. `None` is the single lane used for a peer that accepts tasks only in id order.
 pub type Key = Option<NamespaceId>;
 
 #[derive(Debug, Default)]
 struct Lane {
     /// Oldest first.
     rows: VecDeque<BacklogTask>,
-    /// Bytes of `rows`.
+    /// Estimated size of `rows`, in bytes.
     bytes: usize,
-    /// Tasks after this one, up to `scanned`, did not fit and have to be read again.
+    /// Tasks after this one, up to `scanned`, did not fit and must be read again.
     spilled: Option<TaskId>,
-    /// Bytes that it may still send in this turn.
+    /// Bytes that the lane may still send in this round.
     credit: usize,
 }
 
 impl Lanes {
-    /// Nothing after `scanned` was looked at.
+    /// Empty lanes that continue scanning after `scanned`.
     #[must_use]
     pub fn starting_after(scanned: TaskId) -> Self {
         Self { scanned, ..Self::default() }
     }
 
-    /// Everything up to and including this was looked at.
+    /// Every task up to and including this one was scanned.
     #[must_use]
     pub fn scanned(&self) -> TaskId {
         self.scanned
     }
 
-    /// Add the next task for the peer. `in_turns`: the peer takes tasks out of order.
+    /// Add the next task for the peer. `in_turns`: the peer accepts tasks out of order.
     pub fn add(&mut self, row: BacklogTask, in_turns: bool) {
         self.scanned = self.scanned.max(row.task.key.id);
-        // If all share one lane, they do so until it is empty.
+        // Once all namespaces share one lane, they keep sharing it until it is empty.
         let key = Some(row.task.run.workflow.namespace).filter(|_| in_turns && !self.lanes.contains_key(&None));
         let lane = self.lanes.entry(key).or_default();
         if lane.spilled.is_some() {
@@ -75,20 +76,20 @@ impl Lanes {
         }
     }
 
-    /// Tasks up to and including `last` were looked at.
+    /// Mark all tasks up to and including `last` as scanned.
     pub fn skip_to(&mut self, last: TaskId) {
         self.scanned = self.scanned.max(last);
     }
 
-    /// A lane that has only tasks left that did not fit, and the task after which these begin.
+    /// A lane that has only spilled tasks left, and the task after which they start.
     #[must_use]
     pub fn starving(&self) -> Option<(Key, TaskId)> {
         let starving = |(id, lane): (&Key, &Lane)| Some((*id, lane.spilled.filter(|_| lane.rows.is_empty())?));
         self.lanes.iter().find_map(starving)
     }
 
-    /// Tasks after the last one of a starving lane were read again, up to and including `last`. They are mixed with
-    /// those of other lanes.
+    /// Refill a drained lane with tasks that were read again, up to and including `last`. `rows` may include tasks of
+    /// other lanes.
     pub fn refill(&mut self, key: Key, rows: impl IntoIterator<Item = BacklogTask>, last: TaskId) {
         let scanned = self.scanned;
         let Some(lane) = self.lanes.get_mut(&key) else { return };
@@ -124,7 +125,7 @@ impl Lanes {
         }
     }
 
-    /// Whose turn it is: the lane that was served last while it has credit, else the next one that has something.
+    /// The lane to serve: the one served last while it has credit, otherwise the next non-empty lane.
     fn turn(&mut self) -> Option<Key> {
         let has_rows = |(_, lane): &(&Key, &Lane)| !lane.rows.is_empty();
         if let Some(last) = self.last
@@ -140,7 +141,7 @@ impl Lanes {
         Some(next)
     }
 
-    /// Everything up to and including this one was sent, or does not concern the peer.
+    /// Every task up to and including this one was sent, or does not concern the peer.
     #[must_use]
     pub fn sent(&self) -> TaskId {
         let first = |lane: &Lane| match lane.rows.front() {
@@ -150,13 +151,13 @@ impl Lanes {
         self.lanes.values().filter_map(first).min().map_or(self.scanned, |sent| sent.min(self.scanned))
     }
 
-    /// Whether more tasks may be looked at: the lanes together are limited.
+    /// Whether more tasks may be scanned. The total over all lanes is limited.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.lanes.values().map(|lane| lane.rows.len()).sum::<usize>() < ALL_LANES
     }
 
-    /// Whether nothing waits.
+    /// Whether no task is waiting.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.lanes.is_empty()
@@ -174,12 +175,13 @@ impl Lane {
     }
 }
 
-/// Tasks that a lane may hold, and their bytes without the last one. That is enough for a frame of a few namespaces.
+/// Maximum number of tasks in a lane, and their maximum size excluding the last task. Enough for a few namespaces to
+/// fill a frame.
 const LANE: usize = 256;
 const LANE_BYTES: usize = 1 << 20;
-/// Tasks that all lanes hold, about.
+/// Approximate maximum number of tasks in all lanes together.
 const ALL_LANES: usize = 4096;
-/// Bytes that a lane sends in its turn: some dozens of ordinary tasks.
+/// Bytes that a lane may send per round: a few dozen typical tasks.
 const TURN: usize = 64 << 10;
 
 #[cfg(test)]
@@ -196,7 +198,7 @@ mod tests {
         version::FailoverVersion,
     };
 
-    /// A task of a namespace that is named by a letter.
+    /// A task of the namespace named by a letter.
     fn row(namespace: char, id: i64, bytes: usize) -> BacklogTask {
         let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([namespace as u8; 16]), workflow: "w".into() };
         let run = RunKey { workflow, run: RunId::from_bytes([1; 16]) };
@@ -219,7 +221,7 @@ mod tests {
         core::iter::from_fn(|| lanes.take_next()).map(|row| name(&row)).collect::<Vec<_>>().join(" ")
     }
 
-    /// Tasks that fill a turn each.
+    /// Tasks that each use up a whole quantum.
     fn queue(text: &str) -> Vec<BacklogTask> {
         (1..).zip(text.chars()).map(|(id, namespace)| row(namespace, id, TURN)).collect()
     }
@@ -252,7 +254,7 @@ mod tests {
     #[test]
     fn a_lane_that_has_to_be_read_again_gives_up_the_rest_of_its_turn() {
         let mut lanes = Lanes::default();
-        // The first one uses a turn up. The lane is empty before the end of its next turn.
+        // The first task uses up a quantum. The lane drains before its next quantum is used up.
         lanes.add(row('a', 1, TURN), true);
         (2..=300).for_each(|id| lanes.add(row('a', id, 0), true));
         assert_eq!(core::iter::from_fn(|| lanes.take_next()).count(), LANE);
@@ -274,7 +276,7 @@ mod tests {
             }
             let Some((key, after)) = lanes.starving() else { break };
             assert_eq!(lanes.sent(), after);
-            // Pages, as a store gives them.
+            // Read in pages, as from a store.
             let page: Vec<_> = loud.iter().filter(|row| row.task.key.id > after).take(300).cloned().collect();
             let last = if page.len() < 300 { TaskId(1001) } else { page[299].task.key.id };
             lanes.refill(key, page, last);

@@ -1,8 +1,8 @@
-//! Replication between two shards: what is sent, what is received, and how far both have come.
+//! Replication streams between two shards: what is sent, what is received, and the progress of both ends.
 //!
-//! A source sends its tasks and says up to which id that is all. A target applies them, each workflow in order, and
-//! says up to which id everything is durable. Nothing else is remembered about a peer, so a broken stream costs
-//! repetition, never a gap.
+//! The source sends its tasks with a watermark below which every task has been sent. The target applies them, in order
+//! per workflow, and acknowledges a watermark below which every task is durable. No other state is kept about a peer,
+//! so a broken stream causes redelivery, never a gap.
 
 pub mod backlog;
 pub mod incoming;

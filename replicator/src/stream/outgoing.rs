@@ -1,4 +1,4 @@
-//! From a row of the replication queue to the message that a peer gets.
+//! Converts a row of the replication queue into the wire message for a peer.
 
 use alloc::{boxed::Box, string::ToString, vec::Vec};
 
@@ -25,9 +25,9 @@ use crate::{
     version::VersionHistory,
 };
 
-/// The message for a peer; `None` when there is nothing to send. If events of the run are gone, the run was removed:
-/// the peer gets that instead, together with the run that followed. `removal`: what this cluster remembers of the
-/// removed run.
+/// The message for a peer, or `None` if there is nothing to send. If the run's events no longer exist, the run was
+/// removed, and the peer gets the removal instead, together with the run that followed. `removal`: what this cluster
+/// remembers about the removed run.
 #[must_use]
 pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>) -> Option<wire::ReplicationTask> {
     match &row.task.kind {
@@ -54,7 +54,7 @@ pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>) -> Option<wire::Rep
     }
 }
 
-/// The run that a row's own one started, by itself.
+/// A standalone task for the new run that the row's run started.
 fn next_run(row: &BacklogTask, stretch: &HistoryStretch) -> Option<BacklogTask> {
     let (run, batch) = stretch.new_run.clone()?;
     let events = [row.new_run_events.clone()?].into();
@@ -144,11 +144,11 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
     })
 }
 
-/// Bytes of events that a task carries. The receiver fetches more if it needs them. This is well below what a message
-/// may hold.
+/// Maximum size of the events in one task, in bytes. Larger events are omitted, and the receiver fetches them if it
+/// needs them. Well below the maximum message size.
 pub const LARGEST: usize = 16 << 20;
 
-/// A deletion has everything in its row, as in Temporal; only how far the run had come is added beside it.
+/// As in Temporal, a deletion is carried in `raw_task_info`; only the run's progress is added separately.
 fn raw_task_info(task: &HistoryTask, kind: &ReplicationTask) -> Option<ReplicationTaskInfo> {
     let ReplicationTask::Deletion { written, removal, .. } = kind else { return None };
     let last = removal.last();
@@ -177,7 +177,7 @@ fn blob(data: bytes::Bytes) -> DataBlob {
     DataBlob { encoding_type: EncodingType::Proto3.into(), data }
 }
 
-/// Version history items as peers read them.
+/// A version history in wire format.
 #[must_use]
 pub fn items(versions: &VersionHistory) -> Vec<history::VersionHistoryItem> {
     let item = |item: &crate::version::VersionHistoryItem| history::VersionHistoryItem {
@@ -187,5 +187,5 @@ pub fn items(versions: &VersionHistory) -> Vec<history::VersionHistoryItem> {
     versions.items().iter().map(item).collect()
 }
 
-/// Temporal's number for workflows among the kinds of execution.
+/// Temporal's archetype id for workflows.
 const WORKFLOW: u32 = 2_918_170_192;

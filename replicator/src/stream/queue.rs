@@ -1,4 +1,4 @@
-//! The shard's replication queue: which tasks are kept for peers, in the store and in memory.
+//! The shard's replication queue: tracks which tasks are retained for peers, in the store and in memory.
 
 use proto::meridian::persistence::v1::ShardRecord;
 
@@ -13,30 +13,31 @@ use crate::{
 /// The replication tasks of a shard.
 #[derive(Debug, Default)]
 pub struct ReplicationQueue {
-    /// The newest of them.
+    /// The newest tasks, cached in memory.
     tail: Tail,
-    /// How many there are.
+    /// The size of the queue.
     backlog: Backlog,
-    /// How many may be kept for a disconnected peer.
+    /// How much may be retained for a disconnected peer.
     limit: BacklogLimit,
     /// Tasks up to and including this one are, or are about to be, deleted.
     floor: TaskId,
-    /// Whether the write that was to delete them failed or has an unknown outcome. Then the next one does it again.
+    /// Whether the write that should have deleted those tasks failed or has an unknown outcome. If so, the next write
+    /// repeats the deletion.
     is_floor_doubtful: bool,
 }
 
 impl ReplicationQueue {
-    /// Keep so much for a disconnected peer, and no more.
+    /// Set how much is retained for a disconnected peer.
     pub fn limit(&mut self, limit: BacklogLimit) {
         self.limit = limit;
     }
 
-    /// Limit the bytes that the newest tasks take in memory.
+    /// Limit the memory used by the cached tasks, in bytes.
     pub fn limit_memory(&mut self, bytes: usize) {
         self.tail.limit(bytes);
     }
 
-    /// Read from the shard's record what is not known yet.
+    /// Load from the shard's record whatever is not known yet.
     pub fn restore(&mut self, record: &ShardRecord) {
         self.floor = self.floor.max(TaskId(record.floor));
         if self.backlog.is_empty() {
@@ -44,41 +45,42 @@ impl ReplicationQueue {
         }
     }
 
-    /// Put into the shard's record what a restart needs.
+    /// Save the state needed after a restart in the shard's record.
     pub fn store(&self, record: &mut ShardRecord) {
         record.floor = self.floor.0;
         record.backlog = self.backlog.store();
     }
 
-    /// The store was restored from a backup: what is known of its tasks is wrong.
+    /// Discard the backlog and the floor, which are invalid after the store was restored from a backup.
     pub fn forget_all(&mut self) {
         (self.backlog, self.floor) = (Backlog::default(), TaskId(0));
     }
 
-    /// Tasks up to and including `last` are only in the store, if they are anywhere.
+    /// Clear the cache. Tasks up to and including `last` can then only be read from the store, if they exist at all.
     pub fn forget_memory(&mut self, last: TaskId) {
         self.tail = self.tail.again_after(last);
     }
 
-    /// A task became durable. Answers whether older ones may be too many now.
+    /// Add a task that became durable. Returns whether older tasks may exceed the limit as a result.
     pub fn add(&mut self, now: Timestamp, row: BacklogTask) -> bool {
         let may_exceed = self.backlog.add(now, row.task.key.id, tail::weight(&row), &self.limit);
         self.tail.add(row);
         may_exceed
     }
 
-    /// No peer that is connected needs tasks up to and including `last` from memory.
+    /// Evict tasks up to and including `last` from the cache, because no connected peer needs them from memory.
     pub fn release(&mut self, last: TaskId) {
         self.tail.forget(last);
     }
 
-    /// The last task that is beyond the limit, if any is.
+    /// The newest task that exceeds the limit, if any.
     #[must_use]
     pub fn excess(&self, now: Timestamp) -> Option<TaskId> {
         self.backlog.excess(now, &self.limit)
     }
 
-    /// Nobody needs tasks up to and including `last`. Answers up to which one the next write deletes them, if it has to.
+    /// Mark tasks up to and including `last` as no longer needed. Returns the id up to which the next write must delete
+    /// tasks, if it must.
     pub fn delete(&mut self, last: Option<TaskId>) -> Option<TaskId> {
         let last = last.filter(|last| *last > self.floor);
         if !planted(Defect::LetGoTooEarly) {
@@ -90,12 +92,12 @@ impl ReplicationQueue {
         last
     }
 
-    /// The write that was to delete tasks failed, or its outcome is unknown.
+    /// The write that should have deleted tasks failed, or its outcome is unknown.
     pub fn doubt_deletion(&mut self) {
         self.is_floor_doubtful = true;
     }
 
-    /// Count all tasks up to and including `last` as deleted, though peers may lack some.
+    /// Treat all tasks up to and including `last` as deleted, even though peers may lack some.
     pub fn abandon(&mut self, last: TaskId) {
         self.floor = last;
         self.is_floor_doubtful = true;
@@ -108,19 +110,19 @@ impl ReplicationQueue {
         self.floor
     }
 
-    /// Tasks up to and including this one are not in memory.
+    /// Tasks up to and including this one are not cached.
     #[must_use]
     pub fn memory_floor(&self) -> TaskId {
         self.tail.floor()
     }
 
-    /// Tasks after `after` and below `end`, oldest first; `None` when some of them are only in the store.
+    /// The tasks after `after` and below `end`, oldest first, or `None` if some of them are only in the store.
     #[must_use]
     pub fn after(&self, after: TaskId, end: TaskId) -> Option<impl Iterator<Item = &BacklogTask>> {
         self.tail.after(after, end)
     }
 
-    /// Tasks after `after` that are in memory, whether or not they are readable yet; oldest first.
+    /// The cached tasks after `after`, oldest first, whether or not they are readable yet.
     pub fn newer(&self, after: TaskId) -> impl Iterator<Item = &BacklogTask> {
         self.tail.newer(after)
     }

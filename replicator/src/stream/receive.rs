@@ -1,4 +1,4 @@
-//! A peer's task is applied to a run: how a draft follows a peer.
+//! Applies a peer's replication task to a draft.
 
 use alloc::{format, string::String, vec::Vec};
 
@@ -25,67 +25,68 @@ use crate::{
     },
 };
 
-/// What became of a task.
+/// The result of applying a replication task.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Received {
-    /// It changed the run.
+    /// The task changed the run.
     Applied {
-        /// Whether the peer's digest of the run differs from ours: the same events led to different states. That is
-        /// reported, and the events stay.
+        /// Whether the peer's digest of the run differs from the local one: the same events produced different states.
+        /// The mismatch is reported, and the events are kept.
         digest_differs: bool,
-        /// Another branch of the run became current.
+        /// Set if another branch of the run became current.
         conflict: Option<Conflict>,
-        /// How much turned out to have lost.
+        /// How much history turned out to be on a losing branch.
         lost: Lost,
     },
-    /// The run has it already, or has come further.
+    /// The run already has the change, or has progressed beyond it.
     Duplicate,
-    /// The run has to be removed. This is how far it had come where it was removed first.
+    /// The run must be removed. Holds how far it had progressed in the cluster that removed it first.
     Deleted(Removal),
-    /// A peer removed the run after this event. It has come further here, so it stays, and peers have to get it back.
+    /// A peer deleted the run after this event. The run has progressed further here, so it is kept and must be sent
+    /// back to the peers.
     Survives(VersionHistoryItem),
-    /// Events between the two are missing and must be fetched first.
+    /// The events between the two bounds are missing and must be fetched first.
     Missing {
-        /// Last event that is here; `None`: the run is not known.
+        /// The last event stored here; `None` if the run is unknown.
         after: Option<VersionHistoryItem>,
-        /// First event that came; `None`: all that follows is missing.
+        /// The first event received; `None` if all later events are missing.
         before: Option<VersionHistoryItem>,
     },
-    /// It belongs to a newer run, for which an open run of ours would be terminated. But that run may have ended, and
-    /// its end may still be on the way. So its later events have to be fetched first.
+    /// The task belongs to a newer run, for which this cluster would terminate an open run. That open run may already
+    /// have closed elsewhere, with its close event still in flight, so its later events must be fetched first.
     Unheard {
         /// The open run.
         run: RunId,
-        /// Its last event here.
+        /// The open run's last event stored here.
         after: VersionHistoryItem,
     },
-    /// Events that are stored here must be read first. Nothing was changed.
+    /// Locally stored events must be read first. Nothing was changed.
     Needs(Stretch),
-    /// What the draft did so far must be written first. Then the task is decided again.
+    /// The draft's changes must be written first. The task is then processed again.
     Later,
-    /// It cannot be applied. The draft may be half changed and must be dropped.
+    /// The task cannot be applied. The draft may be partially modified and must be dropped.
     Refused(String),
 }
 
-/// How much turned out to be on a branch that is not current.
+/// The amount of history that turned out to be on a non-current branch.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Lost {
-    /// Events.
+    /// Number of events.
     pub events: i64,
-    /// Their bytes.
+    /// Their size in bytes.
     pub bytes: i64,
 }
 
-/// A branch of a run gave way to another.
+/// A change of a run's current branch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Conflict {
-    /// The branch that is current.
+    /// The new current branch.
     pub won: VersionHistory,
-    /// The branch that was.
+    /// The previous current branch.
     pub lost: VersionHistory,
 }
 
-/// Apply a task to the draft. The runs that it concerns are loaded if they exist.
+/// Apply a replication task to the draft. The runs that it concerns must be loaded if they exist.
 pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
     let id = incoming.run.run;
     match &incoming.kind {
@@ -113,7 +114,7 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
             receive_reference(draft, id, versions, *last, new_run.as_deref())
         }
         IncomingKind::Activity { versions, attributes } if !attributes.meridian_callbacks.is_empty() => {
-            // Without this news a callback is only delivered once more. So nothing is fetched for it.
+            // Missing this update only causes a callback to be delivered again, so no events are fetched for it.
             let run = draft.runs.get_mut(&id).filter(|run| run.state.histories.current().versions == *versions);
             let Some(run) = run else { return Received::Duplicate };
             if run.changes.is_touched() && !run.changes.passive {
@@ -139,8 +140,8 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
             }
             run.changes.changed = true;
             if is_active && run.state.is_open() {
-                // Peers may have had the attempt on a branch that has lost since, and forgotten it. So the active
-                // cluster sends it again.
+                // Peers may have recorded the attempt on a branch that has since lost, and discarded it. The active
+                // cluster therefore replicates it again.
                 run.changes.retold_activities.insert(EventId(attributes.scheduled_event_id));
             } else {
                 run.changes.passive = true;
@@ -150,21 +151,21 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
     }
 }
 
-/// The run comes late: the namespace has moved here since it was written. Its children may have come sooner, have ended here,
-/// and have found no run to tell.
+/// Recheck the children of a run that arrives after the namespace failed over to this cluster. They may have arrived
+/// earlier and closed here, with no parent to notify.
 fn ask_children(draft: &mut Draft<'_>, id: RunId) {
     if let Some(run) = draft.runs.get_mut(&id).filter(|run| run.state.is_open()) {
         run.state.ties.doubt_all();
     }
 }
 
-/// A peer had the run deleted. If the run has come further here than there, it stays, because whoever wrote the rest
-/// did not know of the deletion.
+/// Handle a deletion that a caller requested at a peer. If the run has progressed further here, it is kept, because the
+/// writer of the later events did not know of the deletion.
 ///
-/// A peer may not say how far the run had come. Then the deletion only counts for a closed run whose namespace is not
-/// active here.
+/// A peer may omit how far the run had progressed. The deletion then applies only to a closed run whose namespace is
+/// not active here.
 ///
-/// `is_gone`: the task only stands for events that are gone. The deletion itself comes later.
+/// `is_gone`: the task only stands in for events that no longer exist. The deletion itself arrives later.
 fn receive_deletion(draft: &mut Draft<'_>, id: RunId, removal: Option<&Removal>, is_gone: bool) -> Received {
     let run = draft.runs.get(&id);
     let here = run.map(|run| run.state.histories.current().versions.last());
@@ -180,9 +181,9 @@ fn receive_deletion(draft: &mut Draft<'_>, id: RunId, removal: Option<&Removal>,
     }
 }
 
-/// A run had closed elsewhere, and was removed there since; an open run here is an older copy. If this cluster wrote
-/// events to it that no other cluster has, operators must be able to find them. Then the run is not removed but
-/// terminated, and stays for its retention.
+/// Handle a run that another cluster closed and has since removed; a local open run is a stale copy. If this cluster
+/// wrote events to it that no other cluster has, operators must be able to find them, so the run is terminated instead
+/// of removed, and kept for its retention period.
 fn receive_end(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received {
     let version = removal.last().version;
     let Some(run) = draft.runs.get(&id) else {
@@ -193,7 +194,7 @@ fn receive_end(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received 
     let shared = ours.lowest_common_ancestor(&removal.versions);
     let last = ours.last();
     if let Phase::Closed(_) = run.state.execution.phase {
-        // This cluster removes it by its own clock.
+        // This cluster removes a closed run on its own retention timer.
         return match removal.successor {
             _ if shared == Some(last) => Received::Duplicate,
             Some(successor) => receive_successor(draft, id, successor, version, shared),
@@ -210,15 +211,15 @@ fn receive_end(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received 
     Received::Later
 }
 
-/// Remove a run as a peer did. It may have come further there than here, and have won over the current run.
+/// Remove a run as a peer did. It may have progressed further there than here, and won over the current run.
 fn remove(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received {
     let may_have_won = removal.successor.is_none() && *draft.current != Some(id);
     let first = may_have_won.then(|| supersede(draft, id, removal.last().version)).flatten();
     first.unwrap_or_else(|| Received::Deleted(removal.clone()))
 }
 
-/// A task of a run that was removed here. If another cluster went on with that run, under a newer version than that of the
-/// current one, the current one has lost to it. Answers whether that is to be written first.
+/// Handle a task for a run that was removed here. If another cluster continued that run under a higher version than the
+/// current run's, the current run has lost to it. Returns whether the draft must be written first.
 pub fn outlives(draft: &mut Draft<'_>, incoming: &Incoming) -> bool {
     let version = match &incoming.kind {
         IncomingKind::History(_) | IncomingKind::Reference { .. } => incoming.version(),
@@ -228,24 +229,24 @@ pub fn outlives(draft: &mut Draft<'_>, incoming: &Incoming) -> bool {
     supersede(draft, incoming.run.run, version).is_some()
 }
 
-/// A run that ended elsewhere was removed there, and no other one followed it. An older run that is open here has lost to
-/// it. Answers what to do first, if anything.
+/// Handle a run that another cluster closed and removed, and that has no successor: an older run that is open here has
+/// lost to it. Returns the step required first, if any.
 fn supersede(draft: &mut Draft<'_>, id: RunId, version: FailoverVersion) -> Option<Received> {
     let current = draft.current.and_then(|current| draft.runs.get(&current));
     let is_touched = current.is_some_and(|run| run.changes.is_touched());
     (is_touched || placement::end_superseded(draft, id, version)).then_some(Received::Later)
 }
 
-/// A removed run that is not here was followed by this one. The current run here may have had another end elsewhere, before
-/// both. Then the follower takes its place. Answers what to do first, if anything.
+/// Handle the successor of a removed run that does not exist here. The local current run may precede both and have been
+/// closed differently elsewhere; if so, the successor replaces it. Returns the step required first, if any.
 pub fn follow(draft: &mut Draft<'_>, successor: RunId) -> Option<Received> {
     let is_touched = |run: &RunId| draft.runs.get(run).is_some_and(|run| run.changes.is_touched());
     let waits = draft.current.iter().chain([&successor]).any(is_touched);
     (waits || placement::follow_outlived(draft, successor)).then_some(Received::Later)
 }
 
-/// A run that is closed here had another end elsewhere, and another run followed it there. That one may have lost here, or
-/// may still come. It goes on, because no cluster ends it.
+/// Handle a run that is closed here but was closed differently elsewhere, where another run followed it. That successor
+/// may have lost here, or may not have arrived yet. It must continue, because no cluster terminates it.
 fn receive_successor(
     draft: &mut Draft<'_>,
     id: RunId,
@@ -263,7 +264,7 @@ fn receive_successor(
     }
 }
 
-/// Events that are not in the task: they are fetched, unless they are here.
+/// Handle a task that omits its events: they are fetched unless they are already stored.
 fn receive_reference(
     draft: &mut Draft<'_>,
     id: RunId,
@@ -290,18 +291,19 @@ fn receive_reference(
     }
 }
 
-/// Whether a peer's attempt was made on our current branch; else what to do instead.
+/// Returns `None` if a peer's activity attempt was made on the local current branch, otherwise the outcome for the
+/// task.
 fn place_activity(run: &Run, versions: &VersionHistory) -> Option<Received> {
     let ours = &run.state.histories.current().versions;
     let (here, there) = (ours.last(), versions.last());
     if ours.contains(there) {
         return None;
     }
-    // The attempt came before the events that precede it. If their branch loses, the attempt never counts.
+    // The attempt arrived before the events that precede it. If their branch loses, the attempt never counts.
     if versions.contains(here) {
         return Some(Received::Missing { after: Some(here), before: None });
     }
-    // The attempt's branch lost, or its events are still on the way.
+    // Either the attempt's branch lost, or its events are still in flight.
     if there.version <= here.version {
         return Some(Received::Duplicate);
     }
@@ -326,7 +328,7 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
         Resolution::Duplicate if new_run.is_none() => return Ok(Received::Duplicate),
         _ if run.changes.is_touched() && !run.changes.passive => return Ok(Received::Later),
         Resolution::Switch(_) if run.changes.is_touched() => return Ok(Received::Later),
-        // A fork needs a branch as it is stored.
+        // Only a branch without unwritten changes can be forked.
         Resolution::Backfill(place) if place.fork.is_some() && run.changes.is_touched() => return Ok(Received::Later),
         _ => {}
     }
@@ -339,13 +341,13 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
     apply_resolution(draft, id, history, &resolution, last, new_run)
 }
 
-/// Whether the events, or the run that they start, have to wait for the next turn.
+/// Whether the events, or the new run that they start, must wait for the next turn.
 fn must_wait(draft: &Draft<'_>, id: RunId, last: &HistoryBatch, new_run: Option<&IncomingRun>) -> bool {
     let new_run_waits = |new: &IncomingRun| placement::must_wait(draft, new.run, RunClock::after(&new.batch));
     placement::must_wait(draft, id, RunClock::after(last)) || new_run.is_some_and(new_run_waits)
 }
 
-/// Events of a run that is not here yet.
+/// Apply the events of a run that does not exist here yet.
 fn receive_new_run(
     draft: &mut Draft<'_>,
     id: RunId,
@@ -378,7 +380,7 @@ fn receive_new_run(
     Ok(Received::Applied { digest_differs, conflict: None, lost: Lost::default() })
 }
 
-/// Put events where the version histories say that they belong.
+/// Apply events to the branch that the resolution selected.
 fn apply_resolution(
     draft: &mut Draft<'_>,
     id: RunId,
@@ -390,12 +392,12 @@ fn apply_resolution(
     let batches = &history.batches;
     let read = draft.read;
     let current = draft.current.filter(|current| *current != id).and_then(|current| draft.runs.get(&current));
-    // A current run that is about to give way has no successor that counts.
+    // A current run that is about to be suppressed does not count as a successor.
     let current = current.filter(|run| RunClock::after(last) <= RunClock::of(&run.state));
     let current_start = current.map(|run| RunClock::of_start(&run.state));
     let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;
     if draft.recovers && matches!(resolution, Resolution::Extend { .. } | Resolution::Switch(_)) {
-        // Lists show a pause that is buffered.
+        // The visibility record reflects a buffered pause.
         run.changes.visibility |= !run.state.local.buffered.is_empty();
         run.state.forget_buffered();
     }
@@ -413,7 +415,7 @@ fn apply_resolution(
             if let Some(tail) = resolution::tail(run, place).filter(|tail| !read.contains_key(tail)) {
                 return Ok(Received::Needs(tail));
             }
-            // The following run comes first, while the current run is still the same.
+            // Create the new run first, while the current run is unchanged.
             begin_next(draft, id, new_run)?;
             let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;
             resolution::backfill(run, place, batches, read, draft.entropy);
@@ -442,8 +444,8 @@ fn apply_resolution(
     Ok(Received::Applied { digest_differs, conflict, lost })
 }
 
-/// Whether a peer has sent back all of a run that this cluster wrote and lost with its store, and that has lost to another run
-/// since. No other cluster ends it.
+/// Whether a peer has sent back the whole of a run that this cluster wrote and then lost with its store, and that has
+/// since lost to another run. No other cluster terminates such a run.
 fn is_left_to_us(draft: &Draft<'_>, id: RunId, history: &IncomingHistory) -> bool {
     placement::is_forgotten(draft, id) && draft.runs[&id].state.histories.current().versions == history.versions
 }
@@ -454,16 +456,17 @@ impl Lost {
         Self { events: batches.iter().map(events).sum(), bytes: batches.iter().map(HistoryBatch::size).sum() }
     }
 
-    /// What a branch of `size` bytes has after the last event that it shares with one that begins with these batches.
+    /// The part of `branch`, which has `size` bytes, after the LCA `last_shared`. `shared` holds the leading batches of
+    /// the winning branch.
     fn behind(last_shared: EventId, branch: &VersionHistory, size: i64, shared: &[HistoryBatch]) -> Self {
         let shared = shared.iter().filter(|batch| batch.last() <= last_shared).map(HistoryBatch::size).sum::<i64>();
         Self { events: branch.last().event_id.0 - last_shared.0, bytes: size - shared }
     }
 }
 
-/// Tasks may come out of order, because of a full resend, quarantine or fetched events. So a run may come before the
-/// end of the one that it follows. This says whether applying it would wrongly end that other run here. Then the end
-/// has to be fetched first; or, if that run has tasks in quarantine, the new run has to wait there, too.
+/// Resyncs, quarantine and fetched events reorder tasks, so a run may arrive before the close of its predecessor.
+/// Checks whether applying the run would wrongly terminate that predecessor here. If so, the close must be fetched
+/// first; or, if the predecessor has quarantined tasks, the new run must be quarantined too.
 fn unheard(draft: &Draft<'_>, id: RunId, target: RunClock) -> Option<Received> {
     let (run, state) = placement::loser(draft, id, target)?;
     if draft.quarantined.contains(&run) {
@@ -473,9 +476,9 @@ fn unheard(draft: &Draft<'_>, id: RunId, target: RunClock) -> Option<Received> {
     (draft.answered.get(&run) != Some(&(Some(after), None))).then_some(Received::Unheard { run, after })
 }
 
-/// Before branches are compared, write the events that are buffered here behind a started workflow task, so that our
-/// branch is complete. Answers whether there were any. A run that lost while this cluster recovered is terminated with
-/// them. During the recovery nothing is written: peers send back what this cluster had written before.
+/// Flush the events buffered behind a started workflow task, so that the local branch is complete before branches are
+/// compared. Returns whether there were any. A run that lost while this cluster was recovering is terminated along with
+/// the flush. Nothing is written during recovery, while peers send back what this cluster wrote earlier.
 fn flush(draft: &mut Draft<'_>, id: RunId) -> bool {
     if draft.recovers {
         return false;
@@ -486,7 +489,7 @@ fn flush(draft: &mut Draft<'_>, id: RunId) -> bool {
     if !topology.is_mine(last) {
         return false;
     }
-    // A transaction either follows a peer in a run or writes to it.
+    // For any one run, a transaction either applies replicated changes or makes local ones, never both.
     if transition.run.changes.is_touched() {
         return failover::buffers_events(&transition);
     }
@@ -498,7 +501,7 @@ fn flush(draft: &mut Draft<'_>, id: RunId) -> bool {
     failover::demote(&mut transition)
 }
 
-/// Begin the run that followed in the same transaction. Answers whether the peer's state of it differs.
+/// Create the new run that was started in the same transaction. Returns whether its digest differs from the peer's.
 fn begin_next(draft: &mut Draft<'_>, before: RunId, new: Option<&IncomingRun>) -> Result<bool, String> {
     let Some(new) = new else { return Ok(false) };
     let current = *draft.current;
@@ -512,8 +515,8 @@ fn begin_next(draft: &mut Draft<'_>, before: RunId, new: Option<&IncomingRun>) -
     Ok(differs(draft, new.run, new.digest))
 }
 
-/// For a run that a reset made: the branch of its base on which it forks off, and the shared events; `None` when they
-/// are not here.
+/// For a run created by a reset: the branch of the base run that it forks, and the range of shared events. `None` if
+/// those events are not stored here.
 fn shared(draft: &Draft<'_>, history: &IncomingHistory, base: &Base) -> Option<(usize, Stretch)> {
     let histories = &draft.runs.get(&base.run)?.state.histories;
     let leads = |branch: &BranchHistory| {
@@ -526,7 +529,7 @@ fn shared(draft: &Draft<'_>, history: &IncomingHistory, base: &Base) -> Option<(
     Some((index, Stretch { branch, first: EventId::FIRST, end: base.last.event_id.next() }))
 }
 
-/// A run that a reset made, from the events that it shares and its own first ones.
+/// Create a reset run from the events that it shares with its base run and its own first events.
 fn begin_reset(
     draft: &mut Draft<'_>,
     id: RunId,
@@ -545,7 +548,7 @@ fn begin_reset(
     Ok(())
 }
 
-/// A run that is not here yet, from its first events and the ids of the requests that made it.
+/// Create a run from its first batches and the ids of the start and reset requests that created it.
 fn begin(draft: &mut Draft<'_>, id: RunId, batches: &[HistoryBatch], start: &str, reset: &str) -> Result<(), String> {
     let key = RunKey { workflow: draft.key.clone(), run: id };
     let branch = Branch::root(id, draft.entropy);
@@ -558,10 +561,10 @@ fn begin(draft: &mut Draft<'_>, id: RunId, batches: &[HistoryBatch], start: &str
     Ok(())
 }
 
-/// Whether the peer's state differs after the same events. Attempts of activities have no events, so one side may not
-/// know of them. So states are not compared while activities are pending whose version is not that of the last event,
-/// nor in a run that was written on both sides of a failover, nor in one that came back after it was deleted here or
-/// the store was restored.
+/// Whether the peer's digest differs after the same events. Activity attempts have no events, so one side may not know
+/// of them. While activities are pending, states are therefore not compared if an activity's version differs from that
+/// of the last event, if the run was written on both sides of a failover, or if it was sent back after a local deletion
+/// or a restore of the store.
 fn differs(draft: &Draft<'_>, run: RunId, told: Option<u64>) -> bool {
     let Some((state, told)) = draft.runs.get(&run).map(|run| &run.state).zip(told) else { return false };
     let last = state.last_write_version();

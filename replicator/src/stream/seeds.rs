@@ -1,8 +1,9 @@
-//! The full resends that a shard needs: of namespaces that it joined, and of those whose tasks a peer has deleted.
+//! Tracks the resyncs that a shard needs: for namespaces that it has joined, and for those whose tasks a peer has
+//! deleted.
 //!
-//! A stream has what is written from now on, and what was written before and not acknowledged. A shard that joins a
-//! namespace later, or was disconnected for longer than its peers keep tasks, asks for the rest: every run of the
-//! namespace, as ordinary tasks. How far that went is part of the shard's record, so a restart does not begin it anew.
+//! A stream carries only new tasks and earlier unacknowledged ones. A shard that joins a namespace later, or was
+//! disconnected for longer than its peers retain tasks, requests the rest: every run of the namespace, sent as ordinary
+//! tasks. Progress is stored in the shard's record, so a resync resumes after a restart.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -17,44 +18,44 @@ use crate::{
     io::{StreamKey, StreamRole},
 };
 
-/// A place in the runs of a namespace, which are ordered by workflow and run.
+/// A position in a namespace's runs, which are ordered by workflow id and run id.
 pub type Place = (WorkflowId, RunId);
 
-/// A request to a peer: send all runs of a namespace.
+/// A request that a peer send all runs of a namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Question {
     /// The namespace.
     pub namespace: NamespaceId,
-    /// The runs after this one; `None`: from the first.
+    /// Resume after this run; `None` starts from the first.
     pub after: Option<Place>,
-    /// Tells its answers from those to earlier requests, which may still come.
+    /// Distinguishes the responses to this request from those to earlier requests, which may still arrive.
     pub number: u64,
 }
 
-/// The runs of a namespace that were sent, up to a place.
+/// How far a peer has sent the runs of a namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Progress {
     /// The namespace.
     pub namespace: NamespaceId,
-    /// The request that it answers; zero: the peer does not know of numbers.
+    /// Number of the request that this responds to; zero if the peer does not support request numbers.
     pub question: u64,
-    /// The last run; `None`: none at all.
+    /// The last run sent; `None` if there was none.
     pub after: Option<Place>,
-    /// Whether there are no more.
+    /// Whether all runs have been sent.
     pub is_complete: bool,
 }
 
-/// The full resends that a shard has had, and those that it still needs.
+/// A shard's completed and pending resyncs.
 #[derive(Debug, Default)]
 pub struct Seeds {
-    /// Namespaces of which it once had everything.
+    /// Namespaces that have been fully resynced at least once.
     seeded: BTreeSet<NamespaceId>,
-    /// What each stream still has to bring.
+    /// The resyncs pending on each stream.
     wanted: BTreeMap<(NamespaceId, StreamKey), Wanted>,
-    /// Namespaces that are wanted from a peer that said so, while the streams for their first full resend are not chosen yet.
-    /// They are not stored: after a restart every stream is chosen anyway.
+    /// Namespaces for which a peer announced that a resync is needed, but for which the streams of the initial resync
+    /// have not been selected yet. Not stored: all streams are selected after a restart anyway.
     unchosen: BTreeSet<NamespaceId>,
-    /// Numbers of requests that were used.
+    /// The last request number used.
     asked: u64,
 }
 
@@ -62,12 +63,12 @@ pub struct Seeds {
 struct Wanted {
     /// The last run that is durable here.
     after: Option<Place>,
-    /// The number of the request, if it was sent.
+    /// The request's number, once it has been sent.
     asked: Option<u64>,
 }
 
 impl Seeds {
-    /// Read from the shard's record. What peers have sent since this host took the shard stays.
+    /// Load from the shard's record, keeping whatever peers have sent since this host acquired the shard.
     pub fn restore(&mut self, record: &ShardRecord) {
         let id = |bytes: &Bytes| Some(NamespaceId::from_bytes(bytes.as_ref().try_into().ok()?));
         let wanted = record.seeding.iter().filter_map(|row| {
@@ -85,7 +86,7 @@ impl Seeds {
         self.unchosen.retain(|namespace| !self.seeded.contains(namespace));
     }
 
-    /// Put it into the shard's record.
+    /// Save to the shard's record.
     pub fn store(&self, record: &mut ShardRecord) {
         let bytes = |id: &[u8; 16]| Bytes::copy_from_slice(id);
         record.seeded = self.seeded.iter().map(|id| bytes(id.as_bytes())).collect();
@@ -101,39 +102,39 @@ impl Seeds {
             .collect();
     }
 
-    /// Whether the shard has had a full resend of the namespace, or has chosen the streams for one.
+    /// Whether the shard has completed a resync of the namespace, or has selected the streams for one.
     #[must_use]
     pub fn is_known(&self, namespace: NamespaceId) -> bool {
         self.seeded.contains(&namespace) || self.is_wanted(namespace) && !self.unchosen.contains(&namespace)
     }
 
-    /// Whether the shard has everything of the namespace, and needs nothing again.
+    /// Whether the namespace has been resynced and no further resync is pending.
     #[must_use]
     pub fn is_seeded(&self, namespace: NamespaceId) -> bool {
         self.seeded.contains(&namespace) && !self.is_wanted(namespace)
     }
 
-    /// Whether a full resend of the namespace is not complete.
+    /// Whether a resync of the namespace is in progress.
     #[must_use]
     pub fn is_wanted(&self, namespace: NamespaceId) -> bool {
         self.wanted_of(namespace).next().is_some()
     }
 
-    /// The streams on which something of the namespace is still to come.
+    /// The streams on which a resync of the namespace is pending.
     pub fn wanted_of(&self, namespace: NamespaceId) -> impl Iterator<Item = StreamKey> + '_ {
         let first = StreamKey { cluster: ClusterId(i32::MIN), shard: ShardId(0), role: StreamRole::Source };
         let rest = self.wanted.range((namespace, first)..).map(|(key, _)| *key);
         rest.take_while(move |(of, _)| *of == namespace).map(|(_, stream)| stream)
     }
 
-    /// Choose a stream for the namespace, and ask for all of it there, from its first run.
+    /// Select a stream for the namespace, and schedule a resync on it from the first run.
     pub fn want(&mut self, stream: StreamKey, namespace: NamespaceId) {
         self.unchosen.remove(&namespace);
         self.wanted.insert((namespace, stream), Wanted::default());
     }
 
-    /// A peer says that this shard lacks something: ask on its stream. If the shard never had the namespace, it still has to
-    /// choose the streams of all other clusters.
+    /// Schedule a resync on the stream of a peer that reports that this shard is missing tasks. If the shard never had
+    /// the namespace, it must still select the streams of all other clusters.
     pub fn want_too(&mut self, stream: StreamKey, namespace: NamespaceId) {
         if !self.is_known(namespace) {
             self.unchosen.insert(namespace);
@@ -141,7 +142,7 @@ impl Seeds {
         self.wanted.insert((namespace, stream), Wanted::default());
     }
 
-    /// The requests that were not sent on a stream yet. They count as sent from now on.
+    /// Returns the stream's unsent requests and marks them as sent.
     pub fn take_unasked(&mut self, stream: StreamKey) -> Vec<Question> {
         let unasked = self.wanted.iter_mut().filter(|((_, of), wanted)| *of == stream && wanted.asked.is_none());
         unasked
@@ -153,21 +154,22 @@ impl Seeds {
             .collect()
     }
 
-    /// Whether a request has to be sent on a stream.
+    /// Whether the stream has an unsent request.
     #[must_use]
     pub fn owes_question(&self, stream: StreamKey) -> bool {
         self.wanted.iter().any(|((_, of), wanted)| *of == stream && wanted.asked.is_none())
     }
 
-    /// The stream opened: what it still has to bring is requested again.
+    /// The stream opened: its pending resyncs must be requested again.
     pub fn on_opened(&mut self, stream: StreamKey) {
         for (_, wanted) in self.wanted.iter_mut().filter(|((_, of), _)| *of == stream) {
             wanted.asked = None;
         }
     }
 
-    /// Runs up to a place came on a stream, and are durable here. Answers whether that counts. An answer to an earlier
-    /// request does not: the peer sent it before it deleted some tasks, and those may be missing.
+    /// Record that the runs up to a cursor arrived on a stream and are durable here. Returns whether the progress was
+    /// accepted. A response to an earlier request is ignored: the peer sent it before deleting more tasks, which may be
+    /// missing.
     pub fn on_told(&mut self, stream: StreamKey, progress: Progress) -> bool {
         let key = (progress.namespace, stream);
         let Some(wanted) = self.wanted.get_mut(&key) else { return false };
@@ -184,7 +186,7 @@ impl Seeds {
         true
     }
 
-    /// This cluster no longer has the namespace. If it joins again, it needs everything.
+    /// Forget a namespace that this cluster has left. If it rejoins, it needs a complete resync.
     pub fn forget(&mut self, namespace: NamespaceId) -> bool {
         let before = self.wanted.len();
         self.wanted.retain(|(of, _), _| *of != namespace);
@@ -192,15 +194,15 @@ impl Seeds {
         self.seeded.remove(&namespace) || before != self.wanted.len()
     }
 
-    /// Expect nothing from clusters that are gone or have left a namespace. Answers whether something was expected.
-    /// Then the other clusters are asked again, because they may have received more since their resend.
+    /// Cancel the resyncs from clusters that were removed or have left the namespace. Returns whether any were pending.
+    /// If so, the other clusters are asked again, because they may have received more since their own resync.
     pub fn retain(&mut self, is_there: impl Fn(NamespaceId, ClusterId) -> bool) -> bool {
         let before = self.wanted.len();
         self.wanted.retain(|(namespace, stream), _| is_there(*namespace, stream.cluster));
         before != self.wanted.len()
     }
 
-    /// What is still to come.
+    /// All pending resyncs.
     pub fn wanted(&self) -> impl Iterator<Item = (NamespaceId, StreamKey)> + '_ {
         self.wanted.keys().copied()
     }
@@ -232,7 +234,7 @@ mod tests {
         Progress { namespace: namespace(), question, after: Some(place(after)), is_complete }
     }
 
-    /// The next request, with the place from which it goes on.
+    /// The number and cursor of the next request.
     fn ask(seeds: &mut Seeds, shard: u32) -> Option<(u64, Option<Place>)> {
         seeds.take_unasked(stream(shard)).pop().map(|question| (question.number, question.after))
     }
@@ -271,8 +273,8 @@ mod tests {
         assert!(restored(&record).is_known(namespace()));
     }
 
-    /// A peer may report deleted tasks twice in a short time, and so gets two requests. Only the answer to the second
-    /// one has what was deleted in between.
+    /// A peer may report deleted tasks twice in quick succession, and so receive two requests. Only the response to the
+    /// second covers the tasks deleted in between.
     #[test]
     fn an_answer_to_an_earlier_question_is_none_to_the_last_one() {
         let mut seeds = Seeds::default();

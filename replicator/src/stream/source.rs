@@ -14,9 +14,10 @@ use crate::{
     version::{FailoverVersion, Feature},
 };
 
-/// What a source knows of one peer's shard.
+/// The sender's state for one shard of a peer.
 ///
-/// Markers on the shard's sequence of task ids: `acked ≤ sent`, and everything up to `acked` is durable at the peer.
+/// It holds positions in the shard's task id sequence: `acked ≤ sent`, and everything up to `acked` is durable at the
+/// peer.
 #[derive(Debug)]
 pub struct Source {
     /// The stream.
@@ -25,45 +26,46 @@ pub struct Source {
     pub is_open: bool,
     /// Every task up to and including this one is durable at the peer, or does not concern it.
     pub acked: TaskId,
-    /// Every task up to and including this one was sent on the stream that is open.
+    /// Every task up to and including this one was sent on the current stream.
     pub sent: TaskId,
-    /// Tasks after `acked` that were looked at and not sent.
+    /// Tasks after `acked` that were scanned but not yet sent.
     pub lanes: Lanes,
-    /// Tasks that were sent and are not acknowledged, with their bytes.
+    /// Sent but unacknowledged tasks, with their sizes in bytes.
     unacked: BTreeMap<TaskId, usize>,
-    /// Bytes of `unacked`.
+    /// Total size of `unacked`, in bytes.
     unacked_bytes: usize,
-    /// Tasks that were sent on the stream that is open.
+    /// Number of tasks sent on the current stream.
     sent_tasks: u64,
-    /// How many tasks of the open stream the peer has finished, if it says so.
+    /// Number of tasks of the current stream that the peer has finished, if it reports that.
     done_tasks: Option<u64>,
-    /// A read of older tasks, if one is under way.
+    /// The read of older tasks that is in flight, if any.
     reading: Option<Reading>,
     /// When the peer last sent anything.
     pub heard: Timestamp,
     /// The shard's next task id when the stream was last closed; zero if that is not known yet.
     pub left: TaskId,
-    /// Whether the peer lacks deleted tasks and has not had its full resend yet.
+    /// Whether the peer is missing deleted tasks and has not been resynced yet.
     pub lacks_some: bool,
-    /// The first task that the peer has in quarantine; zero if it has none.
+    /// The first task that the peer has quarantined; zero if there is none.
     pub held: TaskId,
-    /// The namespaces of all tasks that the peer has in quarantine; `None` until it has said so.
+    /// The namespaces of all tasks that the peer has quarantined; `None` until it reports them.
     pub held_of: Option<BTreeSet<NamespaceId>>,
-    /// What the peer has said that it knows; `None` until it has said so.
+    /// The features that the peer supports; `None` until it announces them.
     pub features: Option<BTreeSet<Feature>>,
-    /// Settled namespaces, each to be reported once everything below its task id was sent.
+    /// Quiesced namespaces, each to be announced once every task below its task id has been sent.
     pub owes_settled: Vec<(TaskId, NamespaceId, FailoverVersion)>,
-    /// Namespaces that the peer has again after it had left them, as it was told on the stream that is open.
+    /// Namespaces that the peer has left and rejoined, as announced to it on the current stream.
     pub reminded: BTreeSet<NamespaceId>,
 }
 
-/// A read of older tasks.
+/// A read of older tasks from the store.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Reading {
     id: LoadId,
-    /// The readable end when it was requested: every task below was written, or never will be, before the store looked.
+    /// The readable end when the read was issued: every lower task id was either committed before the read or never
+    /// will be.
     end: TaskId,
-    /// The lane whose tasks are read again; `None`: these tasks were in no lane yet.
+    /// The lane being refilled; `None` if the tasks have not been scanned before.
     again: Option<lanes::Key>,
 }
 
@@ -93,7 +95,7 @@ impl Source {
         }
     }
 
-    /// The stream opened: go on after what is known to have arrived.
+    /// The stream opened: resume after the last acknowledged task.
     pub fn open(&mut self, now: Timestamp) {
         self.is_open = true;
         (self.sent_tasks, self.done_tasks) = (0, None);
@@ -102,7 +104,7 @@ impl Source {
         self.heard = now;
     }
 
-    /// What was sent and not acknowledged may not arrive: go on after the last acknowledged task.
+    /// Resume after the last acknowledged task, because unacknowledged tasks may never arrive.
     pub fn rewind(&mut self) {
         if !planted(Defect::ReconnectGoesOn) {
             self.sent = self.acked;
@@ -113,13 +115,13 @@ impl Source {
         self.reading = None;
     }
 
-    /// Whether tasks that the peer lacks were deleted. Those up to and including `floor` are.
+    /// Whether tasks that the peer lacks were deleted. All tasks up to and including `floor` are deleted.
     #[must_use]
     pub fn has_gap(&self, floor: TaskId) -> bool {
         self.sent < floor
     }
 
-    /// Go on after deleted tasks, up to and including `last`, and wait for the peer to acknowledge that.
+    /// Skip the deleted tasks up to and including `last`, and wait for the peer to acknowledge the gap.
     pub fn skip_gap(&mut self, last: TaskId) {
         self.lacks_some = true;
         self.unacked.insert(last, 0);
@@ -127,7 +129,7 @@ impl Source {
         self.lanes = Lanes::starting_after(last);
     }
 
-    /// Tasks were sent, of so many bytes each, and `lanes` no longer has them.
+    /// Record tasks, with their sizes in bytes, that were taken from `lanes` and sent.
     pub fn on_sent(&mut self, tasks: impl IntoIterator<Item = (TaskId, usize)>) {
         for (task, bytes) in tasks {
             self.unacked.insert(task, bytes);
@@ -138,7 +140,7 @@ impl Source {
         self.skip_to_sent();
     }
 
-    /// Whether the peer takes tasks out of order. A peer that says how many it has finished does.
+    /// Whether the peer accepts tasks out of order. Any peer that reports its number of finished tasks does.
     #[must_use]
     pub fn takes_turns(&self) -> bool {
         self.done_tasks.is_some()
@@ -151,7 +153,7 @@ impl Source {
         }
     }
 
-    /// The stream is gone. `end` is the shard's next task id.
+    /// The stream closed. `end` is the shard's next task id.
     pub fn close(&mut self, end: TaskId) {
         if self.is_open {
             self.left = end;
@@ -160,16 +162,16 @@ impl Source {
         self.reading = None;
     }
 
-    /// Whether the peer may have a run open that was first written at `born` and ended at `ended`.
+    /// Whether the peer may have an open copy of a run that was first written at task id `born` and closed at `ended`.
     #[must_use]
     pub fn may_have_open(&self, born: TaskId, ended: TaskId) -> bool {
-        // While the stream is open, the peer may have everything that was looked at.
+        // While the stream is open, the peer may have every task that was scanned.
         let told = if self.is_open { self.left.max(self.lanes.scanned()) } else { self.left };
         let has_end = ended <= self.acked && (self.held == TaskId(0) || ended < self.held);
         !has_end && born <= told || self.lacks_some && born <= self.left
     }
 
-    /// Whether the peer has everything of a namespace up to a task, and none of it in quarantine.
+    /// Whether the peer has all tasks of a namespace below `end`, and has quarantined none of them.
     #[must_use]
     pub fn has_all(&self, namespace: NamespaceId, end: TaskId) -> bool {
         let is_held = match &self.held_of {
@@ -179,10 +181,11 @@ impl Source {
         end <= self.acked.next() && !is_held
     }
 
-    /// The peer says that everything below `low` is durable there. Returns whether that is news.
+    /// Handle the peer's acknowledgement that everything below `low` is durable there. Returns whether that advances
+    /// `acked`.
     ///
-    /// A watermark above what was sent makes no sense, and counts as what was sent. `done`: how many tasks of this
-    /// stream the peer has finished, in any order.
+    /// A watermark above `sent` is invalid and is clamped to it. `done`: the number of tasks of this stream that the
+    /// peer has finished, in any order.
     pub fn on_ack(&mut self, now: Timestamp, low: TaskId, done: Option<u64>) -> bool {
         self.heard = now;
         self.done_tasks = done.max(self.done_tasks);
@@ -199,46 +202,47 @@ impl Source {
         news
     }
 
-    /// Older tasks than memory holds are being read, below `end`: those of one lane again, or those that were in no
-    /// lane yet.
+    /// Record a store read of uncached tasks below `end`, either to refill one lane or to scan new tasks.
     pub fn begin_read(&mut self, id: LoadId, end: TaskId, again: Option<lanes::Key>) {
         self.reading = Some(Reading { id, end, again });
     }
 
-    /// A read came back. Returns the end up to which it is complete: beyond that, the store may have shown some tasks
-    /// and not those before them. `None` when the answer is to an earlier read.
+    /// Complete a read. Returns the end up to which its result is complete; beyond that, the store may have returned
+    /// some tasks but not earlier ones. Returns `None` if the result belongs to a stale read.
     pub fn end_read(&mut self, id: LoadId) -> Option<(TaskId, Option<lanes::Key>)> {
         self.reading.take_if(|reading| reading.id == id).map(|reading| (reading.end, reading.again))
     }
 
-    /// Whether a read is under way.
+    /// Whether a read is in flight.
     #[must_use]
     pub fn is_reading(&self) -> bool {
         self.reading.is_some()
     }
 
-    /// Whether the stream is open, the peer has at most so many tasks to acknowledge and has everything up to `floor`,
-    /// and no lane has tasks that wait.
+    /// Whether the stream is open, everything up to `floor` has been sent, no task is waiting in a lane, and at most
+    /// `tasks` tasks are unacknowledged.
     #[must_use]
     pub fn is_within(&self, tasks: usize, floor: TaskId) -> bool {
         let nothing_waits = self.reading.is_none() && self.lanes.is_empty() && floor <= self.sent;
         self.is_open && nothing_waits && self.unacked.len() <= tasks
     }
 
-    /// Whether more may be sent. The limit is for the sake of a slow peer, which has to hold it.
+    /// Whether the flow control window allows sending more. The window protects a slow peer, which must buffer what is
+    /// sent.
     #[must_use]
     pub fn has_window(&self) -> bool {
         self.is_open && self.limit().is_none()
     }
 
-    /// The limit that keeps more from being sent, and since when the peer has sent nothing.
+    /// The limit that blocks sending, if any, and the time of the last contact with the peer.
     #[must_use]
     pub fn held_back(&self) -> Option<(Limit, Timestamp)> {
         self.limit().filter(|_| self.is_open).map(|limit| (limit, self.heard))
     }
 
-    /// One slow task holds back the watermark, but must not hold back all other tasks. So if the peer says how many it
-    /// has finished, only the others count. Their bytes are estimated in proportion.
+    /// The window limit that has been reached, if any. One slow task holds back the watermark but must not block all
+    /// other tasks, so if the peer reports how many it has finished, only the unfinished ones count. Their size is
+    /// estimated proportionally.
     fn limit(&self) -> Option<Limit> {
         let unacked = self.unacked.len();
         let in_flight = self.done_tasks.map_or(unacked, |done| {
@@ -252,11 +256,12 @@ impl Source {
     }
 }
 
-/// Unacknowledged tasks to one peer's shard. Far above what a round trip needs, far below what would burden the peer.
+/// Maximum number of tasks in flight to one shard of a peer. Far above what a round trip needs, and far below what
+/// would burden the peer.
 pub const WINDOW: usize = 2048;
-/// Their bytes, chosen in the same way.
+/// Maximum size of those tasks in bytes, chosen in the same way.
 pub const WINDOW_BYTES: usize = 16 << 20;
-/// Tasks that are remembered after one that takes long.
+/// Maximum number of unacknowledged tasks tracked behind a slow task.
 const LONGEST_UNACKED: usize = 32 * WINDOW;
 
 #[cfg(test)]
@@ -285,7 +290,7 @@ mod tests {
         assert_eq!(source.sent, TaskId(20));
     }
 
-    /// So many tasks of so many bytes are sent; the peer is done with `done` of them, and the first is not among those.
+    /// Sends `tasks` tasks of `bytes` bytes each. The peer finishes `done` of them, but not the first.
     #[track_caller]
     fn check_window(tasks: i64, bytes: usize, done: Option<u64>, expected: Option<Limit>) {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };

@@ -1,7 +1,7 @@
-//! A run that survives a peer's deletion, because it has come further here.
+//! Runs that survive a peer's deletion because they have progressed further here.
 //!
-//! Clusters that had removed the run fetch it again, but only its winning branch. They have also dropped late tasks of its other
-//! branches. So this cluster sends them the whole run, and passes on such tasks when they arrive later.
+//! Clusters that removed such a run fetch it again, but only its winning branch, and they have dropped late tasks for
+//! its other branches. This cluster therefore sends them the whole run, and forwards such tasks when they arrive later.
 
 use alloc::vec::Vec;
 
@@ -15,13 +15,14 @@ use crate::{
     workflow::{MutableState, transaction::draft::Draft},
 };
 
-/// Whether a deletion that the run has survived had removed this event, too.
+/// Whether a deletion that the run survived covered this event.
 #[must_use]
 pub fn was_removed(state: &MutableState, event: VersionHistoryItem) -> bool {
     state.local.survived.is_some_and(|last| Removal::after(last).covers(event))
 }
 
-/// Note that a run has survived a deletion after the event `last`, and gather all of it for every peer.
+/// Record that a run survived a deletion made after event `last`, and build the tasks that send the whole run to every
+/// peer.
 #[must_use]
 pub fn send_back(draft: &mut Draft<'_>, id: RunId, last: VersionHistoryItem) -> Seed {
     let mut all = Vec::new();
@@ -38,7 +39,8 @@ pub fn send_back(draft: &mut Draft<'_>, id: RunId, last: VersionHistoryItem) -> 
     Seed::Tasks(all)
 }
 
-/// Tasks for the batches that the draft adds to losing branches, if peers may have dropped them with the run.
+/// Tasks that forward the batches which the draft backfills to losing branches, if peers may have dropped them along
+/// with the run.
 #[must_use]
 pub fn pass_on(draft: &mut Draft<'_>) -> Vec<BacklogTask> {
     let mut rows = Vec::new();

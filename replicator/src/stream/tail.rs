@@ -1,4 +1,4 @@
-//! The newest replication tasks with their events, kept in memory so that what was just written is not read again.
+//! An in-memory cache of the newest replication tasks and their events, so that recent writes need not be read back.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -11,31 +11,31 @@ use crate::{
     task::{HistoryTask, ReplicationTask, TaskKind},
 };
 
-/// The end of the shard's replication queue.
+/// The cached end of the shard's replication queue.
 #[derive(Debug, Default)]
 pub struct Tail {
     rows: BTreeMap<TaskId, BacklogTask>,
-    /// Bytes of events in `rows`.
+    /// Estimated size of `rows`, in bytes.
     size: usize,
     /// Tasks up to and including this one are only in the store. All later ones are in `rows`.
     floor: TaskId,
-    /// A limit of `size` below the usual one.
+    /// A limit on `size` below the default.
     limit: Option<usize>,
 }
 
 impl Tail {
-    /// An empty queue with the limit of this one. Tasks up to `floor` are only in the store.
+    /// An empty cache with the same limit. Tasks up to `floor` are only in the store.
     #[must_use]
     pub fn again_after(&self, floor: TaskId) -> Self {
         Self { floor, limit: self.limit, ..Self::default() }
     }
 
-    /// Limit the bytes from now on. They never exceed [`MAX_BYTES`].
+    /// Set the size limit in bytes. The cache never exceeds [`MAX_BYTES`].
     pub fn limit(&mut self, bytes: usize) {
         self.limit = Some(bytes);
     }
 
-    /// A task became durable. Transactions commit in any order, so it may come before others.
+    /// Add a task that became durable. Transactions commit in any order, so it may precede tasks already cached.
     pub fn add(&mut self, row: BacklogTask) {
         if row.task.key.id <= self.floor {
             return;
@@ -50,7 +50,7 @@ impl Tail {
         }
     }
 
-    /// Tasks up to and including `id` will not be needed again.
+    /// Evict the tasks up to and including `id`, which will not be needed again.
     pub fn forget(&mut self, id: TaskId) {
         while let Some(entry) = self.rows.first_entry() {
             if *entry.key() > id {
@@ -61,7 +61,7 @@ impl Tail {
         self.floor = self.floor.max(id);
     }
 
-    /// Tasks after `after` and below `end`, oldest first; `None` when some of them are only in the store.
+    /// The tasks after `after` and below `end`, oldest first, or `None` if some of them are only in the store.
     #[must_use]
     pub fn after(&self, after: TaskId, end: TaskId) -> Option<impl Iterator<Item = &BacklogTask>> {
         let is_here = after >= self.floor || planted(Defect::StoreIsNotAsked);
@@ -70,24 +70,24 @@ impl Tail {
         })
     }
 
-    /// Tasks after `after` that are in memory, whether or not they are readable yet; oldest first.
+    /// The cached tasks after `after`, oldest first, whether or not they are readable yet.
     pub fn newer(&self, after: TaskId) -> impl Iterator<Item = &BacklogTask> {
         self.rows.range((core::ops::Bound::Excluded(after), core::ops::Bound::Unbounded)).map(|(_, row)| row)
     }
 
-    /// Everything up to here is only in the store.
+    /// Tasks up to and including this one are only in the store.
     #[must_use]
     pub fn floor(&self) -> TaskId {
         self.floor
     }
 
-    /// Tasks in memory.
+    /// Number of cached tasks.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether none is in memory.
+    /// Whether the cache is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
@@ -114,7 +114,7 @@ pub fn with_events(task: HistoryTask, written: &[crate::io::HistoryWrite]) -> Ba
     BacklogTask { task, events, new_run_events }
 }
 
-/// What a row costs in memory, and about what it costs in the store.
+/// A row's estimated size in memory, which also approximates its size in the store.
 #[must_use]
 pub fn weight(row: &BacklogTask) -> usize {
     let events: usize = row.events.iter().chain(&row.new_run_events).map(Bytes::len).sum();
@@ -123,7 +123,7 @@ pub fn weight(row: &BacklogTask) -> usize {
 
 /// Enough for a second of heavy load; a peer that is further behind reads from the store.
 const MAX_BYTES: usize = 8 << 20;
-/// Bounds what rows without events cost.
+/// Bounds the memory used by rows without events.
 const MAX_ROWS: usize = 16 << 10;
-/// What a row costs beside its events.
+/// Size of a row excluding its events.
 const ROW_BYTES: usize = 256;

@@ -14,52 +14,54 @@ use crate::{
     version::FailoverVersion,
 };
 
-/// What a target knows of one peer's shard.
+/// The receiver's state for one shard of a peer.
 #[derive(Debug)]
 pub struct Target {
     /// The stream.
     pub key: StreamKey,
     /// Whether the stream is open.
     pub is_open: bool,
-    /// Tasks that came and are not durable, and whether they came on the stream that is open.
+    /// Tasks that were received but are not durable yet, and whether each arrived on the current stream.
     pending: BTreeMap<TaskId, bool>,
-    /// Tasks of the open stream that are finished.
+    /// Number of finished tasks of the current stream.
     done_tasks: u64,
-    /// How many of them the source knows of.
+    /// The number of finished tasks last reported to the source.
     acked_done: u64,
-    /// Every task below has come.
+    /// Every task below this id has been received.
     high: TaskId,
     /// The watermark that was last acknowledged.
     acknowledged: TaskId,
-    /// The first task in quarantine and the namespaces of all, as the source of the open stream knows them.
+    /// The first quarantined task and the namespaces of all quarantined tasks, as last reported on the current stream.
     held: Option<(TaskId, BTreeSet<NamespaceId>)>,
-    /// Namespaces for which the peer writes no more. Each counts once everything below its watermark is durable.
+    /// Namespaces that the peer announced as quiesced. Each takes effect once everything below its watermark is
+    /// durable.
     settled: BTreeMap<(TaskId, NamespaceId), FailoverVersion>,
-    /// Pages of full resends, in order. Each counts once everything below its watermark is durable.
+    /// Resync pages, in order. Each takes effect once everything below its watermark is durable.
     seeded: VecDeque<(TaskId, Progress)>,
-    /// Namespaces for which it writes no more, and of which everything is durable here.
+    /// Namespaces that are quiesced at the peer, and whose tasks are all durable here.
     done: BTreeMap<NamespaceId, FailoverVersion>,
-    /// The life of the peer's store, if it says.
+    /// The peer's store incarnation, if it reports one.
     pub life: Option<Life>,
     /// When the peer last sent anything.
     pub heard: Timestamp,
-    /// When the newest task that came was written, by the peer's clock.
+    /// When the newest received task was written, by the peer's clock.
     pub newest: Option<Timestamp>,
 }
 
-/// How much a shard has received from a peer. What the peer wrote later is not known here.
+/// How current a shard's view of a peer is. Anything that the peer wrote later is unknown here.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Heard {
-    /// Whether the stream from it is open.
+    /// Whether the stream from the peer is open.
     pub is_open: bool,
-    /// When it was last open.
+    /// When the stream was last open.
     pub at: Timestamp,
-    /// When the newest task that arrived was written, by the peer's clock.
+    /// When the newest received task was written, by the peer's clock.
     pub newest: Option<Timestamp>,
 }
 
 impl Heard {
-    /// What two shards have received: as much as the one that has less. A closed stream counts before an open one.
+    /// Combine the views of two shards, keeping the older contact time. A closed stream takes precedence over an open
+    /// one.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
         let at = match (self.is_open, other.is_open) {
@@ -72,7 +74,7 @@ impl Heard {
 }
 
 impl Target {
-    /// A stream on which nothing has come.
+    /// A stream on which nothing has been received.
     #[must_use]
     pub fn new(key: StreamKey) -> Self {
         Self {
@@ -93,13 +95,13 @@ impl Target {
         }
     }
 
-    /// How much has come from the peer.
+    /// How current this shard's view of the peer is.
     #[must_use]
     pub fn heard(&self) -> Heard {
         Heard { is_open: self.is_open, at: self.heard, newest: self.newest }
     }
 
-    /// The stream opened: the source begins again after the last acknowledgement that it knows.
+    /// The stream opened: the source resumes after the last acknowledgement that it received.
     pub fn open(&mut self) {
         self.is_open = true;
         self.high = TaskId(0);
@@ -109,56 +111,58 @@ impl Target {
         self.seeded.clear();
         self.done.clear();
         (self.done_tasks, self.acked_done) = (0, 0);
-        // What is still being applied stays pending. So its repetition is recognised, and not acknowledged early.
+        // Tasks still being applied stay pending, so that a redelivery is recognised and not acknowledged early.
         self.pending.values_mut().for_each(|is_of_this_stream| *is_of_this_stream = false);
     }
 
-    /// The stream is gone.
+    /// The stream closed.
     pub fn close(&mut self) {
         self.is_open = false;
     }
 
-    /// A task arrived. Returns whether it is to be applied: a repetition of one that is still pending is not.
+    /// Record a received task. Returns whether to apply it; a redelivery of a task that is still pending is not
+    /// applied.
     pub fn on_task(&mut self, task: TaskId) -> bool {
         self.pending.insert(task, true).is_none()
     }
 
-    /// Everything below `high` has arrived.
+    /// Record that every task below `high` has been received.
     pub fn on_watermark(&mut self, high: TaskId) {
         self.high = self.high.max(high);
     }
 
-    /// The peer writes no more for the namespace. Everything that it wrote lies below the watermark `high`.
+    /// Record that the namespace is quiesced at the peer. Everything that the peer wrote for it is below the watermark
+    /// `high`.
     pub fn on_settled(&mut self, high: TaskId, namespace: NamespaceId, version: FailoverVersion) {
         self.settled.insert((high, namespace), version);
     }
 
-    /// A page of a full resend lies below the watermark `high`.
+    /// Record a resync page whose tasks are below the watermark `high`.
     pub fn on_seeded(&mut self, high: TaskId, progress: Progress) {
         self.seeded.push_back((high, progress));
     }
 
-    /// Pages of full resends that have just become durable here.
+    /// Returns the resync pages that have become durable here since the last call.
     pub fn take_seeded(&mut self) -> Vec<Progress> {
         let low = self.low();
         let reached = self.seeded.iter().take_while(|(high, _)| *high <= low).count();
         self.seeded.drain(..reached).map(|(_, progress)| progress).collect()
     }
 
-    /// A task is durable, or nothing had to be done for it.
+    /// Record that a task is durable, or required no change.
     pub fn on_applied(&mut self, task: TaskId) {
         if self.pending.remove(&task) == Some(true) {
             self.done_tasks += 1;
         }
     }
 
-    /// How many tasks of the open stream are finished, in whatever order.
+    /// Number of finished tasks of the current stream, in any order.
     #[must_use]
     pub fn done(&self) -> u64 {
         self.done_tasks
     }
 
-    /// Everything below is durable here.
+    /// Every task below this id is durable here.
     #[must_use]
     pub fn low(&self) -> TaskId {
         if planted(Defect::HeardIsAcknowledged) {
@@ -167,7 +171,7 @@ impl Target {
         self.pending.first_key_value().map_or(self.high, |(task, _)| (*task).min(self.high))
     }
 
-    /// The watermark to acknowledge, if it is news.
+    /// The watermark to acknowledge, if there is progress to report.
     pub fn take_ack(&mut self) -> Option<TaskId> {
         self.owes_ack().then(|| {
             (self.acknowledged, self.acked_done) = (self.low(), self.done_tasks);
@@ -175,15 +179,15 @@ impl Target {
         })
     }
 
-    /// Whether something is to be acknowledged.
+    /// Whether there is progress to acknowledge.
     #[must_use]
     pub fn owes_ack(&self) -> bool {
         let is_news = self.low() > self.acknowledged || self.done_tasks > self.acked_done;
         self.is_open && is_news && !planted(Defect::NothingIsAcknowledged)
     }
 
-    /// The first task in quarantine is this one, zero if none is, and there are tasks of these namespaces. Answers whether
-    /// that is news to the source.
+    /// Set the first quarantined task (zero if none) and the namespaces that have quarantined tasks. Returns whether
+    /// this differs from what was last reported to the source.
     pub fn hold(&mut self, first: TaskId, namespaces: &BTreeSet<NamespaceId>) -> bool {
         if self.held.as_ref().is_some_and(|held| (held.0, &held.1) == (first, namespaces)) {
             return false;
@@ -192,12 +196,12 @@ impl Target {
         true
     }
 
-    /// The next acknowledgement is sent even if it has no news.
+    /// Force the next acknowledgement to be sent even if nothing has changed.
     pub fn repeat_ack(&mut self) {
         self.held = None;
     }
 
-    /// Settled namespaces of which everything has just become durable here.
+    /// Returns the quiesced namespaces whose tasks have all become durable here since the last call.
     pub fn take_settled(&mut self) -> Vec<(NamespaceId, FailoverVersion)> {
         let low = self.low();
         let later = self.settled.split_off(&(low.next(), NamespaceId::from_bytes([0; 16])));
@@ -207,20 +211,20 @@ impl Target {
         news
     }
 
-    /// Whether the peer writes no more for the namespace since a version of at least `version`, and everything that it
-    /// wrote is here.
+    /// Whether the namespace is quiesced at the peer as of `version` or later, and everything that the peer wrote for
+    /// it is here.
     #[must_use]
     pub fn has_settled(&self, namespace: NamespaceId, version: FailoverVersion) -> bool {
         self.done.get(&namespace).is_some_and(|done| *done >= version)
     }
 
-    /// Whether something that came on an earlier stream is not durable yet.
+    /// Whether a task received on an earlier stream is not durable yet.
     #[must_use]
     pub fn owes_earlier(&self) -> bool {
         self.pending.values().any(|is_of_this_stream| !is_of_this_stream || !self.is_open)
     }
 
-    /// Tasks that came and are not durable.
+    /// Number of tasks that were received but are not durable yet.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.pending.len()

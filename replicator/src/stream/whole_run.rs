@@ -1,5 +1,5 @@
-//! A run as a whole, for a full resend or after it has survived a deletion: every branch of its history, and the attempts
-//! of its activities, which have no events.
+//! Replicates a whole run, for a resync or after the run survived a deletion: every branch of its history, and its
+//! activity attempts, which have no events.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -19,17 +19,17 @@ use crate::{
     },
 };
 
-/// The outcome of gathering a run for a full resend.
+/// The result of building the tasks for a whole run.
 pub enum Seed {
-    /// These tasks, with their events.
+    /// The tasks, with their events.
     Tasks(Vec<BacklogTask>),
-    /// The draft has changed the run: that must be written first.
+    /// The draft has changed the run and must be written first.
     Later,
     /// Events must be read first.
     Needs(Stretch),
 }
 
-/// The tasks that send all of a run: every branch, and the attempts of activities, which have no events.
+/// Build the tasks that replicate a whole run: every branch, and the activity attempts, which have no events.
 #[must_use]
 pub fn seed(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Seed {
     let Some(run) = draft.runs.get(&id) else { return Seed::Tasks(Vec::new()) };
@@ -44,7 +44,7 @@ pub fn seed(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Seed {
     let attempted = state.activities.table.iter().filter(|(_, activity)| activity.changed_at.is_some());
     let attempted: Vec<EventId> = attempted.map(|(scheduled, _)| *scheduled).collect();
     for history in [current].into_iter().chain(others) {
-        // What this branch shares with an earlier one was sent with that.
+        // Events shared with an earlier branch were already sent with that branch.
         let shared = earlier.iter().filter_map(|other| other.versions.lowest_common_ancestor(&history.versions));
         let first = shared.map(|item| item.event_id.next()).max().unwrap_or(EventId::FIRST);
         earlier.push(history);
@@ -71,10 +71,10 @@ pub fn seed(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Seed {
     Seed::Tasks(rows(state, tasks, draft.task_ids))
 }
 
-/// A task of a run, and its events.
+/// A replication task that has no id yet, and its events.
 type Unnumbered = (ReplicationTask, Vec<bytes::Bytes>);
 
-/// Give tasks their places in the queue.
+/// Assign task ids, turning the tasks into rows of the replication queue.
 pub(super) fn rows(state: &MutableState, tasks: Vec<Unnumbered>, ids: &mut TaskIds) -> Vec<BacklogTask> {
     let (run, version) = (&state.run, state.last_write_version());
     let tasks = tasks.into_iter().map(|(task, events)| {
@@ -85,7 +85,7 @@ pub(super) fn rows(state: &MutableState, tasks: Vec<Unnumbered>, ids: &mut TaskI
     tasks.collect()
 }
 
-/// A branch, or the rest of one, as tasks of a moderate size.
+/// Split a branch, or a suffix of one, into tasks of moderate size.
 pub(super) fn history_tasks(
     state: &MutableState,
     history: &BranchHistory,
@@ -124,5 +124,5 @@ pub(super) fn history_tasks(
     tasks
 }
 
-/// Events per task, in bytes.
+/// Target size of the events in one task, in bytes.
 const TASK_BYTES: usize = 512 << 10;

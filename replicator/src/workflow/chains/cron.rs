@@ -1,5 +1,5 @@
-//! Cron schedules, as `StartWorkflowExecutionRequest.cron_schedule` has them: `30 9 * * MON-FRI`, `@hourly` or `@every 90s`,
-//! in UTC or in the time zone that they begin with (`CRON_TZ=Europe/Berlin 30 9 * * *`).
+//! Cron schedules as given in `StartWorkflowExecutionRequest.cron_schedule`: `30 9 * * MON-FRI`, `@hourly` or
+//! `@every 90s`, in UTC or in the time zone named by a prefix (`CRON_TZ=Europe/Berlin 30 9 * * *`).
 
 use core::{ops::RangeInclusive, time::Duration};
 
@@ -19,27 +19,28 @@ pub struct Cron {
 
 #[derive(Clone, Debug)]
 enum Rule {
-    /// Always after this many seconds, at least one.
+    /// A fixed interval in seconds, at least one.
     Every(u64),
-    /// At the start of every minute that fits.
+    /// At the start of every matching minute.
     Calendar { minutes: Field, hours: Field, days: Field, months: Field, weekdays: Field },
 }
 
 /// The values of a field.
 #[derive(Clone, Copy, Debug, Default)]
 struct Field {
-    /// A bit for each.
+    /// One bit per value.
     values: u64,
-    /// Whether it is a star. Of the days of months and weeks, one that is a star adds nothing to the other.
+    /// Whether the field is a wildcard. Day of month and day of week must both match if either is a wildcard; otherwise
+    /// one is enough.
     is_star: bool,
 }
 
 impl Cron {
-    /// Read a schedule.
+    /// Parse a schedule.
     ///
     /// # Errors
     ///
-    /// What is wrong with it, in the words of Temporal's server.
+    /// The message that Temporal's server returns for the invalid schedule.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let cron = Self::read(text).ok_or("invalid CronSchedule.")?;
         match cron.next(Timestamp::ZERO) {
@@ -71,8 +72,8 @@ impl Cron {
         Some(Self { zone, rule: rule? })
     }
 
-    /// How long to wait, in whole seconds, for the first time after `now`. `last` is when the run before was due: steps of
-    /// `@every` are counted from there.
+    /// The delay until the first scheduled time after `now`, in whole seconds. `last` is when the previous run was due;
+    /// `@every` intervals are counted from it.
     #[must_use]
     pub fn backoff(&self, last: Timestamp, now: Timestamp) -> Option<Duration> {
         let next = match self.rule {
@@ -87,12 +88,12 @@ impl Cron {
         Some(Duration::from_secs(wait.as_secs() + u64::from(wait.subsec_nanos() > 0)))
     }
 
-    /// The first time after a moment; `None` if there is none within five years.
+    /// The first scheduled time after `after`, or `None` if there is none within five years.
     fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let whole = after.0.div_euclid(SECOND);
         let second = match &self.rule {
             Rule::Every(step) => whole.checked_add_unsigned(*step)?,
-            // Without this, every minute of the years would be looked at, while the shard stands still.
+            // Without this check, the search would visit every minute of those years and block the shard.
             Rule::Calendar { minutes, .. } if minutes.values == 0 => return None,
             Rule::Calendar { minutes, hours, days, months, weekdays } => {
                 let mut second = whole + 1;
@@ -117,7 +118,7 @@ impl Cron {
                     } else {
                         break second;
                     };
-                    // Where clocks are set back, the next day may seem to begin earlier.
+                    // When clocks are set back, the next day may appear to start earlier.
                     second = next.max(second + 1);
                 }
             }
@@ -154,7 +155,7 @@ fn calendar(text: &str) -> Option<Rule> {
     fields.next().is_none().then_some(rule)
 }
 
-/// A list of ranges. `names` stand for the values from the least on.
+/// Parse a list of ranges. `names` are aliases for the values, starting at the lowest.
 fn field(text: &str, values: RangeInclusive<u32>, names: &[&str]) -> Option<Field> {
     let mut field = Field::default();
     for range in text.split(',').filter(|range| !range.is_empty()) {
@@ -170,7 +171,7 @@ fn field(text: &str, values: RangeInclusive<u32>, names: &[&str]) -> Option<Fiel
                 field.is_star |= step == 1;
                 (*values.start(), *values.end())
             }
-            // With a step, a single value is where a range begins that has no end.
+            // With a step, a single value starts an open-ended range.
             None => (value(span)?, if range == span { value(span)? } else { *values.end() }),
         };
         if first > last || !values.contains(&first) || !values.contains(&last) {
@@ -185,9 +186,9 @@ fn number(text: &str) -> Option<u32> {
     text.parse().ok()
 }
 
-/// Nanoseconds.
+/// One second, in nanoseconds.
 const SECOND: i64 = 1_000_000_000;
-/// How far ahead a time is looked for.
+/// How many years ahead to search for a scheduled time.
 const YEARS: i16 = 5;
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
@@ -220,7 +221,7 @@ mod tests {
 
     #[test]
     fn clocks_that_are_set() {
-        // In spring, 02:30 does not exist there on the 8th of March; in autumn, 01:30 comes twice on the 1st of November.
+        // In this zone, 02:30 does not exist on 8 March, and 01:30 occurs twice on 1 November.
         check("CRON_TZ=America/New_York 30 2 * * *", "2026-03-07T12:00:00", "2026-03-09T06:30:00");
         check(
             "TZ=America/New_York 30 1 * * *",
@@ -228,7 +229,7 @@ mod tests {
             "2026-11-01T05:30:00 2026-11-01T06:30:00 2026-11-02T06:30:00",
         );
         check("CRON_TZ=Asia/Kathmandu @daily", "2026-12-20T00:00:00", "2026-12-20T18:15:00");
-        // There, clocks went from midnight to one o'clock.
+        // In this zone, clocks jumped from midnight to 01:00.
         check("CRON_TZ=America/Sao_Paulo 0 1 4 11 *", "2018-11-01T00:00:00", "2018-11-04T03:00:00");
     }
 
@@ -285,11 +286,11 @@ mod tests {
         assert_eq!(wait("@every 3s", 1_000, 1_000_000_500), 3);
         assert_eq!(wait("@every 500ms", 1_000, 1_000), 1);
         assert_eq!(wait("* * * * *", 0, 59_001), 1);
-        // The run was started before its time.
+        // The run started before its scheduled time.
         assert_eq!(wait("* * * * *", 60_000, 10_000), 110);
     }
 
-    /// The first times after a moment, all in UTC.
+    /// Checks the first scheduled times after `after`, all in UTC.
     #[track_caller]
     fn check(text: &str, after: &str, expected: &str) {
         let cron = Cron::parse(text).expect(text);

@@ -1,31 +1,31 @@
-//! When a run began and when it must be over. A reset gives a run its time anew.
+//! A run's start time and expiration times. A reset restarts the timeouts.
 
 use core::time::Duration;
 
 use crate::{time::Timestamp, workflow::MutableState};
 
 impl MutableState {
-    /// When the run began: it was started, or a reset made it.
+    /// When the run was started, or created by a reset.
     #[must_use]
     pub fn began(&self) -> Timestamp {
         self.lineage.begin(self.run.run).map_or(self.execution.start.time, |reset| reset.time)
     }
 
-    /// When its first workflow task is or was ready.
+    /// When the run's first workflow task is or was due.
     #[must_use]
     pub fn execution_time(&self) -> Timestamp {
-        // What delayed the first task of the base run is over.
+        // The base run's first workflow task backoff does not apply to a reset run.
         self.lineage.begin(self.run.run).map_or_else(|| self.execution.start.execution_time(), |reset| reset.time)
     }
 
-    /// When the run must be over, if it must.
+    /// When the run times out, if it has a run timeout.
     #[must_use]
     pub fn run_expiration(&self) -> Option<Timestamp> {
         let timeout = self.execution.start.run_timeout();
         (timeout > Duration::ZERO).then(|| self.execution_time() + timeout)
     }
 
-    /// When the chain of runs must be over, if it must.
+    /// When the chain of runs times out, if it has an execution timeout.
     #[must_use]
     pub fn execution_expiration(&self) -> Option<Timestamp> {
         let expiration = self.execution.start.execution_expiration()?;

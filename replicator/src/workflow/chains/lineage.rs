@@ -1,7 +1,7 @@
-//! Which runs wrote the events of a run that a reset made: it shares the beginning of another run's history.
+//! Tracks which runs wrote the events of a reset run, whose history shares a prefix with its base run.
 //!
-//! Each reset is an event, the failed workflow task, which names the base run and the new run. So the history itself
-//! shows in which run each stretch of it was written, and when the run itself began.
+//! Each reset is recorded as a failed workflow task event that names the base run and the new run. The history itself
+//! therefore shows which run wrote each event range, and when the run itself was created.
 
 use alloc::vec::Vec;
 
@@ -18,7 +18,7 @@ use crate::{
     workflow::{MutableState, state::event_context::At},
 };
 
-/// The resets on a run's current branch, oldest first. Empty for a run that was started.
+/// The resets on a run's current branch, oldest first. Empty for a run that was not created by a reset.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Lineage {
     resets: Vec<Reset>,
@@ -27,22 +27,23 @@ pub struct Lineage {
 /// One reset.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Reset {
-    /// The event that records it.
+    /// The event that records the reset.
     pub event: EventId,
-    /// When.
+    /// Time of the event.
     pub time: Timestamp,
-    /// Under which version.
+    /// Version of the event.
     pub version: FailoverVersion,
-    /// Task id of the event: orders runs of one version by when they began.
+    /// Task id of the event. Orders runs of the same version by creation.
     pub clock: TaskId,
-    /// The run that wrote the events before it, back to the reset before this one. The run that was reset may only share them.
+    /// The run that wrote the events between the previous reset and this one. The run that was reset may merely share
+    /// them.
     pub base: RunId,
-    /// The run that it made.
+    /// The run that the reset created.
     pub run: RunId,
 }
 
 impl Reset {
-    /// The reset that an event records, if it does.
+    /// The reset that an event records, if any.
     pub(in crate::workflow) fn recorded_by(at: At, attributes: &WorkflowTaskFailedEventAttributes) -> Option<Self> {
         let is_reset = attributes.cause() == WorkflowTaskFailedCause::ResetWorkflow;
         let [base, run] = [&attributes.base_run_id, &attributes.new_run_id].map(|id| RunId::parse(id).ok());
@@ -52,7 +53,7 @@ impl Reset {
 }
 
 impl MutableState {
-    /// Version and task id of the event that began the run: its first, or the reset that made it.
+    /// Version and task id of the event that created the run: its first event, or its reset.
     #[must_use]
     pub fn began_under(&self) -> (FailoverVersion, TaskId) {
         let start = &self.execution.start;
@@ -74,7 +75,7 @@ impl Lineage {
         &self.resets
     }
 
-    /// The reset that made `run`, if one did.
+    /// The reset that created `run`, if any.
     #[must_use]
     pub fn begin(&self, run: RunId) -> Option<&Reset> {
         self.resets.iter().rfind(|reset| reset.run == run)
@@ -87,7 +88,7 @@ impl Lineage {
         next.map_or(run, |reset| reset.base)
     }
 
-    /// `start`: the first event of the history.
+    /// Record the event if it is a reset. `start`: the first event of the history.
     pub(in crate::workflow) fn apply(&mut self, event: &HistoryEvent, start: &WorkflowExecutionStartedEventAttributes) {
         let Some(Attributes::WorkflowTaskFailedEventAttributes(failed)) = &event.attributes else { return };
         let at = At::of(event, EventId(event.event_id));

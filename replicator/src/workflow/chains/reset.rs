@@ -1,7 +1,7 @@
-//! A run that begins in the middle of another one: it shares the other's history up to a point, and goes on from there.
+//! Workflow reset: a new run shares the history of a base run up to the reset point, and continues from there.
 //!
-//! The new run's branch is a fork of the base run's, in the same tree; nothing is copied. Its state is made by applying
-//! the shared events, whether the reset is decided here or came from a peer.
+//! The new run's branch is a fork of the base run's branch in the same history tree; nothing is copied. Its mutable
+//! state is rebuilt from the shared events, whether the reset is made here or replicated from a peer.
 
 use alloc::{
     boxed::Box,
@@ -41,32 +41,32 @@ use crate::{
     },
 };
 
-/// A reset to carry out.
+/// The parameters of a reset.
 #[derive(Clone, Copy, Debug)]
 pub struct Order<'a> {
     /// The run whose history is shared.
     pub base: RunId,
-    /// First event that is not shared: the end of the workflow task at which the new run begins.
+    /// The first event that is not shared: the event that finished the workflow task at the reset point.
     pub finish: EventId,
-    /// Why.
+    /// The reason for the reset.
     pub reason: &'a str,
-    /// Names the reset: the same request gets the same run. Empty for none.
+    /// Deduplicates the reset: the same request id gets the same run. Empty for none.
     pub request_id: &'a str,
 }
 
-/// All stored events of a run's current branch, which a reset has to read.
+/// All stored events of a run's current branch, which a reset must read.
 #[must_use]
 pub fn stretch(run: &Run) -> Stretch {
     let current = run.state.histories.current();
     Stretch { branch: current.branch.clone(), first: EventId::FIRST, end: run.state.next_event_id() }
 }
 
-/// Reset a run whose [`stretch`] was read: close the workflow's current run, and begin another one where the order
-/// says. The caller applies inputs to it and schedules its next workflow task.
+/// Reset a run whose [`stretch`] has been read: terminate the workflow's current run, and create a new run at the reset
+/// point. The caller reapplies inputs to the new run and schedules its next workflow task.
 ///
 /// # Errors
 ///
-/// Why that is impossible. Then nothing was changed.
+/// The reason why the run cannot be reset. Nothing is changed in that case.
 pub fn reset(draft: &mut Draft<'_>, order: Order<'_>, id: RunId) -> Result<(), Failure> {
     let last = order.finish.previous();
     let base = &draft.runs[&order.base];
@@ -93,12 +93,12 @@ pub fn reset(draft: &mut Draft<'_>, order: Order<'_>, id: RunId) -> Result<(), F
     Ok(())
 }
 
-/// A run that shares the events of `base` up to and including `last`. `events` are those of the branch from the first
-/// on, and may go beyond `last`.
+/// Create a run that shares the events of `base` up to and including `last`. `events` are the branch's batches from the
+/// first event on, and may extend beyond `last`.
 ///
 /// # Errors
 ///
-/// Why there is no such run.
+/// The reason why the run cannot be rebuilt.
 pub fn fork(
     base: &crate::workflow::MutableState,
     branch: usize,
@@ -121,10 +121,10 @@ pub fn fork(
     let mut state = rebuild::replay(key, forked, request_id, shared).map_err(|error| format!("{error}"))?;
     state.local.history_size = shared.iter().map(HistoryBatch::size).sum();
     state.local.contents.make(0, shared);
-    // Temporal's server counts the rebuild as one.
+    // Temporal's server counts the rebuild as one state transition.
     state.local.state_transitions = 1;
-    // Inputs that were applied to the base after the fork, or on another branch, do not count: this run may or may not
-    // get them.
+    // Inputs reapplied to the base run after the fork point, or on another branch, do not count: the new run may or may
+    // not receive them.
     state.reapplied.carry_over(&base.reapplied, true);
     let changes = Changes { created: true, changed: true, visibility: true, regenerate: true, ..Changes::default() };
     Ok(Run {
@@ -137,7 +137,7 @@ pub fn fork(
     })
 }
 
-/// Note that a reset of a run made another one. `passive`: a peer sent that.
+/// Record on the base run that a reset created run `id`. `passive`: the reset was replicated from a peer.
 pub fn note_reset(draft: &mut Draft<'_>, base: RunId, id: RunId, passive: bool) {
     if let Some(base) = draft.runs.get_mut(&base) {
         base.state.local.reset_run = Some(id);
@@ -149,8 +149,9 @@ pub fn note_reset(draft: &mut Draft<'_>, base: RunId, id: RunId, passive: bool) 
     }
 }
 
-/// Apply to the new run the signals and updates that the base run got after the place of the reset, and those of the
-/// runs that followed it: those that were read, and those that the draft wrote. `is_wanted` chooses among them.
+/// Reapply to the new run the signals and updates that the base run received after the reset point, and those of the
+/// runs that followed it. Covers both the events that were read and those that the draft wrote. `is_wanted` selects
+/// among them.
 pub fn give_messages(
     draft: &mut Draft<'_>,
     id: RunId,
@@ -165,7 +166,7 @@ pub fn give_messages(
         let read = draft.read.get(stored).into_iter().flatten();
         let batches = read.chain(&run.changes.batches).flat_map(|batch| batch.events());
         let events = batches.chain(&run.changes.events);
-        // The new run has the ties of the first one that began before the place of the reset.
+        // The new run inherits the base run's pending externals that were initiated before the reset point.
         let goes_on = |event: &HistoryEvent| {
             let of_tie = event.attributes.as_ref().and_then(event::of_tie);
             number == 0 && of_tie.is_some_and(|(begun, _)| begun < finish)
@@ -174,12 +175,12 @@ pub fn give_messages(
         messages.extend(wanted.map(|event| (run.state.origin(event), event.clone())));
         first = EventId::FIRST;
     }
-    // A reset writes the start of its workflow task in the place of whatever the old run had there.
+    // A reset writes its own workflow task started event in place of whatever the base run had at that id.
     let base = chain.first().and_then(|(_, stored)| draft.read.get(stored)).into_iter().flatten();
     let shared = base.flat_map(|batch| batch.events()).take_while(|event| EventId(event.event_id) < finish);
     let shared = shared.filter(|event| !event.attributes.as_ref().is_some_and(event::is_of_workflow_task));
     let shared: BTreeSet<EventId> = shared.map(|event| EventId(event.event_id)).collect();
-    // An input of a losing side is there, and again where it was applied.
+    // An input of a losing branch or run appears twice: at its origin, and where it was reapplied.
     let mut seen = BTreeSet::new();
     for (origin, event) in messages.into_iter().filter(|(origin, _)| seen.insert(*origin)) {
         match event.attributes.as_ref().and_then(event::of_tie) {
@@ -190,14 +191,15 @@ pub fn give_messages(
     }
 }
 
-/// Whether the new run has an input before the place of the reset. After a conflict, a later run can have got that again.
+/// Whether the new run has the input before the reset point. After a conflict, it may also have been reapplied to a
+/// later run.
 fn is_shared(draft: &Draft<'_>, id: RunId, shared: &BTreeSet<EventId>, origin: Origin) -> bool {
     let state = &draft.runs[&id].state;
     shared.contains(&origin.event) && state.is_own(origin)
         || state.reapplied.table.get(&origin) == Some(&Knowledge::OnBranch)
 }
 
-/// Another workflow had answered, or a child had ended. The new run hears of it, too.
+/// Reapply another workflow's response, or the close of a child, to the new run.
 fn give_news(draft: &mut Draft<'_>, id: RunId, begun: EventId, news: TieNews, event: HistoryEvent) {
     let mut transition = draft.transition(id).expect("the reset has made it");
     let Some(tie) = transition.run.state.ties.table.get(&begun) else { return };
@@ -206,7 +208,7 @@ fn give_news(draft: &mut Draft<'_>, id: RunId, begun: EventId, news: TieNews, ev
         _ => None,
     };
     if let Some(mut attributes) = event.attributes.filter(|_| (news == TieNews::ChildClosed) == started.is_some()) {
-        // It may have another id here.
+        // The child's started event may have a different id in the new run.
         event::set_child_started(&mut attributes, started.map_or(EventId::NONE, |(event, _)| event));
         transition.receive(attributes, EventMeta::default());
     }
@@ -220,13 +222,13 @@ fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &Histor
     }
     let kind = event_type(&attributes).unwrap_or_default();
     let mut links = event.links.clone();
-    // Another cluster may apply the same again, so its origin has to be on record.
+    // Another cluster may reapply the same input, so its origin must be recorded.
     if draft.namespace.has_others_than(draft.topology.current()) && Origin::named_by(event).is_none() {
         links.push(origin.link(&draft.namespace.name, draft.key.workflow.as_str(), kind));
     }
     let meta = EventMeta { user_metadata: event.user_metadata.clone(), links };
     let mut transition = draft.transition(id).expect("the reset has made it");
-    // It was accepted before the place of the reset, or came to two runs of the chain.
+    // The input may have been accepted before the reset point, or delivered to two runs of the chain.
     let is_known = match &attributes {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {
             transition.signal_request_known(&signal.request_id)
@@ -241,7 +243,7 @@ fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &Histor
     }
 }
 
-/// The current run gives way, if it is open.
+/// Terminate the current run if it is running.
 fn end_current(draft: &mut Draft<'_>, reason: &str) {
     let Some(current) = *draft.current else { return };
     let Some(mut transition) = draft.transition(current) else { return };
@@ -252,7 +254,7 @@ fn end_current(draft: &mut Draft<'_>, reason: &str) {
     }
 }
 
-/// The event that makes the new run: the workflow task at which it begins fails, because of the reset.
+/// Write the event that creates the new run: the workflow task at the reset point fails with the reset as its cause.
 fn fail_workflow_task(
     transition: &mut Transition<'_>,
     order: Order<'_>,

@@ -1,4 +1,4 @@
-//! Runs that follow a run: what is carried over, and how a workflow is retried, or repeated by its schedule.
+//! Successor runs: what they inherit, and how a workflow is retried or repeated by its cron schedule.
 
 use alloc::string::{String, ToString};
 use core::time::Duration;
@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// A run that is to follow.
+/// The next run of a chain, before it is started.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::workflow) struct Successor {
     /// The run.
@@ -31,7 +31,7 @@ pub(in crate::workflow) struct Successor {
     pub(in crate::workflow) started: WorkflowExecutionStartedEventAttributes,
 }
 
-/// The run that follows because this one failed, or why none does.
+/// The run that retries this failed run, or the reason why there is no retry.
 pub(in crate::workflow) fn retry(transition: &mut Transition<'_>, failure: &Failure) -> Result<Successor, RetryState> {
     let start = &transition.run.state.execution.start;
     let attempt = Attempt {
@@ -54,7 +54,7 @@ pub(in crate::workflow) fn retry(transition: &mut Transition<'_>, failure: &Fail
     }))
 }
 
-/// The next run of a workflow that has a schedule. `outcome` is the result of this one, or how it failed.
+/// The next run of a cron workflow. `outcome` is this run's result or failure.
 pub(in crate::workflow) fn repeat(
     transition: &mut Transition<'_>,
     outcome: Result<Option<&Payloads>, &Failure>,
@@ -74,7 +74,7 @@ pub(in crate::workflow) fn repeat(
         last_completion_result,
         continued_failure,
         attempt: 1,
-        // Each time begins on the version that new runs get.
+        // Each cron run starts on the worker version that new runs get.
         inherited_pinned_version: None,
         inherited_auto_upgrade_info: None,
         declined_target_version_upgrade: None,
@@ -82,7 +82,7 @@ pub(in crate::workflow) fn repeat(
     }))
 }
 
-/// A run like this one that follows it after a delay.
+/// A successor with this run's start attributes, whose first workflow task is delayed by `delay`.
 fn follow(
     transition: &mut Transition<'_>,
     delay: Duration,
@@ -106,7 +106,7 @@ fn follow(
     Successor { run, started }
 }
 
-/// The retries of a chain end with its timeout, whatever the policy says.
+/// The execution timeout ends retries, regardless of the retry policy.
 fn decide(attempt: &Attempt<'_>) -> Decision {
     match attempt.expiration {
         Some(expiration) if attempt.now >= expiration => Decision::Over(RetryState::Timeout),
@@ -114,7 +114,7 @@ fn decide(attempt: &Attempt<'_>) -> Decision {
     }
 }
 
-/// What spans the runs of a chain, in the first event of the next one. The run before is removed when `removed` has come.
+/// The start attributes that the next run of a chain inherits. `removed` is when the previous run will be removed.
 pub(in crate::workflow) fn carried_over(
     state: &MutableState,
     run: RunId,
@@ -145,10 +145,10 @@ pub(in crate::workflow) fn carried_over(
     }
 }
 
-/// Start the run that follows `old`, which is closed.
+/// Start the successor of the closed run `old`.
 ///
-/// It has the id of the request that began the chain. A caller who got no answer to a start asks again, and by then
-/// this run may be the current one.
+/// The successor keeps the id of the request that started the chain: a caller that got no response retries the start,
+/// and by then the successor may be the current run.
 pub(in crate::workflow) fn begin(draft: &mut Draft<'_>, old: RunId, successor: Successor) {
     let request_id = draft.runs[&old].state.execution.start.request_id.clone();
     draft.create_run(successor.run, request_id, successor.started, EventMeta::default());
@@ -156,10 +156,11 @@ pub(in crate::workflow) fn begin(draft: &mut Draft<'_>, old: RunId, successor: S
     draft.transition(successor.run).expect("it was just created").schedule_workflow_task();
 }
 
-/// The run that follows, as closing events name it: empty for none.
+/// The successor's run id as written in close events; empty for none.
 pub(in crate::workflow) fn run_id(successor: Option<&Successor>) -> String {
     successor.map(|successor| successor.run.to_string()).unwrap_or_default()
 }
 
-/// A run that continues as new sooner after its first task was ready makes the next one wait for the rest.
+/// If a run continues as new sooner than this after its first workflow task was due, the next run is delayed by the
+/// remainder.
 pub(in crate::workflow) const SHORTEST_RUN: Duration = Duration::from_secs(1);

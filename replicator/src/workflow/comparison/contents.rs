@@ -1,11 +1,11 @@
-//! A number for the events of each branch of a run, kept up to date with every batch, so that two clusters can compare
+//! A checksum of the events on each branch of a run. It is updated with every batch, so that two clusters can compare
 //! histories without reading them.
 
 use alloc::vec::Vec;
 
 use crate::history::{HistoryBatch, content};
 
-/// By index of the branch, as it is stored. What a draft adds counts when the draft is closed.
+/// The checksums of the stored events, by branch index. A draft's batches are added when the draft is closed.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Contents(Vec<u64>);
 
@@ -16,24 +16,24 @@ impl Contents {
         Self(contents)
     }
 
-    /// For all branches.
+    /// The checksums of all branches.
     #[must_use]
     pub fn all(&self) -> &[u64] {
         &self.0
     }
 
-    /// A batch is added to a branch.
+    /// Add a batch to a branch's checksum.
     pub fn add(&mut self, branch: usize, batch: &HistoryBatch) {
         let sum = self.of(branch).wrapping_add(content::content(batch.bytes()));
         self.set(branch, sum);
     }
 
-    /// A branch consists of these batches.
+    /// Recompute a branch's checksum from all of its batches.
     pub fn make(&mut self, branch: usize, batches: &[HistoryBatch]) {
         self.set(branch, content::sum(batches));
     }
 
-    /// A branch forks from another one, which has the batches `behind` after the fork.
+    /// Derive the checksum of a new fork from that of branch `from`, whose batches after the fork point are `behind`.
     pub fn fork(&mut self, from: usize, branch: usize, behind: &[HistoryBatch]) {
         let sum = self.of(from).wrapping_sub(content::sum(behind));
         self.set(branch, sum);

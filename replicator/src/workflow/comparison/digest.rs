@@ -1,8 +1,8 @@
-//! A number that stands for the replicated state of a run, so that two clusters can tell whether they agree.
+//! A hash of a run's replicated state, by which two clusters check that they agree.
 //!
-//! It covers what must be equal in both clusters once the same events and activity states have reached them. It covers
-//! nothing that each cluster has for itself: no branch ids, no [`Local`](crate::workflow::state::mutable_state::Local), no transient
-//! attempts of the workflow task. It is the same on every platform and in every order of arrival.
+//! It covers everything that must be equal in both clusters once they have received the same events and activity
+//! states. It excludes cluster-local state: branch ids, [`Local`](crate::workflow::state::mutable_state::Local), and
+//! transient workflow task attempts. It is independent of the platform and of the order of arrival.
 
 use prost::Message;
 
@@ -19,17 +19,17 @@ use crate::{
     },
 };
 
-/// FNV-1a over 64 bits, with a final stir so that sums of digests do not cancel out.
+/// 64-bit FNV-1a, with a final mixing step so that sums of digests do not cancel out.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::workflow) struct Digest(u64);
 
-/// An id that follows from two digests of the same thing.
+/// A UUID derived from two digests of the same value.
 pub(in crate::workflow) fn uuid(high: u64, low: u64) -> uuid::Uuid {
     uuid::Builder::from_custom_bytes((u128::from(high) << 64 | u128::from(low)).to_be_bytes()).into_uuid()
 }
 
 impl Digest {
-    /// An empty digest of this sort of thing.
+    /// A new digest, seeded with a tag for the type of value.
     pub(in crate::workflow) fn new(sort: &str) -> Self {
         Self(OFFSET).text(sort)
     }
@@ -63,7 +63,7 @@ impl Digest {
         self.byte(u8::from(flag))
     }
 
-    /// Something that may be missing.
+    /// Add an optional value.
     pub(in crate::workflow) fn maybe<T>(self, value: Option<T>, add: impl FnOnce(Self, T) -> Self) -> Self {
         match value {
             Some(value) => add(self.flag(true), value),
@@ -71,12 +71,12 @@ impl Digest {
         }
     }
 
-    /// A message, whose maps are ordered.
+    /// Add a protobuf message. Its maps are ordered, so the encoding is deterministic.
     pub(in crate::workflow) fn message(self, message: &impl Message) -> Self {
         self.bytes(&message.encode_to_vec())
     }
 
-    /// The number.
+    /// The final hash value.
     pub(in crate::workflow) fn finish(self) -> u64 {
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -88,14 +88,16 @@ const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 
 impl MutableState {
-    /// Whether clusters with the same events have the same state. That is not certain while activities are pending in a
-    /// run that was written on both sides of a failover: attempts have no events, and the branch that lost had others.
+    /// Whether clusters with the same events must have the same state. That is not guaranteed while activities are
+    /// pending in a run that was written on both sides of a failover: attempts have no events, and the losing branch
+    /// had different ones.
     #[must_use]
     pub fn is_comparable(&self) -> bool {
         self.activities.table.is_empty() || self.histories.all().len() == 1
     }
 
-    /// Number that stands for the replicated state. Costs what the record holds; tables keep their part up to date.
+    /// The digest of the replicated state. Its cost is proportional to the run's record, because tables maintain their
+    /// sums incrementally.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let execution = &self.execution;
@@ -104,7 +106,7 @@ impl MutableState {
             .number(execution.start.version.0)
             .flag(execution.backoff_pending)
             .maybe(execution.cancel_requested, Digest::event);
-        // That a run lost to another one shows in the other one.
+        // Running and zombie hash alike: that a run lost is visible in the winning run.
         let digest = match &execution.phase {
             Phase::Running | Phase::Zombie => digest.number(0),
             Phase::Closed(close) => digest
@@ -118,7 +120,7 @@ impl MutableState {
         let digest = workflow_task(digest, &self.workflow_task);
         let versions = self.histories.current().versions.items().iter();
         let digest = versions.fold(digest, |digest, item| digest.event(item.event_id).number(item.version.0));
-        // A run that no reset made has the same digest as before resets were built.
+        // A run that was not created by a reset keeps the digest computed by releases without resets.
         let digest = match self.lineage.begin(self.run.run) {
             Some(reset) => digest.event(reset.event).time(reset.time),
             None => digest,
@@ -133,7 +135,7 @@ fn fields(digest: Digest, fields: &Payloads) -> Digest {
     fields.iter().fold(digest, |digest, (key, payload)| digest.text(key).message(payload))
 }
 
-/// Clusters only share that there is a transient task, and nothing else of it. Peers do not hear of a speculative one.
+/// For a transient workflow task, clusters agree only on its existence. A speculative task is not replicated.
 fn workflow_task(digest: Digest, tasks: &WorkflowTasks) -> Digest {
     let digest = digest.event(tasks.last_completed_started).event(tasks.last_completed);
     let pending = tasks.pending.as_ref().filter(|task| !task.is_speculative());

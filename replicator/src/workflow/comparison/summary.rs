@@ -1,4 +1,4 @@
-//! What two clusters compare of a run, taken from its record alone: no item is read, and no history.
+//! The values by which two clusters compare a run. They come from its record alone, without reading items or history.
 
 use alloc::{
     string::{String, ToString},
@@ -11,7 +11,8 @@ use proto::meridian::persistence::v1 as wire;
 
 use crate::{version::VersionHistories, workflow::state::encoding::MalformedRun};
 
-/// Numbers that stand for a stored run. They are equal in clusters that hold the same, in whatever order it came.
+/// The checksums of a stored run. They are equal in clusters that hold the same data, regardless of the order of
+/// arrival.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Summary {
     /// Digest of the replicated state.
@@ -20,14 +21,14 @@ pub struct Summary {
     pub phase: i32,
     /// `temporal.api.enums.v1.WorkflowExecutionStatus`.
     pub status: i32,
-    /// Its branches by their version histories, in that order, each with the number for its events.
+    /// Each branch's version history and event checksum, sorted by version history.
     pub branches: Vec<(String, u64)>,
-    /// Which of them is current.
+    /// Index of the current branch in `branches`.
     pub current: usize,
 }
 
 impl Summary {
-    /// Of a run's record.
+    /// Summarise a run's record.
     ///
     /// # Errors
     ///

@@ -1,48 +1,49 @@
-//! Which of two runs of a workflow came later.
+//! The logical clock that orders the runs of a workflow.
 
 use crate::{history::HistoryBatch, ids::TaskId, task::Removal, version::FailoverVersion, workflow::MutableState};
 
-/// How far a run has come: the version of its last event, then the number that its cluster drew for it.
+/// A run's logical clock: the version of its last event, then that event's task id.
 ///
-/// Numbers are only compared under one version, and one version is written by one cluster, whose shard draws numbers in
-/// the order of its writes. A run's clock never goes back: events are appended, and a branch only gives way to one of a
-/// higher version. So clusters that know the same events agree on which run is the latest, whatever came first.
+/// Task ids are compared only within one version. Each version is written by one cluster, whose shard allocates task
+/// ids in write order. A run's clock never decreases: events are only appended, and the current branch is only replaced
+/// by one with a higher version. Clusters with the same events therefore agree on the latest run, regardless of the
+/// order of arrival.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct RunClock {
     /// Version of the last event.
     pub version: FailoverVersion,
-    /// Its task id.
+    /// Task id of the last event.
     pub task: TaskId,
 }
 
 impl RunClock {
-    /// Of a run, on its current branch.
+    /// The clock of a run's current branch.
     #[must_use]
     pub fn of(state: &MutableState) -> Self {
         Self { version: state.last_write_version(), task: state.clock }
     }
 
-    /// Of the event that began a run: its first, or the reset that made it.
+    /// The clock of the event that created a run: its first event, or its reset.
     #[must_use]
     pub fn of_start(state: &MutableState) -> Self {
         let (version, task) = state.began_under();
         Self { version, task }
     }
 
-    /// Of a run that a caller deleted while it was the current one.
+    /// The clock of a run that a caller deleted while it was the current run.
     #[must_use]
     pub fn of_deleted(removal: &Removal) -> Option<Self> {
         Some(Self { version: removal.last().version, task: removal.current_task_id? })
     }
 
-    /// Of a run whose current branch ends with this batch.
+    /// The clock of a run whose current branch ends with this batch.
     #[must_use]
     pub fn after(batch: &HistoryBatch) -> Self {
         let task = batch.events().last().map_or(0, |event| event.task_id);
         Self { version: batch.version(), task: TaskId(task) }
     }
 
-    /// The lowest clock of a newer run.
+    /// The lowest clock that a newer run can have.
     #[must_use]
     pub fn next(self) -> Self {
         Self { task: TaskId(self.task.0.saturating_add(1)), ..self }

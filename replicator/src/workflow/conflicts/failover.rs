@@ -1,4 +1,4 @@
-//! What a change of its namespace's version means for a run.
+//! How a run reacts to a change of its namespace's failover version.
 
 use proto::temporal::api::enums::v1::WorkflowTaskFailedCause;
 
@@ -13,18 +13,19 @@ use crate::{
     },
 };
 
-/// The namespace's version is higher than that of the started workflow task: fail the task and schedule another, so
-/// that all events that are buffered behind one task share one version. The worker's completion will find no such task.
+/// If the namespace's version is higher than that of the started workflow task, fail the task and schedule another, so
+/// that all events buffered behind one task have the same version. The worker's completion will not find the task.
 ///
-/// To be called where this cluster is active, before anything is written under the new version. A task that is
-/// scheduled and not started may stay: it starts under the new version. Answers whether anything changed.
+/// Call this in the active cluster, before writing anything under the new version. A task that is scheduled but not
+/// started can stay: it starts under the new version. Returns whether anything changed.
 pub fn on_version_change(transition: &mut Transition<'_>) -> bool {
-    // Only replication changes a run that lost to another one.
+    // Only replication may change a run that lost to another run.
     if !transition.run.state.execution.is_running() {
         return false;
     }
     let is_older = |version| version < transition.version;
-    // The run should have all its tasks already, on a standby too. If one is missing for whatever reason, this adds it.
+    // The run should already have all its tasks, even on a standby. Regenerating adds any that are missing for whatever
+    // reason.
     transition.run.changes.regenerate |=
         is_older(transition.run.state.last_write_version()) && !planted(Defect::StandbyKeepsNoTasks);
     let task = transition.run.state.workflow_task.pending.as_ref();
@@ -35,9 +36,9 @@ pub fn on_version_change(transition: &mut Transition<'_>) -> bool {
     true
 }
 
-/// Another cluster takes over: fail the started workflow task and write the events that are buffered behind it, under
-/// the version that the transition was given, while this cluster still may. Otherwise they would be lost, because peers
-/// never get buffered events. Answers whether anything changed.
+/// Another cluster is taking over: fail the started workflow task and flush the events buffered behind it under the
+/// transition's version, while this cluster still may. Buffered events are never replicated and would otherwise be
+/// lost. Returns whether anything changed.
 pub fn demote(transition: &mut Transition<'_>) -> bool {
     let buffers_events = buffers_events(transition);
     if buffers_events {
@@ -52,7 +53,7 @@ pub fn buffers_events(transition: &Transition<'_>) -> bool {
     transition.is_buffering() && transition.has_buffered()
 }
 
-/// The version of a run's buffered events, if it has any: all that wait behind one task share one.
+/// The version of a run's buffered events, if it has any. All events buffered behind one task have the same version.
 #[must_use]
 pub fn version_of_buffered(state: &MutableState) -> Option<FailoverVersion> {
     state.local.buffered.iter().map(|event| FailoverVersion(event.version)).max()

@@ -1,4 +1,5 @@
-//! What became of inputs of a run's losing branches. Only the cluster that decided it has this.
+//! The reapplication outcomes of the inputs on a run's losing branches. Only the cluster that decided an outcome stores
+//! it.
 
 use bytes::Bytes;
 use prost::Message;
@@ -18,7 +19,7 @@ use crate::{
     },
 };
 
-/// Whether anything of the run lost, so that operators should find it.
+/// Whether the run or any of its branches lost, so that operators should be able to find it.
 #[must_use]
 pub fn has_diverged(state: &MutableState) -> bool {
     let is_alone = state.histories.all().len() == 1;
@@ -26,7 +27,7 @@ pub fn has_diverged(state: &MutableState) -> bool {
 }
 
 impl MutableState {
-    /// Note what became of an input of a losing branch of this run. Of very many only the first are noted.
+    /// Record the outcome of an input on a losing branch of this run. Only the first `MAX_FATES` inputs are recorded.
     pub fn note_fate(&mut self, origin: Origin, outcome: Outcome) {
         let fates = &mut self.local.fates;
         if fates.len() < MAX_FATES || fates.get(&origin).is_some() {
@@ -89,5 +90,5 @@ impl Item<Origin> for Outcome {
     }
 }
 
-/// Inputs per run whose outcome is stored.
+/// Maximum number of input outcomes stored per run.
 const MAX_FATES: usize = 500;

@@ -1,4 +1,4 @@
-//! What a failover and a conflict between clusters do to a run.
+//! The effects of failovers and of conflicts between clusters on a run.
 
 pub mod clock;
 pub mod failover;

@@ -1,7 +1,8 @@
-//! Inputs of losing branches: which of them a run has, and which of its branches still owe theirs to the current run.
+//! Reapplication state: which inputs of losing branches a run already has, and which of its own branches have inputs
+//! pending reapplication to the current run.
 //!
-//! When an input is applied again, a link of its event names where it came from ([`Origin`]). So the history itself
-//! shows which inputs it has, in every cluster and after every restart, and none is applied twice.
+//! A reapplied event carries a link to its [`Origin`]. The history itself therefore shows which inputs it contains, in
+//! every cluster and across restarts, and no input is applied twice.
 
 use alloc::vec::Vec;
 
@@ -33,28 +34,29 @@ use crate::{
     },
 };
 
-/// How a run knows of an origin.
+/// How a run came to have a reapplied input.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Knowledge {
-    /// An event of its current branch came from there. When another branch becomes current, it is forgotten.
+    /// The input was reapplied on the run's current branch. The entry is dropped when another branch becomes current.
     OnBranch,
-    /// The workflow's current run before this one had it.
+    /// The workflow's previous current run had the input.
     CarriedOver,
 }
 
-/// What a run has of other branches and runs. All of it follows from its events, except what was carried over.
+/// The inputs of other branches and runs that a run has. Derived from its events, except for carried-over entries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Reapplied {
     /// By origin.
     pub table: Table<Origin, Knowledge>,
 }
 
-/// What a run's branches owe to the workflow's current run.
+/// The event ranges of a run's branches whose inputs must still be reapplied to the workflow's current run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Owed {
-    /// For each branch: everything up to here is in the current run, or was never owed. Missing ones are 0.
+    /// By branch index: the inputs up to this event have been reapplied or need no reapplication. Missing entries count
+    /// as 0.
     paid: Vec<EventId>,
-    /// Whether the run lost to another one, so that its current branch owes too.
+    /// Whether the run lost to another run, so that its current branch needs reapplication too.
     pub lost: bool,
 }
 
@@ -65,14 +67,14 @@ impl MutableState {
         Origin::of(self.lineage.writer(self.run.run, EventId(event.event_id)), event)
     }
 
-    /// Whether the run has an input: as an event of its current branch, or as one that was applied to it again.
+    /// Whether the run has an input, either as an event on its current branch or through reapplication.
     #[must_use]
     pub fn has_input(&self, origin: Origin) -> bool {
         self.is_own(origin) || self.reapplied.table.get(&origin).is_some()
     }
 
-    /// Whether every other branch that ended under a version has this event. The next run followed at the end of one of
-    /// them, although that branch has lost since.
+    /// Whether every non-current branch that ends with `version` contains the event. One of those branches started the
+    /// next run, although it has since lost.
     #[must_use]
     pub fn had_input_before(&self, origin: Origin, version: FailoverVersion) -> bool {
         let histories = &self.histories;
@@ -83,7 +85,7 @@ impl MutableState {
         is_here && ends.peek().is_some() && ends.all(|branch| branch.contains(origin.item()))
     }
 
-    /// Whether the event that it names is on the current branch itself.
+    /// Whether the origin event itself is on the current branch.
     #[must_use]
     pub fn is_own(&self, origin: Origin) -> bool {
         let is_here = self.lineage.writer(self.run.run, origin.event) == origin.run;
@@ -92,15 +94,15 @@ impl MutableState {
 }
 
 impl Reapplied {
-    /// An event of the current branch says where it came from.
+    /// Record the origin that an event on the current branch links to, if any.
     pub(in crate::workflow) fn apply(&mut self, event: &HistoryEvent) {
         if let Some(origin) = Origin::named_by(event) {
             self.table.insert(origin, Knowledge::OnBranch);
         }
     }
 
-    /// Take over which inputs the workflow's current run had. If that run lost, its own events do not count, but only
-    /// what it had taken over itself.
+    /// Inherit the reapplied inputs of the workflow's previous current run. If that run lost, the inputs on its own
+    /// branch do not count, only those that it had inherited itself.
     pub fn carry_over(&mut self, before: &Self, before_lost: bool) {
         for (origin, knowledge) in before.table.iter() {
             let is_lost = before_lost && *knowledge == Knowledge::OnBranch;
@@ -118,13 +120,13 @@ impl Owed {
         Self { paid, lost }
     }
 
-    /// Up to where each branch owes nothing.
+    /// For each branch, the event up to which no reapplication is pending.
     #[must_use]
     pub fn paid(&self) -> &[EventId] {
         &self.paid
     }
 
-    /// A branch owes nothing up to and including this event.
+    /// Record that no reapplication is pending on a branch up to and including `event`.
     pub fn pay(&mut self, branch: usize, event: EventId) {
         if self.paid.len() <= branch {
             self.paid.resize(branch + 1, EventId::NONE);
@@ -132,13 +134,13 @@ impl Owed {
         self.paid[branch] = event;
     }
 
-    /// Whether any branch owes something.
+    /// Whether any branch has a pending reapplication.
     #[must_use]
     pub fn owes(&self, histories: &VersionHistories) -> bool {
         self.owed(histories).next().is_some()
     }
 
-    /// Stretches that are owed: branch, first event, and where it ends (exclusive).
+    /// The pending ranges, as branch index, first event and exclusive end.
     pub fn owed(&self, histories: &VersionHistories) -> impl Iterator<Item = (usize, EventId, EventId)> {
         let is_losing = move |index: usize| index != histories.current_index() || self.lost;
         histories.all().iter().enumerate().filter(move |(index, _)| is_losing(*index)).filter_map(|(index, history)| {
@@ -154,7 +156,7 @@ impl Kind for Reapplied {
     type Item = Knowledge;
 
     const ROWS: ItemKind = ItemKind::Reapplied;
-    /// The events that say so are on the branch, and the branch is compared.
+    /// The reapplied events are on the branch, which is compared already.
     const COMPARED: Compared = Compared::Never;
 
     fn of(state: &MutableState) -> &Self {
@@ -198,8 +200,8 @@ impl Item<Origin> for Knowledge {
     }
 }
 
-/// Whether an event is applied to the winning branch when its own loses. The end of a run by the server is not: it had
-/// a reason of its own.
+/// Whether an event is an input, which is reapplied to the winning branch when its own branch loses. A termination by
+/// the server is not: its cause was specific to that branch.
 #[must_use]
 pub fn is_input(attributes: &Attributes) -> bool {
     match attributes {
@@ -207,7 +209,7 @@ pub fn is_input(attributes: &Attributes) -> bool {
         | Attributes::WorkflowExecutionCancelRequestedEventAttributes(_)
         | Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(_)
         | Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(_) => true,
-        // Without a request, the event that admitted it is the input.
+        // If the event has no request, the update's admitted event is the input.
         Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(a) => {
             a.accepted_request.is_some() && !planted(Defect::AcceptedIsLeftBehind)
         }
@@ -216,7 +218,8 @@ pub fn is_input(attributes: &Attributes) -> bool {
     }
 }
 
-/// What an input says when it is applied again. An update that the other branch had accepted has yet to be accepted here.
+/// The attributes with which an input is reapplied. An update that the losing branch accepted is only admitted here,
+/// and must be accepted again.
 #[must_use]
 pub fn again(attributes: Attributes) -> Attributes {
     match attributes {
@@ -230,5 +233,5 @@ pub fn again(attributes: Attributes) -> Attributes {
     }
 }
 
-/// The reason for which a run is terminated that lost to another one. Every cluster recognises it.
+/// Termination reason for a run that lost to another run. Every cluster recognises this text.
 pub const LOST: &str = "lost to another run of the workflow: its namespace was active in two clusters";

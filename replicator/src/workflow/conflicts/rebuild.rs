@@ -1,6 +1,6 @@
-//! The current branch of a run changes: its state is rebuilt from the events of the other branch.
+//! Rebuilds a run's mutable state from the events of another branch when that branch becomes current.
 //!
-//! Each event is applied once. What only this cluster knows stays, unless it is about the old branch.
+//! Each event is applied once. Cluster-local state is kept unless it refers to the old branch.
 
 use alloc::{format, string::String};
 
@@ -24,12 +24,12 @@ use crate::{
 };
 
 impl Run {
-    /// Make the branch at `index` the current one. `events` are all of its events so far. `is_followed`: the run had
-    /// closed, and another one followed.
+    /// Make the branch at `index` current and rebuild the mutable state. `events` are all of the branch's events so
+    /// far. `is_followed`: the run had closed, and another run followed it.
     ///
     /// # Errors
     ///
-    /// Why the events do not make up that branch. Then the run is as it was.
+    /// The reason why the events do not form that branch. The run is unchanged in that case.
     pub fn switch(&mut self, index: usize, events: &[HistoryBatch], is_followed: bool) -> Result<(), String> {
         let old = &self.state;
         let branch = old.histories.current().branch.clone();
@@ -62,7 +62,8 @@ impl Run {
             is_deleted: false,
             ..Local::default()
         };
-        // The old current branch now owes its inputs. It does not if they had their effect there, and another run followed.
+        // The old current branch's inputs become pending reapplication, unless they took effect there and another run
+        // followed.
         let had_effect = is_followed && old.execution.close().is_some_and(has_used_inputs);
         let end = old.histories.current().versions.last();
         let paid = if had_effect { Some(end) } else { shared };
@@ -86,7 +87,7 @@ impl Run {
         self.changes.passive = true;
         self.changes.regenerate = true;
         self.changes.visibility = true;
-        // Their workflow task is gone. They go with the next one, and so do updates.
+        // The workflow task that carried the queries and updates no longer exists. They are sent with the next one.
         for query in self.queries.values_mut() {
             query.sent_with = None;
         }
@@ -95,13 +96,14 @@ impl Run {
     }
 }
 
-/// Whether a run's inputs had their effect before this end. No worker may have seen those of a run that was stopped from outside.
+/// Whether a run's inputs took effect before this close. If the run was terminated or timed out, no worker may have
+/// seen them.
 fn has_used_inputs(close: &Close) -> bool {
     let is_stopped = matches!(close.status, WorkflowExecutionStatus::Terminated | WorkflowExecutionStatus::TimedOut);
     !is_stopped || close.next_run.is_some()
 }
 
-/// The state of a run after these events.
+/// Build a run's mutable state by applying its events from the start.
 pub(in crate::workflow) fn replay(
     run: RunKey,
     branch: Branch,
@@ -119,8 +121,8 @@ pub(in crate::workflow) fn replay(
 }
 
 impl MutableState {
-    /// Note whether the run lost to another one. If it did, its current branch owes all its inputs, also those that it
-    /// shares with other branches. The winner skips what it has already.
+    /// Record whether the run lost to another run. If it did, all inputs on its current branch become pending
+    /// reapplication, including those shared with other branches. The winner skips the ones that it already has.
     pub fn lose(&mut self, lost: bool) {
         self.local.owed.lost = lost;
         if lost {
@@ -128,7 +130,8 @@ impl MutableState {
         }
     }
 
-    /// Attempts of activities have no events. They happened if the branch has the events before them.
+    /// Carry over activity attempts, which have no events. An attempt is kept if the new branch contains the events
+    /// that precede it.
     fn keep_attempts(&mut self, old: &Self) {
         let versions = self.histories.current().versions.clone();
         for (scheduled, before) in old.activities.table.iter() {
@@ -145,7 +148,7 @@ impl MutableState {
         }
     }
 
-    /// Items and tasks of `old` are in the store. Those that the new state does not have must be deleted there.
+    /// The store holds the items and tasks of `old`. Mark those that the new state lacks for deletion.
     fn mark_stored(&mut self, old: &Self) {
         self.activities.release(old.activities.table.iter().filter_map(|(id, activity)| Some((*id, activity.task?))));
         self.kinds_mut().for_each(|kind| kind.rest_on(old));
@@ -153,8 +156,8 @@ impl MutableState {
 }
 
 impl Activity {
-    /// Take over the attempt of the same activity, which has no events. A request to stop has one, and is on the branch
-    /// or not.
+    /// Copy the attempt state, which has no events, from the same activity on the old branch. A cancel request does
+    /// have an event, so it comes from the new branch.
     fn take_attempt(&mut self, before: &Self, changed_at: VersionHistoryItem) {
         let version = self.version.max(before.version.min(changed_at.version));
         let cancel_requested = self.cancel_requested;

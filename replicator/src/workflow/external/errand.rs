@@ -1,7 +1,7 @@
-//! What a run wants of another workflow, as a call, and what comes of the answer.
+//! Builds the requests that a run makes of other workflows, and records their responses.
 //!
-//! A call may be repeated after a crash or a failover. Its request id names the event that began it and the run that
-//! wrote that event. So the other workflow knows it, and counts it once.
+//! A request may be repeated after a crash or a failover. Its request id is derived from the initiating event and the
+//! run that wrote that event, so the other workflow can deduplicate it.
 
 #![allow(deprecated, reason = "workers may still send `namespace` and `control`")]
 
@@ -52,7 +52,7 @@ use crate::{
     },
 };
 
-/// The call for a tie.
+/// The request for a pending external.
 #[must_use]
 pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &Tie) -> Request {
     let writer = state.lineage.writer(state.run.run, event);
@@ -128,7 +128,7 @@ pub fn call(state: &MutableState, namespace: &Namespace, event: EventId, tie: &T
     }
 }
 
-/// The workflow that is called, and what it is asked.
+/// The target workflow and the body of the request.
 type Addressed = (WorkflowExecution, errand::What);
 
 fn start_child(
@@ -171,7 +171,8 @@ fn report_to_parent(state: &MutableState, closed: &HistoryEvent) -> Addressed {
     let start = &state.execution.start;
     let closed = ChildClosed {
         initiated_event_id: start.attributes.parent_initiated_event_id,
-        // The end of a run that lost is not that of the child. Without one, the parent asks what became of it.
+        // The termination of a run that lost is not the child's close. A notification without an event makes the parent
+        // recheck the child.
         event: state.execution.close().is_none_or(|close| !close.lost).then(|| closed.clone()),
         workflow_type: start.attributes.workflow_type.clone(),
         first_run_id: start.first_run.to_string(),
@@ -181,7 +182,7 @@ fn report_to_parent(state: &MutableState, closed: &HistoryEvent) -> Addressed {
     (parent, errand::What::ChildClosed(closed))
 }
 
-/// The namespace that a tie leads to.
+/// The namespace of the target workflow.
 fn target<'a>(state: &'a MutableState, own: &'a Namespace, what: &'a What) -> (NamespaceId, &'a str) {
     let (id, name) = match what {
         What::Child(child) => (&child.attributes.namespace_id, &child.attributes.namespace),
@@ -198,7 +199,7 @@ fn target<'a>(state: &'a MutableState, own: &'a Namespace, what: &'a What) -> (N
     }
 }
 
-/// The same for every call about one tie, in every cluster and after every reset.
+/// A request id that is the same for every call for one pending external, in every cluster and across resets.
 fn request_id(writer: RunId, event: EventId, version: FailoverVersion) -> String {
     let half = |name| Digest::new(name).bytes(writer.as_bytes()).event(event).number(version.0).finish();
     digest::uuid(half("call"), half("call again")).to_string()
@@ -228,7 +229,7 @@ fn start(namespace: &str, child: &Child, request_id: String) -> StartWorkflowExe
     }
 }
 
-/// The other workflow has answered a call. `was_left`: the run had closed when it was made.
+/// Handle the other workflow's response. `was_left`: the run had already closed when the call was made.
 pub fn conclude(draft: &mut Draft<'_>, run: RunId, event: EventId, was_left: bool, answer: Answer) {
     if draft.require_active_for(run).is_err() {
         return;
@@ -249,9 +250,9 @@ pub fn conclude(draft: &mut Draft<'_>, run: RunId, event: EventId, was_left: boo
     let attributes = match &tie.what {
         What::Child(Child { attributes, started: Some(started), .. }) => match answer {
             Answer::Refused(Why::NotFound) => gone(event, attributes, *started),
-            // It goes on, or will tell.
+            // The child is still running, or will report its close.
             Answer::Done(None) | Answer::Refused(Why::Limit) => return entry.be_sure_of_child(event),
-            // A late answer to its start.
+            // A late response to the child's start.
             Answer::Done(Some(_)) | Answer::Refused(Why::AlreadyExists) => return,
         },
         _ => match news(&entry.state, draft.namespace, event, tie, answer) {
@@ -267,7 +268,7 @@ pub fn conclude(draft: &mut Draft<'_>, run: RunId, event: EventId, was_left: boo
 }
 
 impl Run {
-    /// A child may be over, and may never tell: ask it.
+    /// Schedule a recheck of a child that may have closed and may never report it.
     pub(crate) fn doubt_child(&mut self, initiated: EventId) {
         if self.state.ties.doubt(initiated) {
             self.changes.uncounted |= !self.changes.is_touched();
@@ -275,7 +276,7 @@ impl Run {
         }
     }
 
-    /// A child will tell of its end, if it has not.
+    /// Clear the recheck: the child will report its close, if it has not already.
     fn be_sure_of_child(&mut self, initiated: EventId) {
         if let Some(Tie { what: What::Child(child), .. }) = self.state.ties.table.get_mut(&initiated) {
             child.is_unsure = false;
@@ -285,7 +286,7 @@ impl Run {
     }
 }
 
-/// A child was removed after its end, and nobody can tell how it ended.
+/// The event for a child that was removed after it closed, so that its outcome is unknown.
 fn gone(
     initiated: EventId,
     child: &StartChildWorkflowExecutionInitiatedEventAttributes,
@@ -301,7 +302,7 @@ fn gone(
     })
 }
 
-/// The event that says what came of a call.
+/// The event that records the outcome of a call.
 fn news(state: &MutableState, own: &Namespace, initiated: EventId, tie: &Tie, answer: Answer) -> Option<Attributes> {
     let (id, name) = target(state, own, &tie.what);
     let (name, id) = (name.to_string(), id.to_string());
@@ -363,12 +364,12 @@ fn news(state: &MutableState, own: &Namespace, initiated: EventId, tie: &Tie, an
                 ),
             }
         }
-        // A run that has closed writes no events.
+        // A closed run writes no events.
         What::Closed(_) => return None,
     })
 }
 
-/// The event that says what came of the start of a child. `None`: the answer names no run.
+/// The event that records the outcome of starting a child. `None` if the response names no run.
 pub(in crate::workflow) fn child_news(
     child: &Child,
     initiated: EventId,

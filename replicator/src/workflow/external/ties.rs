@@ -1,7 +1,7 @@
-//! What connects a run with other workflows and is not over: its children, signals and cancel requests to others, and
-//! what is left to do when the run itself has closed.
+//! A run's unfinished interactions with other workflows: its children, its signals and cancel requests to other
+//! workflows, and the work that remains after the run itself has closed.
 //!
-//! All of it follows from events, so every cluster has it. The active one calls the other workflows (`errand.rs`).
+//! All of this is derived from events, so every cluster has it. The active cluster makes the calls (`errand.rs`).
 
 use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 
@@ -42,60 +42,60 @@ use crate::{
     },
 };
 
-/// The run's ties.
+/// The run's pending externals.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Ties {
-    /// By the event that began them.
+    /// By initiating event.
     pub table: Table<EventId, Tie>,
 }
 
-/// Something between the run and another workflow.
+/// A pending child, signal, cancel request or parent notification.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Tie {
-    /// Version of the event that began it.
+    /// Version of the initiating event.
     pub version: FailoverVersion,
-    /// What it is.
+    /// The kind of interaction, with its attributes.
     pub what: What,
-    /// The run has closed, and this is still to be done. Each cluster finishes it for itself.
+    /// Whether the run has closed and this work remains. Each cluster completes it independently.
     pub is_left: bool,
-    /// The answer of the other workflow is buffered. Local.
+    /// Whether the other workflow's response is buffered. Cluster-local.
     pub is_answered: bool,
 }
 
-/// What a tie is.
+/// The kind of a pending external.
 #[derive(Clone, Debug, PartialEq)]
 pub enum What {
-    /// A child.
+    /// A child workflow.
     Child(Child),
     /// A signal to another workflow.
     Signal(Arc<SignalExternalWorkflowExecutionInitiatedEventAttributes>),
     /// A cancel request to another workflow.
     Cancel(Arc<RequestCancelExternalWorkflowExecutionInitiatedEventAttributes>),
-    /// The run is itself a child, and closed with this event. Its parent has to be told.
+    /// The run is itself a child and closed with this event. Its parent must be notified.
     Closed(Arc<HistoryEvent>),
 }
 
-/// A child.
+/// A pending child workflow.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Child {
-    /// As the workflow asked for it. Once it has started, its input is dropped.
+    /// The attributes of the initiated event. The input is dropped once the child has started.
     pub attributes: Arc<StartChildWorkflowExecutionInitiatedEventAttributes>,
-    /// What the workflow wrote about it for people to read.
+    /// The human-readable metadata that the workflow attached to the child.
     pub user_metadata: Option<UserMetadata>,
-    /// The event that says that it has started, and its first run.
+    /// The child's started event and its first run.
     pub started: Option<(EventId, RunId)>,
-    /// The child may be over, and may have told nobody but a run before this one, a branch that lost, or a cluster that did not
-    /// have this run yet.
+    /// Whether the child may have closed and reported that only to an earlier run, to a losing branch, or to a cluster
+    /// that did not have this run yet.
     pub is_unsure: bool,
 }
 
 impl Child {
-    /// Its namespace and workflow id.
+    /// The child's namespace id and workflow id.
     fn name(&self) -> (String, String) {
         (self.attributes.namespace_id.clone(), self.attributes.workflow_id.clone())
     }
 
-    /// A child that has not started.
+    /// A child that is initiated but not started.
     #[must_use]
     pub fn to_start(attributes: StartChildWorkflowExecutionInitiatedEventAttributes) -> Self {
         Self { attributes: attributes.into(), user_metadata: None, started: None, is_unsure: false }
@@ -103,7 +103,7 @@ impl Child {
 }
 
 impl Tie {
-    /// Whether the other workflow has to be called.
+    /// Whether the other workflow must be called.
     #[must_use]
     pub fn wants_call(&self) -> bool {
         let goes_on = matches!(&self.what, What::Child(child) if child.started.is_some() && !child.is_unsure);
@@ -112,12 +112,12 @@ impl Tie {
 }
 
 impl Ties {
-    /// Those for which another workflow has to be called, in no particular order.
+    /// The entries that need a call to another workflow, in no particular order.
     pub fn wanting(&self) -> impl Iterator<Item = (&EventId, &Tie)> {
         self.table.with_deadline().filter_map(|key| Some((key, self.table.get(key)?)))
     }
 
-    /// The child that an event began.
+    /// The child that an event initiated.
     #[must_use]
     pub fn child(&self, initiated: EventId) -> Option<&Child> {
         match &self.table.get(&initiated)?.what {
@@ -126,7 +126,7 @@ impl Ties {
         }
     }
 
-    /// How many ties of a sort are pending.
+    /// The number of pending externals of the selected kind.
     pub(in crate::workflow) fn count(&self, is_meant: fn(&What) -> bool) -> usize {
         self.table.iter().filter(|(_, tie)| is_meant(&tie.what)).count()
     }
@@ -135,7 +135,7 @@ impl Ties {
         self.table.insert(at.event, Tie { version: at.version, what, is_left: false, is_answered: false });
     }
 
-    /// What the event that began a child has beside its attributes.
+    /// Attach the user metadata of a child's initiated event, which is not part of its attributes.
     pub(in crate::workflow) fn describe_child(&mut self, initiated: EventId, user_metadata: Option<&UserMetadata>) {
         if let Some(user_metadata) = user_metadata
             && let Some(Tie { what: What::Child(child), .. }) = self.table.get_mut(&initiated)
@@ -144,7 +144,7 @@ impl Ties {
         }
     }
 
-    /// Have the run ask all its children whether they are over: they may have told their end when it could not hear.
+    /// Schedule a recheck of all children: they may have reported their close when the run could not receive it.
     pub fn doubt_all(&mut self) {
         let children = self.table.iter().filter(|(_, tie)| matches!(tie.what, What::Child(_)));
         for initiated in children.map(|(event, _)| *event).collect::<Vec<_>>() {
@@ -152,8 +152,8 @@ impl Ties {
         }
     }
 
-    /// Have the run ask a child whether it is over. Answers whether the run has such a child and did not want to ask it
-    /// already.
+    /// Schedule a recheck of whether a child has closed. Returns whether the child exists and had no recheck scheduled
+    /// yet.
     pub fn doubt(&mut self, initiated: EventId) -> bool {
         if planted(Defect::ResetForgetsChildren) {
             return false;
@@ -167,7 +167,7 @@ impl Ties {
         }
     }
 
-    /// An event says how it went on.
+    /// Apply an event that advances or resolves a pending external.
     pub(in crate::workflow) fn apply(&mut self, at: At, attributes: &Attributes) -> Result<(), Reason> {
         let (initiated, news) = event::of_tie(attributes).ok_or("it is about no other workflow")?;
         let tie = self.table.get_mut(&initiated).ok_or("nothing was begun that it ends")?;
@@ -177,7 +177,7 @@ impl Ties {
                 What::Child(child),
                 Attributes::ChildWorkflowExecutionStartedEventAttributes(started),
             ) if child.started.is_none() => {
-                // It is no child, but what a schedule does.
+                // A workflow started by a schedule is not a child.
                 if schedules::begins_for_schedule(child.attributes.workflow_task_completed_event_id) {
                     self.table.remove(&initiated);
                     return Ok(());
@@ -197,13 +197,13 @@ impl Ties {
         Ok(())
     }
 
-    /// The run has closed with this event, and its parent is to be told.
+    /// Add the parent notification for a run that closed with this event.
     pub(in crate::workflow) fn report(&mut self, at: At, closed: &HistoryEvent) {
         let what = What::Closed(Arc::new(closed.clone()));
         self.table.insert(at.event, Tie { version: at.version, what, is_left: true, is_answered: false });
     }
 
-    /// Another run of the workflow goes on with them.
+    /// Remove all entries, because another run of the workflow takes them over.
     pub(in crate::workflow) fn hand_over(&mut self) {
         for key in self.table.keys().copied().collect::<Vec<_>>() {
             self.table.remove(&key);
@@ -284,15 +284,15 @@ impl Kind for Ties {
         }
     }
 
-    /// A child can still start and close, and everything else can end.
+    /// A child can still start and close; every other kind can be resolved.
     fn events_to_come(&self) -> usize {
         2 * self.table.len()
     }
 
-    /// Children are closed as the workflow asked for it. What was sent to others still gets there.
+    /// Children are closed according to their parent close policy. Signals and cancel requests are still delivered.
     fn abandon(&mut self) {
-        // A child cannot start under the id of one that runs. If that one has another version, it would be taken for the twin
-        // of a losing branch, and closed in its place.
+        // A child cannot start under the workflow id of a running child. If the running child has a different version,
+        // it would be mistaken for the twin from a losing branch, and closed in its place.
         let started = self.table.iter().filter_map(|(_, tie)| match &tie.what {
             What::Child(child) if child.started.is_some() => Some((child.name(), tie.version)),
             _ => None,
@@ -329,7 +329,7 @@ impl Item<EventId> for Tie {
         digest.maybe(started, |digest, (event, run)| digest.event(event).bytes(run.as_bytes())).finish()
     }
 
-    /// So the table finds those for which another workflow has to be called.
+    /// Lets the table index the entries that need a call.
     fn deadline(&self) -> Option<Timestamp> {
         self.wants_call().then_some(Timestamp::ZERO)
     }

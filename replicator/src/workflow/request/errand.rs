@@ -1,4 +1,4 @@
-//! Another workflow wants something of this one ([`proto::meridian::errand::v1`]).
+//! Handles requests from other workflows ([`proto::meridian::errand::v1`]).
 
 use alloc::{collections::BTreeSet, format};
 
@@ -53,7 +53,7 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) 
 
 fn start_child(draft: &mut Draft<'_>, from: &Sender, wanted: &StartChild) -> Result<Response, Failure> {
     let request = wanted.request.as_ref().ok_or_else(|| missing("start_child.request"))?;
-    // What a schedule starts is no child.
+    // A workflow started by a schedule is not a child.
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, wanted });
     start::start(draft, request, parent)
 }
@@ -90,7 +90,7 @@ fn missing(field: &str) -> Failure {
     Failure::InvalidArgument(format!("{field} is missing"))
 }
 
-/// The run that a signal or cancel request is for. No workflow calls itself.
+/// The run that a signal or cancel request targets. A workflow cannot target itself.
 fn meant(draft: &Draft<'_>, request: &Request, from: &Sender, child_only: bool) -> Result<RunId, Failure> {
     let sender = from.execution.as_ref();
     let is_near = NamespaceId::parse(&from.namespace_id).is_ok_and(|id| id == draft.key.namespace);
@@ -107,12 +107,13 @@ fn meant(draft: &Draft<'_>, request: &Request, from: &Sender, child_only: bool) 
     Ok(run)
 }
 
-/// A schedule knows the first run of an action, and means its chain: the current run, if the schedule began that chain.
+/// A schedule knows only the first run of an action, but targets the whole chain: returns the current run if the
+/// schedule started its chain.
 fn scheduled(draft: &Draft<'_>, from: &Sender) -> Option<RunId> {
     draft.resolve(None).filter(|run| is_schedule(from) && is_parent(&draft.runs[run].state, from))
 }
 
-/// Whether a run is a child of the sender, or the sender is the schedule that began it.
+/// Whether the sender is the run's parent, or the schedule that started it.
 fn is_parent(state: &MutableState, from: &Sender) -> bool {
     if is_schedule(from) {
         let sender = from.execution.as_ref().map(|sender| sender.workflow_id.as_str());
@@ -126,12 +127,14 @@ fn is_schedule(from: &Sender) -> bool {
     from.execution.as_ref().is_some_and(|sender| schedule::is_schedule(&sender.workflow_id))
 }
 
-/// The parent has closed. Its child may have continued as new meanwhile, or been replaced by a run of somebody else.
+/// Apply the parent close policy. In the meantime the child may have continued as new, or been replaced by an unrelated
+/// run.
 fn close_child(draft: &mut Draft<'_>, from: &Sender, wanted: CloseChild) -> Result<Response, Failure> {
     let is_child = |run: &RunId| {
         let state = &draft.runs[run].state;
         let start = &state.execution.start.attributes;
-        // Both clusters may have been active when the parent began it, and then the other one's child has won.
+        // Both clusters may have been active when the parent initiated the child, and the other cluster's child may
+        // have won.
         let is_same = start.parent_initiated_event_id == from.event_id;
         let is_twin = start.parent_initiated_event_version != from.version;
         state.execution.is_running() && is_parent(state, from) && (is_same || is_twin || is_schedule(from))
@@ -155,20 +158,21 @@ fn close_child(draft: &mut Draft<'_>, from: &Sender, wanted: CloseChild) -> Resu
     Ok(Response::Done)
 }
 
-/// The parent does not know whether this child is over. One that is open will tell. One that is over tells again.
+/// Handle a parent's recheck of this child. An open child reports its close when it happens; a closed child reports it
+/// again.
 fn tell_again(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result<Handled, Failure> {
     let done = Ok(Handled::Answered(Response::Done));
     let mut last = scheduled(draft, from).map_or_else(|| find::run(draft, request), Ok)?;
     let mut passed = BTreeSet::new();
     let close = loop {
         let state = &draft.runs[&last].state;
-        // Somebody else's run may have won.
+        // An unrelated run may have won.
         if !is_parent(state, from) {
             return Err(find::missing(request));
         }
         let Some(close) = state.execution.close() else { return done };
         passed.insert(last);
-        // If the run is the current one, its reset has lost.
+        // If the run is still current, its reset run has lost.
         let is_reset = close.status == WorkflowExecutionStatus::Terminated && *draft.current != Some(last);
         let (reset, winner) = (state.local.reset_run.filter(|_| is_reset), draft.current.filter(|_| close.lost));
         let next = close.next_run.or(reset).or(winner).filter(|next| !passed.contains(next));
@@ -183,7 +187,7 @@ fn tell_again(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result
     };
     let run = draft.runs.get_mut(&last).expect("it was looked at");
     if close.lost {
-        // The winner is gone, or has not reached this cluster yet.
+        // The winning run was removed, or has not reached this cluster yet.
         let is_coming = *draft.current == Some(last) && run.state.local.gave_way.is_none();
         return if is_coming { done } else { Err(find::missing(request)) };
     }
@@ -204,7 +208,7 @@ fn tell_again(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result
     done
 }
 
-/// A child has closed. The parent may have been reset since it started the child: then its new run goes on with it.
+/// Handle the close of a child. If the parent was reset after starting the child, the reset run receives it.
 fn child_closed(
     draft: &mut Draft<'_>,
     request: &Request,
@@ -215,7 +219,7 @@ fn child_closed(
         event_id: EventId(closed.initiated_event_id),
         version: FailoverVersion(closed.initiated_event_version),
     };
-    // The parent is in a cluster of which this one does not know yet that it is active. The child must not give up.
+    // The parent ran in a cluster that this cluster does not yet know to be active. The child must retry.
     if draft.namespace.failover_version < begun.version {
         return Err(Failure::Unavailable("this cluster has not heard of the namespace's last failover".into()));
     }
@@ -227,7 +231,7 @@ fn child_closed(
         if !is_writer || !state.execution.is_running() {
             return None;
         }
-        // On the branch that won, another child may have the same event id.
+        // On the winning branch, a different child may have the same initiated event id.
         let own = state.ties.child(begun.event_id).filter(|child| is_sender(child)).map(|_| begun.event_id);
         own.or_else(|| twin(state, from, begun)).map(|initiated| (run, initiated))
     };
@@ -240,7 +244,7 @@ fn child_closed(
         return Ok(Response::Done);
     }
     let mut transition = draft.transition(run).expect("the run is loaded");
-    // After a reset it is another run than the one that the child was told of.
+    // After a reset, this is not the run that the child knows as its parent.
     failover::on_version_change(&mut transition);
     let Some(child) = transition.run.state.ties.child(initiated).cloned() else { return Ok(Response::Done) };
     if !is_sender(&child) || is_closing(&transition, initiated) {
@@ -249,7 +253,7 @@ fn child_closed(
     let Some(news) = news(&child, initiated, from, closed) else {
         return Err(Failure::InvalidArgument("child_closed.event closes no run".into()));
     };
-    // The child was quicker than the answer to its start.
+    // The child's close arrived before the response to its start.
     if child.started.is_none() && !transition.run.state.ties.table.get(&initiated).is_some_and(|tie| tie.is_answered) {
         let first = Answer::Done(RunId::parse(&closed.first_run_id).ok());
         let (namespace, namespace_id) = (from.namespace.clone(), from.namespace_id.clone());
@@ -260,8 +264,8 @@ fn child_closed(
     Ok(Response::Done)
 }
 
-/// The child that waits here for the end of one which a losing branch of the parent began. Both had the same workflow id, and
-/// only one of them could go on.
+/// The pending child that is the twin of one initiated by a losing branch of the parent, and so receives its close.
+/// Both had the same workflow id, and only one of them could continue.
 fn twin(state: &MutableState, from: &Sender, begun: VersionHistoryItem) -> Option<EventId> {
     if begun.version.0 == 0 || state.histories.current().versions.contains(begun) {
         return None;
@@ -277,13 +281,13 @@ fn twin(state: &MutableState, from: &Sender, begun: VersionHistoryItem) -> Optio
     ties.filter(|(_, tie)| is_it(tie)).map(|(event, _)| *event).next()
 }
 
-/// Whether the end of a child is buffered.
+/// Whether the child's close event is buffered.
 fn is_closing(transition: &Transition<'_>, initiated: EventId) -> bool {
     let buffered = transition.run.state.local.buffered.iter().filter_map(|event| event.attributes.as_ref());
     buffered.filter_map(event::of_tie).any(|(begun, news)| begun == initiated && news != TieNews::ChildStarted)
 }
 
-/// The event of the parent about the event that closed the child.
+/// The parent's event that corresponds to the child's close event.
 fn news(child: &Child, initiated: EventId, from: &Sender, closed: &ChildClosed) -> Option<Attributes> {
     let (namespace, namespace_id) = (child.attributes.namespace.clone(), child.attributes.namespace_id.clone());
     let workflow_execution = from.execution.clone();
@@ -352,5 +356,5 @@ fn news(child: &Child, initiated: EventId, from: &Sender, closed: &ChildClosed) 
     })
 }
 
-/// Why children are closed with their parent.
+/// Termination reason for children that are closed with their parent.
 const CLOSED: &str = "by parent close policy";

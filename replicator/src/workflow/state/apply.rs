@@ -1,4 +1,4 @@
-//! What an event does to a run, whether it was written here or came from another cluster.
+//! Applies an event to a run's mutable state, whether the event was written here or replicated from another cluster.
 
 use core::fmt;
 
@@ -25,22 +25,22 @@ use crate::{
     },
 };
 
-/// An event that could not have happened to the run, or that this release does not know. The state may be half changed:
-/// the caller works on a copy, or drops the run.
+/// An event that is inconsistent with the run, or unknown to this release. The state may be partially modified, so the
+/// caller must work on a copy or drop the run.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ApplyError {
-    /// This release has no such event. A later one may.
+    /// This release does not support the event type. A later release may.
     Unsupported {
         /// The event.
         event: EventId,
         /// `temporal.api.enums.v1.EventType`.
         kind: i32,
     },
-    /// The event contradicts what came before it.
+    /// The event contradicts the preceding history.
     Inconsistent {
         /// The event.
         event: EventId,
-        /// What is wrong with it.
+        /// The inconsistency.
         reason: &'static str,
     },
 }
@@ -55,11 +55,11 @@ impl fmt::Display for ApplyError {
 }
 
 impl MutableState {
-    /// The next event happened. `batch_first` is the first event of the batch that holds it.
+    /// Apply the run's next event. `batch_first` is the first event of its batch.
     ///
     /// # Errors
     ///
-    /// [`ApplyError`] when it cannot have happened.
+    /// [`ApplyError`] if the event is unsupported or inconsistent with the run.
     pub fn apply(&mut self, event: &HistoryEvent, batch_first: EventId) -> Result<(), ApplyError> {
         let inconsistent = |reason| ApplyError::Inconsistent { event: EventId(event.event_id), reason };
         let unsupported = || ApplyError::Unsupported { event: EventId(event.event_id), kind: event.event_type };
@@ -104,8 +104,8 @@ impl MutableState {
         }
     }
 
-    /// Give the event to the sub-state that it concerns. Fails with the reason, or with `None` when the type is not
-    /// supported.
+    /// Dispatch the event to the sub-state that it concerns. Fails with the reason, or with `None` if the event type is
+    /// not supported.
     fn route(&mut self, at: At, event: &HistoryEvent, attributes: &Attributes) -> Result<(), Option<Reason>> {
         use Attributes as A;
         match attributes {
@@ -157,7 +157,7 @@ impl MutableState {
                 self.workflow_task.apply_timed_out(at, a, self.execution.start.task_timeout())
             }
 
-            // The times of a standalone activity count from the end of its delay.
+            // The timeouts of a standalone activity start when its start delay ends.
             A::ActivityTaskScheduledEventAttributes(a) if self.is_activity() => {
                 self.activities.apply_scheduled(At { time: at.time.max(self.execution_time()), ..at }, a)
             }
@@ -233,7 +233,7 @@ impl MutableState {
         .map_err(Some)
     }
 
-    /// The run is over, and this event closed it. If it is a child, its parent is told once more. Answers whether it is.
+    /// Notify the parent again that the run closed with this event. Returns whether the run has a parent to notify.
     pub(in crate::workflow) fn report_again(&mut self, closed: &HistoryEvent) -> bool {
         let is_child = closed.attributes.as_ref().is_some_and(|attributes| self.is_reported(attributes));
         let at = At::of(closed, EventId(closed.event_id)).ok().filter(|_| is_child);
@@ -243,8 +243,8 @@ impl MutableState {
         })
     }
 
-    /// Whether the run is over for its parent, or for the schedule that began it. A parent also hears that its child has
-    /// lost: the winner may be somebody else's, and never tell it.
+    /// Whether the close must be reported to the run's parent, or to the schedule that started it. A parent is also
+    /// notified when its child lost: the winner may be an unrelated run that never notifies it.
     fn is_reported(&self, closed: &Attributes) -> bool {
         let is_child = self.execution.start.attributes.parent_workflow_execution.is_some();
         let has_lost = is_child && self.execution.close().is_some_and(|close| close.lost);
@@ -252,19 +252,19 @@ impl MutableState {
         is_awaited && !planted(Defect::ParentIsNotTold) && (self.is_last(closed) || has_lost)
     }
 
-    /// Whether this event has closed the run, and no other run goes on with it.
+    /// Whether this event closed the run and no other run continues it.
     fn is_last(&self, closed: &Attributes) -> bool {
         self.has_ended(closed) && self.execution.close().is_some_and(|close| close.next_run.is_none())
     }
 
-    /// Whether this event has closed the run, and no other run gets its inputs, as after a reset or a conflict.
+    /// Whether this event closed the run without passing its inputs to another run, as a reset or a conflict does.
     fn has_ended(&self, closed: &Attributes) -> bool {
         let gives_way =
             matches!(closed, Attributes::WorkflowExecutionTerminatedEventAttributes(a) if a.identity == RESETTER);
         !gives_way && self.execution.close().is_some_and(|close| !close.lost)
     }
 
-    /// The run is over, with all that was pending.
+    /// Close the run and drop its pending state.
     fn end(&mut self, at: At, status: Status, next_run: &str) -> Result<(), Reason> {
         self.execution.apply_closed(at, status, next_run)?;
         self.workflow_task.forget_streak();

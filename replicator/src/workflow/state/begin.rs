@@ -1,4 +1,4 @@
-//! How a run begins: with its first event, written here or received.
+//! Creates a run from its first event, whether written here or replicated.
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
@@ -41,7 +41,7 @@ impl MutableState {
     ///
     /// # Errors
     ///
-    /// [`ApplyError`] when the event cannot be the first of a run.
+    /// [`ApplyError`] if the event is not a valid first event.
     pub fn begin(run: RunKey, branch: Branch, request_id: String, event: &HistoryEvent) -> Result<Self, ApplyError> {
         let inconsistent = |reason| ApplyError::Inconsistent { event: EventId(event.event_id), reason };
         let at = At::of(event, EventId::FIRST).map_err(inconsistent)?;
@@ -89,11 +89,11 @@ impl MutableState {
 }
 
 impl Run {
-    /// A run that another cluster started, after its first batch. It is not made current.
+    /// Create a run that another cluster started, from its first batch. The run is not made current.
     ///
     /// # Errors
     ///
-    /// [`ApplyError`] when the batch is not the first of a run.
+    /// [`ApplyError`] if the batch is not a valid first batch.
     pub fn received(run: RunKey, branch: Branch, request_id: String, batch: HistoryBatch) -> Result<Self, ApplyError> {
         let state = MutableState::begin(run, branch, request_id, &batch.events()[0])?;
         let changes = Changes { created: true, visibility: true, ..Changes::default() };
@@ -109,11 +109,11 @@ impl Run {
         Ok(run)
     }
 
-    /// Apply a batch that another cluster wrote, the next on the current branch.
+    /// Apply a replicated batch, which must be the next one on the current branch.
     ///
     /// # Errors
     ///
-    /// [`ApplyError`] when its events cannot have happened. Then the run is half changed and must be dropped.
+    /// [`ApplyError`] if an event cannot be applied. The run is then partially modified and must be dropped.
     pub fn follow(&mut self, batch: HistoryBatch) -> Result<(), ApplyError> {
         self.follow_from(batch, 0)
     }
@@ -122,13 +122,12 @@ impl Run {
         for event in &batch.events()[applied..] {
             self.state.apply(event, batch.first())?;
             if event.attributes.as_ref().is_some_and(event::is_of_workflow_task) {
-                // A worker of another cluster goes on with the run, so what one of ours has in its cache is out of
-                // date.
+                // A worker in another cluster has continued the run, so the local sticky worker's cache is stale.
                 self.state.local.sticky = None;
             }
             self.changes.note(event);
         }
-        // So is the workflow task that took updates along.
+        // The workflow task that carried updates is stale too.
         self.updates.sent.clear();
         self.changes.passive = true;
         self.changes.changed = true;
@@ -138,8 +137,8 @@ impl Run {
 }
 
 impl Draft<'_> {
-    /// Start a run and make it the current one. Its first workflow task is scheduled when the draft is closed, if the
-    /// run's changes want one (`wants_workflow_task`) and no delay forbids it.
+    /// Start a run and make it current. Its first workflow task is scheduled when the draft is closed, if the run's
+    /// changes request one (`wants_workflow_task`) and no backoff delays it.
     pub fn create_run(
         &mut self,
         run: RunId,
@@ -180,8 +179,8 @@ impl Draft<'_> {
         run
     }
 
-    /// Hand over from the workflow's current run to the next one which inputs were applied again, so that none is
-    /// applied twice. `lost`: the run before was open and gave way in a conflict.
+    /// Copy the set of reapplied inputs from the workflow's current run to the next one, so that no input is applied
+    /// twice. `lost`: the previous run was open and was suppressed in a conflict.
     pub fn carry_over(&mut self, before: Option<RunId>, next: RunId, lost: bool) {
         let before = before.filter(|before| *before != next).and_then(|before| self.runs.get(&before));
         let Some(known) = before.map(|before| before.state.reapplied.clone()) else { return };

@@ -1,4 +1,4 @@
-//! Stored forms of the ids and keys that a run's record and its items share, and the error for a row that cannot be read.
+//! Stored encodings of the ids and keys used by a run's record and its items, and the error for an unreadable row.
 
 use core::fmt;
 
@@ -11,7 +11,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// Bytes that are no run; names the part that is wrong.
+/// A stored run that cannot be decoded. Names the invalid part.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MalformedRun(pub &'static str);
 

@@ -1,20 +1,20 @@
-//! What each part of a run's state is given with an event to apply, and what it answers if it rejects the event.
+//! The context that each sub-state receives with an event to apply, and the error with which it rejects one.
 
 use crate::{history::event::HistoryEvent, ids::EventId, time::Timestamp, version::FailoverVersion};
 
-/// What is wrong with an event; the sub-state that notices does not know its id.
+/// Why an event is invalid. The sub-state that detects this does not know the event's id.
 pub(in crate::workflow) type Reason = &'static str;
 
-/// Where and when an event happened.
+/// An event's position, time and version.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::workflow) struct At {
     /// The event.
     pub(in crate::workflow) event: EventId,
     /// First event of its batch.
     pub(in crate::workflow) batch: EventId,
-    /// When.
+    /// Time of the event.
     pub(in crate::workflow) time: Timestamp,
-    /// Under which version.
+    /// Version of the event.
     pub(in crate::workflow) version: FailoverVersion,
 }
 

@@ -1,4 +1,4 @@
-//! How a run was started, whether it is open, how it closed.
+//! A run's lifecycle: how it was started, whether it is open, and how it closed.
 
 use alloc::{
     boxed::Box,
@@ -41,54 +41,55 @@ pub type Payloads = BTreeMap<String, Payload>;
 /// How a run was started, whether it is open, how it closed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Execution {
-    /// How it was started; stored once, as an item of its own.
+    /// How the run was started. Stored once, as a separate item.
     pub start: Arc<Start>,
-    /// Whether it is open.
+    /// Whether the run is running, a zombie or closed.
     pub phase: Phase,
-    /// Whether its first workflow task waits for the delay it was started with to pass.
+    /// Whether the first workflow task is still waiting for its backoff to elapse.
     pub backoff_pending: bool,
-    /// The event that asked the run to cancel itself, if there was one.
+    /// The event that requested cancellation, if any.
     pub cancel_requested: Option<EventId>,
-    /// Caller's notes as they are now: those of the start, and what was changed since.
+    /// The current memo: that of the start, with later changes applied.
     pub memo: Payloads,
-    /// Search attributes as they are now: those of the start, and what was changed since.
+    /// The current search attributes: those of the start, with later changes applied.
     pub search_attributes: Payloads,
-    /// What callers changed of the run otherwise.
+    /// Other options that callers have changed.
     pub options: Options,
-    /// Builds of workers that completed workflow tasks, the first time for each.
+    /// The worker builds that have completed workflow tasks, with the first completion of each.
     pub builds: Vec<Build>,
-    /// Which version of workers has it; `None`: it never had to do with versions.
+    /// Worker versioning state; `None` if the run has never used versioning.
     pub versioning: Option<Box<Versioning>>,
 }
 
-/// What does not change after the start.
+/// The immutable data from the run's start.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Start {
     /// Time of the first event.
     pub time: Timestamp,
     /// Version of the first event.
     pub version: FailoverVersion,
-    /// The first event's attributes, input included: what continue-as-new and retry copy from.
+    /// The first event's attributes, including the input. Continue-as-new and retries copy from them.
     pub attributes: WorkflowExecutionStartedEventAttributes,
-    /// What the caller wrote about the run for people to read. The first event has it beside its attributes.
+    /// The human-readable metadata that the caller attached. The first event carries it outside its attributes.
     pub user_metadata: Option<UserMetadata>,
     /// First run of the chain.
     pub first_run: RunId,
-    /// Request that started the run, or the first run of its chain. The same request gets the run that the chain has
-    /// come to. Peers get it beside the events.
+    /// Id of the request that started the run, or the first run of its chain. A retry of that request gets the chain's
+    /// latest run. Replicated alongside the events.
     pub request_id: String,
-    /// Task id of the first event, as drawn by the cluster that wrote it: orders starts of one version.
+    /// Task id of the first event, allocated by the cluster that wrote it. Orders starts within one version.
     pub clock: TaskId,
 }
 
 /// Whether a run is open.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Phase {
-    /// It runs and is the current run of its workflow.
+    /// The run is open and is its workflow's current run.
     Running,
-    /// It is open, but another run of its workflow won. It stays, dispatches nothing, and only replication changes it.
+    /// The run is open, but another run of its workflow won. It is kept but dispatches nothing, and only replication
+    /// changes it.
     Zombie,
-    /// It is over.
+    /// The run is closed.
     Closed(Close),
 }
 
@@ -101,22 +102,22 @@ pub struct Close {
     pub time: Timestamp,
     /// The closing event.
     pub event: EventId,
-    /// First event of the batch that holds it.
+    /// First event of the batch that contains the closing event.
     pub batch: EventId,
     /// Version of the closing event.
     pub version: FailoverVersion,
-    /// The run that follows, if one does.
+    /// The next run, if any.
     pub next_run: Option<RunId>,
-    /// When the run may be deleted; fixed when the close is written, [`Timestamp::MAX`] until then. Not replicated:
-    /// each cluster keeps its own.
+    /// When the run may be deleted. Set when the close is written, and [`Timestamp::MAX`] until then. Not replicated:
+    /// each cluster computes its own.
     pub delete_after: Timestamp,
-    /// Whether it was terminated because it lost to another run of its workflow.
+    /// Whether the run was terminated because it lost to another run of its workflow.
     pub lost: bool,
 }
 
 impl Close {
-    /// When a retention of this length is over. If another branch became current after the close (`resolved`), it begins
-    /// then, so that operators have time to find what lost.
+    /// When the retention period ends. If another branch became current after the close (`resolved`), the period starts
+    /// then, so that operators have time to find the losing branch.
     pub(in crate::workflow) fn kept_until(
         &self,
         resolved: Option<Timestamp>,
@@ -142,7 +143,7 @@ impl Execution {
         }
     }
 
-    /// The run is over. `next_run` is the text of the event, empty for none.
+    /// Close the run. `next_run` is the run id as written in the event, empty for none.
     pub(in crate::workflow) fn apply_closed(
         &mut self,
         at: At,
@@ -178,25 +179,25 @@ impl Execution {
         merge(&mut self.memo, attributes.upserted_memo.as_ref().map(|memo| &memo.fields));
     }
 
-    /// Whether the run still runs.
+    /// Whether the run is open: running or a zombie.
     #[must_use]
     pub fn is_open(&self) -> bool {
         !matches!(self.phase, Phase::Closed(_))
     }
 
-    /// Whether requests may change the run. Only replication changes one that lost to another run of its workflow.
+    /// Whether requests may change the run. Only replication may change a run that lost to another run of its workflow.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.phase == Phase::Running
     }
 
-    /// Whether it is open beside the current run of its workflow, so that only replication changes it.
+    /// Whether the run is open but not current, so that only replication may change it.
     #[must_use]
     pub fn is_zombie(&self) -> bool {
         self.phase == Phase::Zombie
     }
 
-    /// How it closed, if it did.
+    /// How the run closed, if it did.
     #[must_use]
     pub fn close(&self) -> Option<&Close> {
         match &self.phase {
@@ -219,8 +220,8 @@ impl Execution {
 }
 
 impl Start {
-    /// The request id that callers see. No caller asked for a run that follows another one. So it has an id of its own,
-    /// derived from that of the run, which is the same in every cluster.
+    /// The request id shown to callers. A successor run was not requested by any caller, so it gets its own id, derived
+    /// from its run id and identical in every cluster.
     #[must_use]
     pub fn own_request_id(&self) -> String {
         match RunId::parse(&self.attributes.original_execution_run_id) {
@@ -228,7 +229,7 @@ impl Start {
                 let seed = run.as_bytes().iter().fold(0_u64, |seed, byte| seed.rotate_left(8) ^ u64::from(*byte));
                 Entropy::new(seed).uuid().to_string()
             }
-            // That of a schedule's action also names the schedule.
+            // The request id of a schedule's action also names the schedule.
             _ if schedule::of_request(&self.request_id).is_some() => {
                 self.request_id.split('@').next().unwrap_or_default().into()
             }
@@ -242,50 +243,50 @@ impl Start {
         self.attributes.workflow_type.as_ref().map_or("", |kind| &kind.name)
     }
 
-    /// Queue the workflow was started on.
+    /// The task queue on which the workflow was started.
     #[must_use]
     pub fn task_queue(&self) -> &str {
         self.attributes.task_queue.as_ref().map_or("", |queue| &queue.name)
     }
 
-    /// How long a workflow task may take.
+    /// The workflow task timeout.
     #[must_use]
     pub fn task_timeout(&self) -> Duration {
         crate::time::duration(self.attributes.workflow_task_timeout.as_ref())
     }
 
-    /// How long the run may take; zero: for ever.
+    /// The run timeout; zero means unlimited.
     #[must_use]
     pub fn run_timeout(&self) -> Duration {
         crate::time::duration(self.attributes.workflow_run_timeout.as_ref())
     }
 
-    /// How long the first workflow task waits.
+    /// The backoff before the first workflow task.
     #[must_use]
     pub fn backoff(&self) -> Duration {
         crate::time::duration(self.attributes.first_workflow_task_backoff.as_ref())
     }
 
-    /// When the first workflow task is or was ready, unless a reset made the run.
+    /// When the first workflow task is or was due, unless a reset created the run.
     #[must_use]
     pub fn execution_time(&self) -> Timestamp {
         self.time + self.backoff()
     }
 
-    /// How long the chain of runs may take; zero: for ever.
+    /// The execution timeout, which covers the whole chain of runs; zero means unlimited.
     #[must_use]
     pub fn execution_timeout(&self) -> Duration {
         crate::time::duration(self.attributes.workflow_execution_timeout.as_ref())
     }
 
-    /// When the chain of runs that it began in must be over, if it must.
+    /// When the chain in which the run started times out, if it has an execution timeout.
     #[must_use]
     pub fn execution_expiration(&self) -> Option<Timestamp> {
         let time = self.attributes.workflow_execution_expiration_time.as_ref().map(Timestamp::from);
         time.filter(|time| *time > Timestamp::ZERO)
     }
 
-    /// How the workflow is retried, if it is.
+    /// The workflow's retry policy, if any.
     #[must_use]
     pub fn retry_policy(&self) -> Option<&RetryPolicy> {
         self.attributes.retry_policy.as_ref()
@@ -297,26 +298,26 @@ impl Start {
         self.attributes.priority.as_ref()
     }
 
-    /// The memo it was started with.
+    /// The initial memo.
     #[must_use]
     pub fn memo(&self) -> Payloads {
         self.attributes.memo.as_ref().map(|memo| memo.fields.clone()).unwrap_or_default()
     }
 
-    /// The search attributes it was started with.
+    /// The initial search attributes.
     #[must_use]
     pub fn search_attributes(&self) -> Payloads {
         self.attributes.search_attributes.as_ref().map(|fields| fields.indexed_fields.clone()).unwrap_or_default()
     }
 
-    /// One entry of the memo it was started with.
+    /// One entry of the initial memo.
     #[must_use]
     pub fn memo_field(&self, key: &str) -> Option<&Payload> {
         self.attributes.memo.as_ref()?.fields.get(key)
     }
 }
 
-/// Take over fields; an empty one removes what it names.
+/// Upsert fields. An empty value removes its key.
 fn merge(fields: &mut Payloads, changes: Option<&Payloads>) {
     for (key, payload) in changes.into_iter().flatten() {
         if is_nothing(payload) {

@@ -1,8 +1,8 @@
-//! What a run keeps as items, each stored in a row of its own: what is pending, and what must be recognised again.
+//! The parts of a run's state that are stored as items, one row each: pending work, and entries kept for deduplication.
 //!
-//! Each kind has a file, which says all that is particular to it: how its items are stored, what they add to the run's
-//! digest, what they weigh, when they are due, and what becomes of them when the run closes. `list` below is the only
-//! list of kinds.
+//! Each kind of item has its own file, which defines how its items are stored, what they contribute to the run's
+//! digest, their estimated size, when they are due, and what happens to them when the run closes. The `list` macro
+//! below is the only list of kinds.
 
 use alloc::vec::Vec;
 
@@ -18,7 +18,7 @@ use crate::{
     workflow::MutableState,
 };
 
-/// The kinds of items that a run has, in the order in which they are stored and digested. A new one goes to the end.
+/// A run's item collections, in the order in which they are stored and digested. Add new ones at the end.
 macro_rules! list {
     ($state:expr $(, $mut:tt)?) => {
         [
@@ -35,78 +35,79 @@ macro_rules! list {
     };
 }
 
-/// The items of one kind that a run has.
+/// A run's items of one kind.
 pub trait Kind {
-    /// What tells its items apart.
+    /// The key that identifies an item.
     type Key: Ord + Clone;
     /// An item.
     type Item: Item<Self::Key> + PartialEq;
 
-    /// The rows that hold them.
+    /// The kind of the rows that store the items.
     const ROWS: ItemKind;
-    /// Whether clusters compare them.
+    /// Whether the items are part of the digest that clusters compare.
     const COMPARED: Compared;
 
-    /// They are this part of the state.
+    /// Returns this collection from a run's state.
     fn of(state: &MutableState) -> &Self;
 
-    /// All of them.
+    /// The table of items.
     fn table(&self) -> &Table<Self::Key, Self::Item>;
 
-    /// All of them, to be changed.
+    /// The table of items, mutably.
     fn table_mut(&mut self) -> &mut Table<Self::Key, Self::Item>;
 
-    /// The key of an item's row.
+    /// Encode the key of an item's row.
     fn key(key: &Self::Key) -> Bytes;
 
-    /// The value of an item's row.
+    /// Encode the value of an item's row.
     fn encode(item: &Self::Item) -> Bytes;
 
-    /// Read a row.
+    /// Decode a row.
     ///
     /// # Errors
     ///
-    /// When it cannot be read.
+    /// [`MalformedRun`] if the row cannot be decoded.
     fn decode(key: &[u8], value: Bytes) -> Result<(Self::Key, Self::Item), MalformedRun>;
 
-    /// An item was loaded.
+    /// Insert an item loaded from the store.
     fn restore(&mut self, key: Self::Key, item: Self::Item) {
         self.table_mut().restore(key, item);
     }
 
-    /// An event ends an item, and is buffered, or no longer is. Meanwhile the item is over, though no event says so.
+    /// Mark or unmark the item that a buffered event ends. While the event is buffered, the item counts as ended
+    /// although the history does not show it yet.
     fn set_over(&mut self, _event: &Attributes, _is_over: bool) {}
 
-    /// How many events they can still lead to without anybody's request.
+    /// How many more events the items can produce without any further request.
     fn events_to_come(&self) -> usize {
         0
     }
 
-    /// The run is closed, and they no longer matter.
+    /// Called when the run closes, to drop the items that no longer matter.
     fn abandon(&mut self) {}
 }
 
 /// Whether the items of a kind are part of the run's digest.
 ///
-/// A later kind that is to be compared counts only in runs that have items of it. Otherwise the digests of all other runs
-/// change, and clusters of two releases take them for diverged.
+/// A newly added kind must count only in runs that have such items. Otherwise the digests of all other runs change, and
+/// clusters on different releases report those runs as diverged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Compared {
-    /// They are. The kind is as old as the digest, and counts even if there are none.
+    /// Always included, even when empty. The kind is as old as the digest.
     Always,
-    /// They are, in runs that have any. Runs without them have the digest that earlier releases calculate.
+    /// Included only in runs that have such items. Other runs keep the digest that earlier releases compute.
     IfAny,
-    /// They are only known to the cluster that has them, or follow from what is compared already.
+    /// Not included: the items are cluster-local, or derived from state that is already compared.
     Never,
 }
 
-/// Any of the kinds.
+/// The object-safe interface to a [`Kind`].
 pub(in crate::workflow) trait AnyKind {
     fn rows(&self) -> ItemKind;
-    /// Rows to be written, and without a value those to be deleted, since the last call.
+    /// The rows changed since the last call. A row without a value must be deleted.
     fn take_changed(&mut self) -> Vec<(ItemKey, Option<Bytes>)>;
     fn read(&mut self, key: &[u8], value: Bytes) -> Result<(), MalformedRun>;
-    /// The rows of `stored` are in the store.
+    /// Recompute the changed rows, given that the store holds the rows of `stored`.
     fn rest_on(&mut self, stored: &MutableState);
     fn digest(&self) -> Option<u64>;
     fn weight(&self) -> usize;
@@ -163,13 +164,13 @@ impl<K: Kind> AnyKind for K {
 }
 
 impl MutableState {
-    /// All kinds of items that the run has.
+    /// All item collections of the run.
     pub(in crate::workflow) fn kinds(&self) -> impl Iterator<Item = &dyn AnyKind> {
         let kinds: [&dyn AnyKind; _] = list!(self);
         kinds.into_iter()
     }
 
-    /// The same, to be changed.
+    /// All item collections of the run, mutably.
     pub(in crate::workflow) fn kinds_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyKind> {
         let kinds: [&mut dyn AnyKind; _] = list!(self, mut);
         kinds.into_iter()

@@ -1,8 +1,8 @@
 //! Mutable state: the summary of a run, derived from its events.
 //!
-//! [`MutableState::apply`] (in `apply.rs`) is its only writer, whether the event was written here or came from another
-//! cluster. What no event records is in three places: the attempts of activities (replicated by SyncActivity), the
-//! start of a transient workflow task, and [`Local`], which never leaves the cluster.
+//! [`MutableState::apply`] (in `apply.rs`) is its only writer, whether the event was written here or replicated from
+//! another cluster. State that no event records lives in three places: activity attempts (replicated by SyncActivity),
+//! the start of a transient workflow task, and [`Local`], which never leaves the cluster.
 
 use alloc::{string::String, vec::Vec};
 
@@ -31,88 +31,89 @@ use crate::{
 pub struct MutableState {
     /// The run.
     pub run: RunKey,
-    /// How it was started, whether it is open, how it closed.
+    /// How the run was started, whether it is open, and how it closed.
     pub execution: Execution,
-    /// The workflow task and the streak of attempts it belongs to.
+    /// The pending workflow task and its sequence of attempts.
     pub workflow_task: WorkflowTasks,
     /// Activities that were scheduled and have not closed.
     pub activities: Activities,
     /// Timers that were started and have not fired.
     pub timers: Timers,
-    /// What connects it with other workflows.
+    /// Pending children, signals, cancel requests and parent notifications.
     pub ties: Ties,
     /// Nexus operations that were scheduled and have not closed.
     pub operations: Operations,
-    /// Who is told how the workflow ends.
+    /// Completion callbacks.
     pub callbacks: Callbacks,
-    /// Signals, as far as they must be recognised again.
+    /// The signal state needed for deduplication.
     pub signals: Signals,
-    /// Updates of which its events tell.
+    /// Updates that are recorded in the run's events.
     pub updates: Updates,
-    /// Inputs of losing branches that the run has.
+    /// Inputs of losing branches that have been reapplied to the run.
     pub reapplied: Reapplied,
-    /// Which runs wrote its events, if a reset made this one.
+    /// Which runs wrote this run's events, if a reset created it.
     pub lineage: Lineage,
-    /// Request that made the run by a reset; the same request gets the same run. Peers get it beside the events.
+    /// Id of the reset request that created the run; a retry of that request gets the same run. Replicated alongside
+    /// the events.
     pub reset_request_id: String,
-    /// Task id of the last event, as drawn by the cluster that wrote it: orders runs of one version.
+    /// Task id of the last event, allocated by the cluster that wrote it. Orders runs within one version.
     pub clock: TaskId,
     /// Branches of the run; the state summarises the current one.
     pub histories: VersionHistories,
-    /// What only this cluster knows.
+    /// Cluster-local state.
     pub local: Local,
 }
 
 /// State that is stored with the run and never leaves the cluster. Not part of the digest.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Local {
-    /// Events that wait for the started workflow task to end, without ids.
+    /// Events buffered until the started workflow task ends. They have no ids yet.
     pub buffered: Vec<HistoryEvent>,
     /// Bytes of history written so far on the current branch.
     pub history_size: i64,
-    /// Transactions so far.
+    /// Number of state transitions so far.
     pub state_transitions: i64,
     /// Tasks of this run in the shard's queues.
     pub outstanding: Outstanding,
-    /// How often the run was stored.
+    /// The version of the stored record: how many times the run has been written.
     pub record: RecordVersion,
-    /// Id of the last transaction that appended to the current branch; the next one names it.
+    /// Id of the last transaction that appended to the current branch. The next append refers to it.
     pub last_append: TaskId,
-    /// Inputs of losing branches that the workflow's current run still has to get.
+    /// Inputs of losing branches that must still be reapplied to the workflow's current run.
     pub owed: Owed,
-    /// What became of inputs of losing branches of the run, as far as this cluster decided it.
+    /// The outcomes of the inputs on the run's losing branches, as far as this cluster decided them.
     pub fates: Table<Origin, Outcome>,
-    /// The run that this one gave way to.
+    /// What suppressed this run, if anything.
     pub gave_way: Option<GaveWay>,
     /// When another branch was last made current.
     pub resolved: Option<Timestamp>,
-    /// A number for the events of each branch, as stored.
+    /// The checksum of each branch's stored events.
     pub contents: Contents,
     /// [`MutableState::digest`], as stored.
     pub digest: u64,
-    /// The run that the last reset of this one made.
+    /// The run created by the latest reset of this run.
     pub reset_run: Option<RunId>,
-    /// Whether a caller had the run deleted. It is gone for callers; a task removes it.
+    /// Whether a caller deleted the run. It is hidden from callers until a task removes it.
     pub is_deleted: bool,
-    /// The last event that a peer had when it deleted the run, if the run had come further here.
+    /// The last event that a peer had when it deleted the run, if the run had progressed further here.
     pub survived: Option<VersionHistoryItem>,
-    /// The shard's next task id when this cluster first wrote the run; zero if it is not known, or if the run
-    /// won over an older one that another cluster has open.
+    /// The shard's next task id when this cluster first wrote the run. Zero if unknown, or if the run won over an older
+    /// run that another cluster has open.
     pub born: TaskId,
-    /// The replication task that told other clusters of the run's end; zero if none did, or if it is not known.
+    /// The replication task that carried the run's close to other clusters. Zero if there was none, or if unknown.
     pub told: TaskId,
-    /// Queue of the worker that has the run in its cache, and for how long it is tried first.
+    /// The sticky queue of the worker that has the run cached, and its timeout.
     pub sticky: Option<Sticky>,
-    /// The activities that were pending when the run closed, as operators saw them then.
+    /// The activities that were pending when the run closed, as shown to operators at that time.
     pub abandoned: Vec<proto::temporal::api::workflow::v1::PendingActivityInfo>,
 }
 
-/// A worker that has the run in its cache.
+/// The sticky queue of a worker that has the run cached.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sticky {
-    /// Its own queue.
+    /// Name of the sticky queue.
     pub task_queue: String,
-    /// How long a task may wait there.
+    /// How long a workflow task may wait in it.
     pub schedule_to_start: core::time::Duration,
 }
 
@@ -129,7 +130,7 @@ impl MutableState {
         self.histories.current().versions.last().version
     }
 
-    /// The highest version under which anything of the run was changed, including attempts of activities, which have no
+    /// The highest version under which any part of the run was changed, including activity attempts, which have no
     /// events.
     #[must_use]
     pub fn newest_version(&self) -> FailoverVersion {
@@ -137,7 +138,7 @@ impl MutableState {
         attempts.into_iter().fold(self.last_write_version(), FailoverVersion::max)
     }
 
-    /// Whether the run still runs.
+    /// Whether the run is open: running or a zombie.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.execution.is_open()

@@ -1,5 +1,5 @@
-//! What callers change of a run after its start: its priority, whether it is paused, and the requests that
-//! it stands for.
+//! The options that callers can change after a run has started: its priority, whether it is paused, and the start
+//! requests attached to it.
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String};
 
@@ -11,14 +11,15 @@ use crate::{
     workflow::{MutableState, activities::control_state::Pause},
 };
 
-/// What was changed since the start.
+/// The options changed since the start.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
-    /// Priority of the run's tasks, if it has another one than at its start.
+    /// Priority of the run's tasks, if it was changed after the start.
     pub priority: Option<Priority>,
-    /// Requests to start the workflow that got this run instead, with the events that say so.
+    /// Ids of start requests that were attached to this run instead of starting a new one, with the events that record
+    /// them.
     pub attached: BTreeMap<String, EventId>,
-    /// Set while workers get no tasks of the run.
+    /// Set while the run is paused and none of its tasks are dispatched.
     pub pause: Option<Box<Pause>>,
 }
 
@@ -47,7 +48,7 @@ impl MutableState {
         ids.filter(|id| !id.is_empty())
     }
 
-    /// Priority of the run's tasks, with a change of which no event tells yet, because a worker has a workflow task.
+    /// Priority of the run's tasks, including a change that is still buffered behind a started workflow task.
     #[must_use]
     pub fn priority(&self) -> Option<&Priority> {
         let changed = |event: &'_ HistoryEvent| matches!(&event.attributes, Some(Changed(a)) if a.priority.is_some());
@@ -59,7 +60,7 @@ impl MutableState {
     }
 }
 
-/// Take over the part of a priority that a field mask names. Answers whether the path names one.
+/// Copy the part of a priority that a field mask path selects. Returns whether the path refers to the priority.
 pub(in crate::workflow) fn change_priority(
     priority: &mut Option<Priority>,
     given: Option<&Priority>,

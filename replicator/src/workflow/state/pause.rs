@@ -1,7 +1,7 @@
-//! Runs that operators have paused. Such a run goes on to take signals, timers and the ends of activities. Workers get none
-//! of its tasks.
+//! Runs that an operator has paused. A paused run still records signals, fired timers and activity results, but none of
+//! its tasks are dispatched to workers.
 //!
-//! Events say so, and so every cluster knows it.
+//! Pauses are recorded as events, so every cluster knows of them.
 
 use alloc::boxed::Box;
 
@@ -15,14 +15,14 @@ use crate::{
 };
 
 impl MutableState {
-    /// Whether workers get no tasks of the run.
+    /// Whether the run is paused, so that none of its tasks are dispatched.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.execution.options.pause.is_some() && !planted(Defect::PausedRunIsOffered)
     }
 
-    /// Why the run is paused, if it is, or was when it closed. An operator may have asked for that while a worker has a workflow task. Then no event
-    /// tells of it yet, and the run pauses when the worker is done.
+    /// The run's pause, if it is paused or was paused when it closed. Includes a pause that is still buffered behind a
+    /// started workflow task, which takes effect when that task ends.
     #[must_use]
     pub fn pause(&self) -> Option<Pause> {
         let last = self.local.buffered.iter().rev().find_map(change);
@@ -35,7 +35,7 @@ impl MutableState {
         if self.is_open() && self.pause().is_some() { WorkflowExecutionStatus::Paused } else { self.execution.status() }
     }
 
-    /// An event pauses the run, or lets it go on.
+    /// Apply a pause or unpause event.
     pub(in crate::workflow) fn apply_pause(&mut self, at: At, attributes: &Attributes) {
         self.execution.options.pause = pause_by(at.time, attributes).flatten().map(Box::new);
         if self.is_paused() {
@@ -44,7 +44,7 @@ impl MutableState {
     }
 }
 
-/// What an event says: the pause that it begins, or `None` within if it ends one.
+/// Returns `Some(Some(_))` for a pause event, `Some(None)` for an unpause event, and `None` for any other.
 fn change(event: &HistoryEvent) -> Option<Option<Pause>> {
     pause_by(event.event_time.map_or(Timestamp::ZERO, Timestamp::from), event.attributes.as_ref()?)
 }

@@ -1,6 +1,6 @@
-//! How a run is stored: a record, and an item for each thing that is pending.
+//! The stored form of a run: one record, plus one row per item.
 //!
-//! Decoding never panics: a row that cannot be read is an error which names its bad part.
+//! Decoding never panics: an unreadable row produces an error that names the invalid part.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -43,7 +43,7 @@ use crate::{
 };
 
 impl MutableState {
-    /// The value of the run's record.
+    /// Encode the run's record.
     #[must_use]
     pub fn encode_record(&self) -> Bytes {
         let execution = &self.execution;
@@ -112,7 +112,7 @@ impl MutableState {
         record.encode_to_vec().into()
     }
 
-    /// The item with the start of the run.
+    /// The item that holds the run's start.
     #[must_use]
     pub fn start_item(&self) -> (ItemKey, Bytes) {
         let start = &self.execution.start;
@@ -128,7 +128,7 @@ impl MutableState {
         (ItemKey { kind: ItemKind::Start, key: Bytes::new() }, value.encode_to_vec().into())
     }
 
-    /// Items to be stored and to be deleted since the last call.
+    /// The items to upsert and to delete since the last call.
     pub fn take_changed_items(&mut self) -> (Vec<(ItemKey, Bytes)>, Vec<ItemKey>) {
         let (mut upserts, mut deletes) = (Vec::new(), Vec::new());
         for (key, value) in self.kinds_mut().flat_map(AnyKind::take_changed) {
@@ -221,7 +221,7 @@ impl MutableState {
         Ok(state)
     }
 
-    /// What a buffered event ends is over, though no stored row says so.
+    /// Mark the items that buffered events end, which their stored rows do not show.
     fn mark_buffered(&mut self) -> Result<(), MalformedRun> {
         for event in self.local.buffered.clone() {
             self.set_over(event.attributes.as_ref().ok_or(MalformedRun("buffered event"))?, true);
@@ -233,7 +233,7 @@ impl MutableState {
 }
 
 // ---------------------------------------------------------------------------------------------------------------------
-// Parts, each way
+// Conversions to and from the stored messages
 
 fn start_from_wire(value: Bytes) -> Result<Start, MalformedRun> {
     let start = wire::Start::decode(value).map_err(|_| MalformedRun("start"))?;

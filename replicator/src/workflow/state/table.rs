@@ -1,5 +1,5 @@
-//! A table of pending items that knows which of them changed. It keeps the sum of their digests and the order of their
-//! deadlines, so a transaction costs what changed and not what is pending.
+//! A table of pending items with change tracking. It maintains the sum of their digests and an index of their
+//! deadlines, so a transaction's cost depends on what changed, not on how much is pending.
 
 use alloc::{
     boxed::Box,
@@ -9,31 +9,31 @@ use alloc::{
 
 use crate::{time::Timestamp, version::FailoverVersion};
 
-/// What a table needs to know of its items.
+/// What a table needs to know about its items.
 pub trait Item<K> {
-    /// Digest of what is replicated of the item, including its key.
+    /// Digest of the item's replicated state, including its key.
     fn digest(&self, key: &K) -> u64;
 
-    /// When the item is to be looked at, if ever.
+    /// When the item is due, if ever.
     fn deadline(&self) -> Option<Timestamp>;
 
-    /// Version under which it last changed, if items of its kind have one.
+    /// The version under which the item last changed, if its kind tracks one.
     fn version(&self) -> Option<FailoverVersion> {
         None
     }
 
-    /// About how many bytes it takes beside its own size, those of its key included.
+    /// Estimated bytes that the item and its key use beyond their inline size.
     fn weight(&self, key: &K) -> usize;
 }
 
 /// Items by key.
 ///
-/// When an item is borrowed to be changed, it no longer counts in the sums and orders below. [`Table::take_changed`]
-/// counts it again. Until then it is `stale`, and is looked at directly. There are never more stale items than a
+/// Borrowing an item mutably removes it from the aggregates and indexes below, until [`Table::take_changed`] adds it
+/// back. In between the item is `stale`, and queries inspect it directly. There are never more stale items than one
 /// transaction changed.
 #[derive(Clone, Debug)]
 pub struct Table<K, V> {
-    /// In boxes, because a map makes room for eleven where there is one.
+    /// Boxed, because a map node allocates space for eleven entries even if it holds one.
     items: BTreeMap<K, Box<Slot<V>>>,
     /// Keys that were added, changed or removed since [`Table::take_changed`].
     changed: BTreeSet<K>,
@@ -41,11 +41,11 @@ pub struct Table<K, V> {
     stale: BTreeSet<K>,
     /// Sum of the digests of all items that are not stale.
     digest: u64,
-    /// Sum of the weights of all items that are not stale.
+    /// Sum of the estimated sizes of all items that are not stale.
     weight: usize,
     /// Deadlines of all items that are not stale.
     deadlines: BTreeSet<(Timestamp, K)>,
-    /// How many of all items that are not stale have each version.
+    /// For each version, the number of items that have it and are not stale.
     versions: BTreeMap<FailoverVersion, usize>,
 }
 
@@ -65,7 +65,7 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         self.items.get(key).map(|slot| &slot.value)
     }
 
-    /// An item, to be changed.
+    /// An item, mutably. Marks it as changed.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let slot = self.items.get_mut(key)?;
         if self.stale.insert(key.clone()) {
@@ -88,7 +88,7 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         old
     }
 
-    /// Take an item out.
+    /// Remove an item.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let slot = self.items.remove(key)?;
         if !self.stale.remove(key) {
@@ -113,13 +113,13 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         self.items.keys()
     }
 
-    /// How many items there are.
+    /// The number of items.
     #[must_use]
     pub fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// Whether there are none.
+    /// Whether the table is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
@@ -130,7 +130,7 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         self.changed.iter()
     }
 
-    /// Keys that changed since the last call: present ones are to be stored, absent ones deleted.
+    /// Returns the keys that changed since the last call. Present keys must be stored, absent ones deleted.
     pub fn take_changed(&mut self) -> BTreeSet<K> {
         for key in core::mem::take(&mut self.stale) {
             let slot = self.items.get_mut(&key).expect("stale keys are present");
@@ -148,7 +148,7 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         core::mem::take(&mut self.changed)
     }
 
-    /// An item that was loaded: present, and not changed. Its key is new.
+    /// Insert an item loaded from the store, without marking it as changed. The key must be new.
     pub fn restore(&mut self, key: K, value: V) {
         let (digest, deadline, weight) = (value.digest(&key), value.deadline(), weight(&key, &value));
         let version = value.version();
@@ -162,8 +162,8 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         self.items.insert(key, slot);
     }
 
-    /// The items of `stored` are in the store. So only items that differ from them have to be written, and those that
-    /// are not here have to be deleted.
+    /// Recompute the changed keys, given that the store holds the items of `stored`: only items that differ must be
+    /// written, and those missing from this table must be deleted.
     pub fn rest_on(&mut self, stored: &Self)
     where
         V: PartialEq,
@@ -192,7 +192,7 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         all().min().zip(all().max())
     }
 
-    /// About how many bytes the items take, without those that a transaction is changing.
+    /// Estimated size of the items in bytes, excluding those that a transaction is changing.
     #[must_use]
     pub fn weight(&self) -> usize {
         self.weight
@@ -257,13 +257,13 @@ fn forget_version(versions: &mut BTreeMap<FailoverVersion, usize>, version: Opti
     }
 }
 
-/// What an item takes in the table: its own size, its key, the key once more with the deadline, and the free room that
-/// a map has.
+/// An item's estimated size in the table: its own size, its key, a second copy of the key in the deadline index, and
+/// the maps' spare capacity.
 fn weight<K, V: Item<K>>(key: &K, value: &V) -> usize {
     (size_of::<Slot<V>>() + 2 * size_of::<K>() + size_of::<Timestamp>()) * 3 / 2 + value.weight(key)
 }
 
-/// Two tables are equal when their items are, whichever of these have changed.
+/// Two tables are equal if their items are equal, regardless of change tracking.
 impl<K: PartialEq, V: PartialEq> PartialEq for Table<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.items.len() == other.items.len()
@@ -271,7 +271,7 @@ impl<K: PartialEq, V: PartialEq> PartialEq for Table<K, V> {
     }
 }
 
-/// What an entry takes in a map from names to keys, beside the name.
+/// Size of an entry in a map from names to keys, excluding the name.
 pub(in crate::workflow) const NAME: usize = 64;
 
 #[cfg(test)]
@@ -322,7 +322,7 @@ mod tests {
     }
 
     proptest! {
-        /// After any sequence of changes, the sums and orders are those of the items.
+        /// After any sequence of changes, the aggregates and indexes match the items.
         #[test]
         fn what_is_derived_follows_the_items(steps in prop::collection::vec((0u8..5, 0i64..6, 0u64..30), 0..60)) {
             let mut table = Table::<i64, Note>::default();

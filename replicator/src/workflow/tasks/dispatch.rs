@@ -1,4 +1,4 @@
-//! What matching is offered for a task of the transfer queue.
+//! Builds the offer to matching for a transfer task.
 
 use crate::{
     io::{Dispatch, DispatchQueue},
@@ -7,7 +7,8 @@ use crate::{
     workflow::{MutableState, activities::activity::Activity, workflow_tasks::workflow_task::WorkflowTask},
 };
 
-/// The offer, or `None` when the task is stale: what it is about is over or started, or it is for another attempt.
+/// The offer, or `None` if the task is stale: its workflow task or activity has started or ended, or is at a different
+/// attempt.
 #[must_use]
 pub fn dispatch(state: &MutableState, task: &HistoryTask) -> Option<Dispatch> {
     let TaskKind::Transfer(transfer) = task.kind else { return None };
@@ -30,7 +31,7 @@ pub fn dispatch(state: &MutableState, task: &HistoryTask) -> Option<Dispatch> {
     }
 }
 
-/// The offers for all tasks of a run that wait for a worker.
+/// The offers for all of a run's tasks that are waiting for a worker.
 pub fn waiting(state: &MutableState) -> impl Iterator<Item = Dispatch> {
     let task = state.workflow_task.pending.as_ref().and_then(|task| of_workflow_task(state, task));
     let due = state.activities.table.iter().filter(|(_, activity)| activity.task.is_some_and(|task| !task.is_retry));
@@ -64,7 +65,7 @@ fn of_activity(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
     })
 }
 
-/// Whether a run still needs what was to be offered.
+/// Whether the run still needs an offer to be dispatched.
 #[must_use]
 pub fn is_wanted(state: &MutableState, offer: &Dispatch) -> bool {
     let is_open = state.execution.is_running() && !state.is_paused();
@@ -81,7 +82,7 @@ pub fn is_wanted(state: &MutableState, offer: &Dispatch) -> bool {
     is_open && waits_for == Some(offer.attempt)
 }
 
-/// The queue of the worker that has the run cached, or any worker's.
+/// The sticky queue of the worker that has the run cached, or else the normal task queue.
 fn workflow_queue(state: &MutableState, task: &WorkflowTask) -> DispatchQueue {
     let normal = state.execution.start.task_queue();
     match &state.local.sticky {

@@ -1,7 +1,7 @@
-//! What a timer task does when its time has come and the namespace is active here.
+//! Executes timer tasks that are due, while the namespace is active here.
 //!
-//! A task only says where to look; the state shows what is due. A task that finds nothing due changes nothing, except
-//! that it is no longer outstanding. If the state still needs a task, it gets another one.
+//! A task only says what to check; the mutable state determines what is due. A task that finds nothing due changes
+//! nothing, except that it is no longer outstanding. If the state still needs a task, a new one is generated.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -39,18 +39,18 @@ pub enum Fired {
     Changed,
     /// Nothing was due.
     Stale,
-    /// The retention of the closed run is over; it has to be deleted.
+    /// The closed run's retention has expired, and the run must be deleted.
     Delete,
 }
 
-/// The time of `task` has come. It leaves its queue, whatever the answer.
+/// Execute a timer task that is due. The task leaves its queue regardless of the result.
 pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     let run = task.run.run;
     let TaskKind::Timer(timer) = task.kind else { return Fired::Stale };
     let (now, retention) = (draft.now, draft.namespace.retention);
     let is_active = draft.require_active_for(run).is_ok();
     let Some(entry) = draft.runs.get_mut(&run) else { return Fired::Stale };
-    // It no longer rests in a queue.
+    // The task is no longer in a queue.
     let is_known = entry.state.forget_task(task);
     entry.changes.changed = true;
     if let TimerTask::Archive = timer {
@@ -63,13 +63,13 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
             || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
         let resolved = entry.state.local.resolved;
         return match &mut entry.state.execution.phase {
-            // The retention was raised since it closed.
+            // The retention period was increased after the run closed.
             Phase::Closed(close) if close.delete_after <= now && now < close.kept_until(resolved, retention) => {
                 close.delete_after = close.kept_until(resolved, retention);
                 Fired::Stale
             }
-            // Its parent has not heard of its end yet, or a child that is to end with it, or the receiver of a callback.
-            // Or it is not archived yet.
+            // The run still has to notify its parent, close a child or deliver a callback, or it has not been archived
+            // yet.
             Phase::Closed(close) if close.delete_after <= now && owes => {
                 close.delete_after = now + AGAIN;
                 Fired::Stale
@@ -86,7 +86,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     let guarded = request::guard(draft, run, 0);
     let mut transition = draft.transition(run).expect("the run is loaded");
     let changed = match timer {
-        // It was the timer of a speculative task that is lost. The next task has the same id, and a timer of its own.
+        // The timer belonged to a speculative task that was lost. The next task has the same id and its own timer.
         TimerTask::WorkflowTaskStartToClose { .. } | TimerTask::WorkflowTaskScheduleToStart { .. } if !is_known => {
             false
         }
@@ -99,7 +99,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
             end_workflow_task(&mut transition, task, (scheduled, attempt), TimeoutType::ScheduleToStart, is_due)
         }
         TimerTask::ActivityTimeout => end_activities(&mut transition),
-        // The attempt is ready. Without the retry timer, the state now asks for a dispatch.
+        // The attempt is due. With the retry timer gone, task generation adds a transfer task.
         TimerTask::ActivityRetry { scheduled, attempt } => {
             transition.run.changes.uncounted = !failed_over;
             transition.activity(scheduled).is_some_and(|activity| activity.attempt == attempt)
@@ -117,7 +117,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
         TimerTask::Retention | TimerTask::Archive => unreachable!("answered above"),
     };
     if changed && let Some(guarded) = guarded {
-        // There is no caller to answer. Whoever watches the run sees that it closed.
+        // There is no caller to reply to. Anything watching the run sees that it closed.
         let _ = request::enforce(draft, guarded);
     }
     request::enforce_limit(draft, run);
@@ -145,7 +145,7 @@ fn end_workflow_task(
     is_meant
 }
 
-/// Act on all activity timeouts that have passed, in order.
+/// Process all expired activity timeouts, in order.
 fn end_activities(transition: &mut Transition<'_>) -> bool {
     let due = transition.run.state.activities.due(transition.now);
     for &(time, scheduled, kind) in &due {
@@ -191,7 +191,8 @@ fn fire_timers(transition: &mut Transition<'_>) -> bool {
     !due.is_empty()
 }
 
-/// The run timeout has passed: the run closes, and another one follows if its retry policy or its schedule says so.
+/// Close the run if its run timeout has expired, and start a successor if its retry policy or cron schedule requires
+/// one.
 fn time_out_run(draft: &mut Draft<'_>, run: RunId) -> bool {
     let mut transition = draft.transition(run).expect("the run is loaded");
     let expiration = transition.run.state.run_expiration();
@@ -210,7 +211,7 @@ fn time_out_run(draft: &mut Draft<'_>, run: RunId) -> bool {
     true
 }
 
-/// The execution timeout of the chain of runs has passed.
+/// Close the run if the execution timeout of its chain has expired.
 fn time_out_chain(transition: &mut Transition<'_>) -> bool {
     let expiration = transition.run.state.execution_expiration();
     if expiration.is_none_or(|expiration| transition.now < expiration) {
@@ -226,8 +227,8 @@ fn close_timed_out(transition: &mut Transition<'_>, retry_state: RetryState, new
     transition.record(Attributes::WorkflowExecutionTimedOutEventAttributes(attributes));
 }
 
-/// A run that has to call another workflow is kept for so much longer at a time.
+/// How much longer a run is retained each time its deletion is postponed for a pending call.
 const AGAIN: Duration = Duration::from_secs(60);
-/// A standby does not hear whether a parent or a child was told, or that a callback has failed. It keeps the run for so long
-/// after its end instead.
+/// A standby does not learn whether a parent or child was notified, or that a callback failed. Instead it retains the
+/// run for this long after the close.
 const STANDBY_PATIENCE: Duration = Duration::from_secs(120);

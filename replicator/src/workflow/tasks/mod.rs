@@ -1,4 +1,4 @@
-//! Timers of a workflow, and the run's tasks in the shard's queues: which it needs, and what each does when it is due.
+//! User timers, and a run's tasks in the shard's queues: which tasks the run needs, and what each does when it is due.
 
 pub mod dispatch;
 pub mod due;

@@ -1,8 +1,8 @@
-//! Tasks of a run in the shard's queues.
+//! Tracks a run's tasks in the shard's queues.
 //!
-//! Which tasks a run needs follows from its state (`task_generation.rs`). The transaction that changes the state also
-//! adds the tasks that are missing, and deletes those that are not needed. So no task outlives its reason, and a
-//! promoted run lacks none.
+//! The tasks that a run needs are derived from its state (`task_generation.rs`). The transaction that changes the state
+//! also adds the missing tasks and deletes the unneeded ones, so no task outlives its purpose, and a promoted run has
+//! all its tasks.
 
 use crate::{
     ids::EventId,
@@ -11,56 +11,56 @@ use crate::{
     workflow::MutableState,
 };
 
-/// Tasks of a run, but for those of single activities, which their entries hold.
+/// A run's outstanding tasks, except for per-activity tasks, which are tracked in the activities' entries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Outstanding {
-    /// Hands the workflow task to matching.
+    /// Dispatches the workflow task to matching.
     pub workflow_task: Option<WorkflowTaskRef>,
-    /// Ends the started workflow task.
+    /// Times out the started workflow task.
     pub workflow_task_start_to_close: Option<WorkflowTaskRef>,
-    /// Takes the workflow task from the sticky queue.
+    /// Times out the workflow task in the sticky queue.
     pub workflow_task_schedule_to_start: Option<WorkflowTaskRef>,
-    /// Looks at the activities' timeouts; never later than the earliest.
+    /// Checks the activity timeouts. Fires no later than the earliest one.
     pub activity_timeout: Option<TaskKey>,
-    /// Looks at the timers; never later than the earliest.
+    /// Checks the user timers. Fires no later than the earliest one.
     pub user_timer: Option<TaskKey>,
     /// Schedules the first workflow task of a delayed run.
     pub backoff: Option<TaskKey>,
-    /// Ends the run.
+    /// Times out the run.
     pub run_timeout: Option<TaskKey>,
-    /// Ends the chain.
+    /// Times out the chain of runs.
     pub execution_timeout: Option<TaskKey>,
     /// Deletes the closed run.
     pub retention: Option<TaskKey>,
     /// Archives the closed run. Retention waits for it.
     pub archive: Option<TaskKey>,
-    /// Applies the inputs of losing branches to the current run.
+    /// Reapplies the inputs of losing branches to the current run.
     pub reapply: Option<TaskKey>,
     /// Lets operators find a run that diverged.
     pub diverged: Option<TaskKey>,
     /// Removes the run.
     pub deletion: Option<TaskKey>,
-    /// Says that the run wants something of other workflows.
+    /// Marks that the run has pending calls to other workflows.
     pub call: Option<TaskKey>,
 }
 
-/// A task about one attempt of the workflow task.
+/// An outstanding task for one attempt of the workflow task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct WorkflowTaskRef {
     /// Scheduled event.
     pub scheduled: EventId,
     /// Attempt.
     pub attempt: i32,
-    /// Whether it goes to the sticky queue.
+    /// Whether the attempt goes to the sticky queue.
     pub sticky: bool,
-    /// Version of the workflow task that it is about. If the workflow task has another one, this is stale.
+    /// Version of the workflow task. The task is stale if the pending workflow task has a different version.
     pub version: FailoverVersion,
-    /// Its place.
+    /// The task's key in its queue.
     pub key: TaskKey,
 }
 
 impl Outstanding {
-    /// All of them; [`MutableState::outstanding`] has those of activities as well.
+    /// All tasks tracked here. [`MutableState::outstanding`] also includes the per-activity tasks.
     pub fn all(&self) -> impl Iterator<Item = (Category, TaskKey)> {
         let attempt = |task: Option<WorkflowTaskRef>| task.map(|task| task.key);
         let timers = [
@@ -90,8 +90,8 @@ impl MutableState {
         self.local.outstanding.all().chain(activities.map(move |task| (category(task.is_retry), task.key)))
     }
 
-    /// A queued task is done: it fired, or what it is about is over. If the state still needs such a task, it gets
-    /// another one when the draft is closed. Answers whether the run knew the task.
+    /// Stop tracking a queued task that has fired or is obsolete. If the state still needs such a task, a new one is
+    /// generated when the draft is closed. Returns whether the task was outstanding.
     pub fn forget_task(&mut self, task: &HistoryTask) -> bool {
         let outstanding = &mut self.local.outstanding;
         match &task.kind {

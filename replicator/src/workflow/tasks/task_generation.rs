@@ -1,8 +1,8 @@
-//! Which tasks a run needs, derived from its state, and how they differ from those that it has.
+//! Derives the tasks that a run needs from its state, and diffs them against its outstanding tasks.
 //!
-//! The cost depends on what changed. Of all deadlines of activities, and of all timers and Nexus operations, only the
-//! earliest has a task.
-//! If there is a task already that fires earlier, it stays: it finds nothing due, and is then replaced.
+//! The cost depends on what changed. Only the earliest activity deadline has a task, and likewise only the earliest
+//! deadline among timers and Nexus operations. An existing task that fires earlier is kept: it finds nothing due, and
+//! is then replaced.
 
 use alloc::vec::Vec;
 
@@ -25,11 +25,11 @@ use crate::{
 /// Difference between the tasks that a run has and those that it needs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskDiff {
-    /// Needed, and new.
+    /// New tasks to add.
     pub added: Vec<HistoryTask>,
-    /// Not needed any more.
+    /// Tasks that are no longer needed.
     pub completed: Vec<(Category, TaskKey)>,
-    /// Scheduled events whose tasks are among `completed` and were taken by no worker.
+    /// Scheduled events whose tasks are in `completed` and were never started by a worker.
     pub withdrawn: Vec<EventId>,
 }
 
@@ -41,7 +41,7 @@ impl TaskDiff {
     }
 }
 
-/// How much of the state to look at.
+/// How much of the state to check.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Scope {
     /// What changed since the last transaction.
@@ -51,7 +51,7 @@ pub enum Scope {
 }
 
 impl MutableState {
-    /// Make the outstanding tasks those that the state needs.
+    /// Reconcile the outstanding tasks with those that the state needs.
     pub fn generate_tasks(&mut self, now: Timestamp, scope: Scope, ids: &mut TaskIds) -> TaskDiff {
         let mut plan = Plan { run: self.run.clone(), ids, diff: TaskDiff::default() };
         plan.activities(self, now, scope);
@@ -64,13 +64,14 @@ impl MutableState {
         plan.diff
     }
 
-    /// Add all tasks that a run needs and lacks, for whatever reason. The cost depends on what is pending. A run that
-    /// lacks none is not changed.
+    /// Add every task that the run needs but lacks, for whatever reason. The cost depends on how much is pending. A run
+    /// with no missing tasks is unchanged.
     pub fn regenerate(&mut self, now: Timestamp, ids: &mut TaskIds) -> TaskDiff {
         self.generate_tasks(now, Scope::All, ids)
     }
 
-    /// Have the closed run archived. A task for an end that lost is replaced, even if it is under way.
+    /// Schedule archival of the closed run. A task for a close on a losing branch is replaced, even if it is in
+    /// progress.
     pub(in crate::workflow) fn archive_at(&mut self, time: Timestamp, ids: &mut TaskIds, diff: TaskDiff) -> TaskDiff {
         let mut plan = Plan { run: self.run.clone(), ids, diff };
         let wanted = Wanted::timer(time, self.last_write_version(), TimerTask::Archive);
@@ -79,12 +80,12 @@ impl MutableState {
         plan.diff
     }
 
-    /// Whether the run has tasks of its own. A zombie has not: only replication changes it.
+    /// Whether the run generates tasks for its own progress. A zombie does not: only replication changes it.
     fn has_own_tasks(&self) -> bool {
         self.execution.is_running() || planted(Defect::ZombieHasTasks) && self.execution.is_zombie()
     }
 
-    /// Whether a deadline comes before the run's own.
+    /// Whether a deadline is no later than the run's expiration.
     fn within_life(&self, deadline: Timestamp) -> bool {
         let ends = self.run_expiration().into_iter().chain(self.execution_expiration()).min();
         ends.is_none_or(|end| deadline <= end)
@@ -100,7 +101,7 @@ struct Wanted {
 
 impl Wanted {
     fn timer(fire_time: Timestamp, version: FailoverVersion, timer: TimerTask) -> Option<Self> {
-        // A task at the end of time would never fire.
+        // A task with the maximum timestamp would never fire.
         (fire_time < Timestamp::MAX).then_some(Self { fire_time, version, kind: TaskKind::Timer(timer) })
     }
 }
@@ -124,7 +125,7 @@ impl Plan<'_> {
         }
     }
 
-    /// One timer. A `lazy` one may also fire early.
+    /// Reconcile one timer task. If `lazy` is set, an existing task that fires early is kept.
     fn keep_timer(&mut self, slot: &mut Option<TaskKey>, wanted: Option<Wanted>, lazy: bool) {
         let fits = |key: &TaskKey| {
             wanted
@@ -140,7 +141,7 @@ impl Plan<'_> {
         *slot = wanted.map(|wanted| self.add(wanted));
     }
 
-    /// One task about an attempt of the workflow task. Answers whether there was one for another attempt.
+    /// Reconcile one task for a workflow task attempt. Returns whether a task for a different attempt was removed.
     fn keep_attempt(
         &mut self,
         category: Category,
@@ -240,7 +241,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Inputs of losing branches wait for the active cluster, those of a zombie, too.
+    /// Inputs of losing branches, including those of a zombie, wait for the active cluster to reapply them.
     fn reapplication(&mut self, state: &mut MutableState) {
         let slot = &mut state.local.outstanding.reapply;
         let (had, owes) = (*slot, state.local.owed.owes(&state.histories));
@@ -253,7 +254,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Operators can find a run that diverged for as long as it is kept.
+    /// Operators can find a diverged run for as long as it is retained.
     fn divergence(&mut self, state: &mut MutableState) {
         let diverged = fates::has_diverged(state);
         let slot = &mut state.local.outstanding.diverged;
@@ -265,7 +266,7 @@ impl Plan<'_> {
         }
     }
 
-    /// A run that a caller deleted has to be removed.
+    /// A run that a caller deleted must be removed.
     fn deletion(&mut self, state: &mut MutableState) {
         let slot = &mut state.local.outstanding.deletion;
         if state.local.is_deleted && slot.is_none() {
@@ -275,8 +276,7 @@ impl Plan<'_> {
         }
     }
 
-    /// One task stands for everything that the run wants of other workflows, of Nexus handlers and of the
-    /// receivers of callbacks.
+    /// A single task covers all of the run's pending calls to other workflows, Nexus handlers and callback receivers.
     fn calls(&mut self, state: &mut MutableState) {
         let wants = state.ties.wanting().next().is_some() || nexus::wanted(state).next().is_some();
         let wants = wants && !state.execution.is_zombie();
@@ -309,7 +309,7 @@ impl Plan<'_> {
                 (Some(task), Some((is_retry, attempt, wanted))) => {
                     let is_about = (task.attempt, task.version, task.changes)
                         == (*attempt, wanted.version, activity.control.changes);
-                    // A retry timer that is due fires in a moment, so the dispatch waits for it.
+                    // A retry timer that is due fires shortly, so the dispatch waits for it.
                     let is_timely = task.key.fire_time == activity.scheduled_time;
                     is_about && if task.is_retry { is_timely } else { !is_retry }
                 }
@@ -340,7 +340,7 @@ impl Plan<'_> {
     }
 }
 
-/// The task that brings an activity to a worker: at once, or when its next attempt is due.
+/// The task that dispatches an activity to a worker: immediately, or when its next attempt is due.
 fn wanted_activity(activity: &Activity, now: Timestamp) -> Option<(bool, i32, Wanted)> {
     if !activity.waits_for_worker() {
         return None;

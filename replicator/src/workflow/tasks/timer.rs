@@ -30,14 +30,14 @@ use crate::{
 pub struct Timers {
     /// By started event.
     pub table: Table<EventId, Timer>,
-    /// Started events by the workflow's own name for the timer.
+    /// Started events by the timer id that the workflow chose.
     pub by_id: BTreeMap<String, EventId>,
 }
 
 /// A pending timer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timer {
-    /// The workflow's own name for it.
+    /// The timer id that the workflow chose.
     pub id: String,
     /// Version of its started event.
     pub version: FailoverVersion,
@@ -45,7 +45,8 @@ pub struct Timer {
     pub started: EventId,
     /// When it fires: the event's time plus its duration.
     pub expiry: Timestamp,
-    /// Whether its firing is buffered: it is over, but no event says so yet. Local.
+    /// Whether the timer's fired event is buffered: the timer has ended, but the history does not show it yet.
+    /// Cluster-local.
     pub is_firing: bool,
 }
 
@@ -72,21 +73,21 @@ impl Timers {
         Ok(())
     }
 
-    /// It fired or was cancelled.
+    /// Remove a timer that fired or was cancelled.
     pub(in crate::workflow) fn apply_ended(&mut self, started: i64) -> Result<(), Reason> {
         let timer = self.table.remove(&EventId(started)).ok_or("no such timer is pending")?;
         self.by_id.remove(&timer.id);
         Ok(())
     }
 
-    /// The pending timer with the workflow's own name.
+    /// The pending timer with this timer id.
     #[must_use]
     pub fn by_id(&self, id: &str) -> Option<&Timer> {
         self.table.get(self.by_id.get(id)?)
     }
 
-    /// Timers that fire by `now`, in order of expiry and then of started event. One whose firing is buffered is not
-    /// among them.
+    /// The timers that are due at `now`, ordered by expiry and then by started event. Excludes timers whose fired event
+    /// is buffered.
     #[must_use]
     pub fn due(&self, now: Timestamp) -> Vec<EventId> {
         self.table.due(now).into_iter().map(|(_, started)| started).collect()
@@ -169,7 +170,7 @@ impl Item<EventId> for Timer {
     }
 
     fn weight(&self, _: &EventId) -> usize {
-        // Once in the item, once in the map of names.
+        // The id is stored twice: in the item and in `by_id`.
         2 * self.id.len() + NAME
     }
 }

@@ -1,4 +1,4 @@
-//! The end of a draft: what it did becomes one transaction.
+//! Closes a draft, turning its changes into one store transaction.
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
@@ -28,10 +28,10 @@ use crate::{
     },
 };
 
-/// What a draft has to write, and what may leave the shard once that is durable.
+/// The writes of a closed draft, and the outputs that may leave the shard once they are durable.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Closed {
-    /// The current-run pointer, if it moves.
+    /// The current-run pointer, if it changes.
     pub current: Option<CurrentWrite>,
     /// Runs that change.
     pub runs: Vec<RunWrite>,
@@ -39,16 +39,16 @@ pub struct Closed {
     pub history: Vec<HistoryWrite>,
     /// Tasks that are added.
     pub tasks: Vec<HistoryTask>,
-    /// Tasks that are added in memory alone: those of a speculative workflow task.
+    /// Tasks that are added only in memory: those of a speculative workflow task.
     pub unwritten: Vec<HistoryTask>,
     /// Tasks that are no longer needed.
     pub completed: Vec<(Category, TaskKey)>,
     /// Visibility records that change.
     pub visibility: Vec<VisibilityWrite>,
-    /// Runs that changed.
+    /// Notifications for the runs that changed.
     pub notifications: Vec<Notification>,
-    /// Workflow and activity tasks that wait for a worker and are no longer wanted. They are withdrawn before new tasks
-    /// are dispatched.
+    /// Workflow and activity tasks that are waiting for a worker but are no longer needed. They are withdrawn before
+    /// new tasks are dispatched.
     pub withdrawn: Vec<(RunKey, EventId)>,
     /// Replies to earlier requests.
     pub replies: Vec<(RequestId, Reply)>,
@@ -57,11 +57,12 @@ pub struct Closed {
 }
 
 impl Draft<'_> {
-    /// Turn the draft's changes into writes. The runs stay as they are after the transaction, with no changes left.
+    /// Turn the draft's changes into writes. The runs are left in their post-transaction state, with no pending
+    /// changes.
     #[must_use]
     pub fn close(mut self) -> Closed {
         self.decide_schedules();
-        // Older runs come first: peers must get the end of a run before the run that replaces it.
+        // Existing runs come first: peers must receive a run's close before the run that replaces it.
         let (created, older): (Vec<RunId>, Vec<RunId>) =
             self.runs.keys().partition(|run| self.runs[run].changes.created);
         let touched = |run: &RunId| self.runs[run].changes.is_touched();
@@ -92,15 +93,15 @@ impl Draft<'_> {
         closed
     }
 
-    /// A workflow whose current run was deleted has none. An older run that is closed does not keep or take that place, even
-    /// in a cluster that never had the deleted run.
+    /// A workflow whose current run was deleted has no current run. An older closed run neither stays nor becomes
+    /// current, even in a cluster that never had the deleted run.
     fn vacate(&mut self) {
         let Some(deleted) = self.deleted.filter(|_| !planted(Defect::OlderRunStaysCurrent)) else { return };
         let is_past = |run: &Run| !run.state.is_open() && RunClock::of(&run.state) < deleted;
         self.current.take_if(|current| self.runs.get(current).is_some_and(|run| is_past(run)));
     }
 
-    /// At most one run of a workflow runs, and it is the current one.
+    /// Asserts that at most one run of the workflow is running, and that it is the current run.
     fn check_phases(&self) {
         for (id, run) in self.runs.iter() {
             let is_current = *self.current == Some(*id);
@@ -112,8 +113,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Finish what a run still needs: buffered events, a workflow task, the end of the open batch, the time of its
-    /// deletion.
+    /// Finalise a run: flush buffered events, schedule a workflow task if needed, close the open batch, and set the
+    /// deletion time.
     fn finish(&mut self, id: RunId) {
         let retention = self.namespace.retention;
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
@@ -124,7 +125,7 @@ impl Draft<'_> {
                 transition.schedule_workflow_task();
             }
         }
-        // Late events of another cluster may have taken the place of a task that updates wait for here.
+        // Late events from another cluster may have displaced the workflow task that local updates are waiting for.
         if !transition.run.changes.passive || !transition.run.updates.admitted.is_empty() {
             speculative::schedule(&mut transition);
         }
@@ -140,11 +141,11 @@ impl Draft<'_> {
             run.changes.archive_at = archive_at;
             run.changes.changed = true;
         }
-        // Events of another cluster may have ended what callers wait for.
+        // Replicated events may have completed what callers are waiting for.
         request::release_callers(self, id);
     }
 
-    /// Runs whose first batch travels with the batch of the run that started them.
+    /// The new runs whose first batch is replicated in the task of the run that started them.
     fn carried(&self, order: &[RunId]) -> BTreeMap<RunId, WrittenBatch> {
         let started = order.iter().filter_map(|run| {
             let changes = &self.runs[run].changes;
@@ -167,7 +168,7 @@ impl Changes {
         self.speculated || self.is_lasting()
     }
 
-    /// Whether anything changed but a speculative workflow task.
+    /// Whether anything other than a speculative workflow task changed.
     fn is_lasting(&self) -> bool {
         self.created
             || self.changed
@@ -178,8 +179,8 @@ impl Changes {
             || !self.backfill.is_empty()
     }
 
-    /// With the first write under a version, peers get the state of all pending activities, which has no events. Peers
-    /// whose branch lost to this one have forgotten it, or never had it.
+    /// Select the activities to replicate. The first write under a new version replicates the state of all pending
+    /// activities, which has no events: peers whose branch lost to this one have discarded that state, or never had it.
     fn send_activities(&mut self, state: &mut MutableState) {
         let versions = &state.histories.current().versions;
         let last = versions.last();
@@ -201,8 +202,8 @@ impl Changes {
 }
 
 impl Closed {
-    /// Write one run. `carried` are the new runs that need no replication task of their own, unless peers need none at
-    /// all.
+    /// Add the writes for one run. `carried` holds the new runs that need no replication task of their own, or is
+    /// `None` if nothing is replicated.
     fn write(
         &mut self,
         run: &mut Run,
@@ -228,7 +229,7 @@ impl Closed {
             diff = state.archive_at(time, ids, diff);
         }
         diff.withdrawn.extend(withdrawn);
-        // A shard takes new ids after a write. So it has to write before they run out.
+        // A shard renews its task id range only after a write, so it must write before the ids run out.
         if !changes.is_lasting() && diff.completed.is_empty() && diff.withdrawn.is_empty() && !ids.are_few() {
             self.unwritten.extend_from_slice(&diff.added);
             run.unwritten = diff.added;
@@ -244,7 +245,7 @@ impl Closed {
         for (index, batch) in &changes.backfill {
             state.local.contents.add(*index, batch);
             let branch = &state.histories.all()[*index].branch;
-            // It follows nothing: the last write was to another branch.
+            // There is no previous transaction: the last append was to another branch.
             self.history.push(write(branch, batch, ids.next(), TaskId(0)));
         }
         let mut changes = changes;
@@ -277,7 +278,7 @@ impl Closed {
         });
     }
 
-    /// A task for each batch, and one for each activity that changed without an event and is still pending.
+    /// Add a replication task for each batch, and one for each pending activity that changed without an event.
     fn replicate(
         &mut self,
         state: &MutableState,
@@ -294,7 +295,8 @@ impl Closed {
         let is_carried = changes.created && carried.contains_key(&state.run.run);
         let mut new_run = changes.new_run.and_then(|run| Some((run, carried.get(&run)?.clone())));
         let synced = || changes.synced_activities.iter().filter_map(|scheduled| state.activities.table.get(scheduled));
-        // Attempts of a higher version came from a newer active cluster. A third cluster may lack them, so its digest may differ.
+        // Attempts with a higher version came from a newer active cluster. A third cluster may lack them, so its digest
+        // may differ.
         let has_later_attempts = state.last_write_version() < state.newest_version();
         let last = changes.batches.len().saturating_sub(1);
         for (index, batch) in changes.batches.iter().enumerate().skip(usize::from(is_carried)) {
@@ -325,7 +327,7 @@ impl Closed {
     }
 }
 
-/// What peers get of a batch of the current branch.
+/// Describes a batch of the current branch for its replication task.
 fn written(state: &MutableState, batch: &HistoryBatch, digest: Option<u64>) -> WrittenBatch {
     let current = state.histories.current();
     let begins = batch.first() == EventId::FIRST;
@@ -340,7 +342,7 @@ fn written(state: &MutableState, batch: &HistoryBatch, digest: Option<u64>) -> W
     }
 }
 
-/// Add a batch to the current branch.
+/// Append a batch to the current branch.
 fn append(state: &mut MutableState, batch: &HistoryBatch, transaction: TaskId) -> HistoryWrite {
     let write = write(&state.histories.current().branch, batch, transaction, state.local.last_append);
     state.local.last_append = transaction;
@@ -362,7 +364,7 @@ fn write(branch: &Branch, batch: &HistoryBatch, transaction: TaskId, previous: T
     }
 }
 
-/// The record, and the rows of what changed. How the run was started is written once.
+/// The write for the run's record and its changed items. The start item is written only once.
 fn put(state: &mut MutableState, created: bool) -> RunChange {
     let (mut upserts, deletes) = state.take_changed_items();
     if created {

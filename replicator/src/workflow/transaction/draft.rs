@@ -1,8 +1,9 @@
-//! A transaction in the making: the changes of requests and tasks of one workflow, before it is closed and written.
+//! A draft is a transaction under construction: the changes that requests and tasks make to one workflow, before it is
+//! closed and written.
 //!
-//! A [`Draft`] spans all loaded runs of one workflow id, because starting, continuing as new and replacing a run touch two
-//! at once. A [`Transition`] is the view on one run. Several requests may go into one draft, so a handler checks first and
-//! changes after: one that refuses leaves the draft as it was.
+//! A [`Draft`] spans all loaded runs of one workflow id, because starting, continuing as new and replacing a run each
+//! touch two runs. A [`Transition`] is the view of one run. Several requests may share a draft, so a handler validates
+//! before it mutates: a rejected request leaves the draft unchanged.
 
 use alloc::{
     boxed::Box,
@@ -32,30 +33,30 @@ use crate::{
     },
 };
 
-/// One transaction on one workflow, in the making.
+/// A transaction on one workflow, under construction.
 #[derive(Debug)]
 pub struct Draft<'a> {
     /// The workflow.
     pub key: &'a WorkflowKey,
-    /// Its namespace, as this shard knows it now.
+    /// The workflow's namespace, as this shard currently knows it.
     pub namespace: &'a Namespace,
     /// All namespaces that this shard knows.
     pub namespaces: &'a BTreeMap<NamespaceId, Namespace>,
     /// The clusters.
     pub topology: &'a Topology,
-    /// What the other clusters know.
+    /// The features that the other clusters have announced.
     pub announced: &'a Announced,
-    /// How large runs may grow, where this cluster decides.
+    /// The limits that apply to changes made by this cluster.
     pub limits: &'a RunLimits,
     /// The Nexus endpoints that runs may call.
     pub endpoints: &'a Endpoints,
     /// The worker deployments of the namespace.
     pub routing: &'a Routing,
-    /// The moment at which everything in this transaction happens.
+    /// The time of everything that happens in this transaction.
     pub now: Timestamp,
     /// Source of ids.
     pub entropy: &'a mut Entropy,
-    /// The shard's sequence, for events and tasks.
+    /// The shard's task id sequence, for events and tasks.
     pub task_ids: &'a mut TaskIds,
     /// The loaded runs of the workflow. The current one is always among them.
     pub runs: &'a mut BTreeMap<RunId, Box<Run>>,
@@ -63,34 +64,34 @@ pub struct Draft<'a> {
     pub current: &'a mut Option<RunId>,
     /// The current run, as it is stored.
     pub was_current: Option<RunId>,
-    /// Runs that were looked for and are not there.
+    /// Runs that were looked up and do not exist.
     pub absent: &'a BTreeSet<RunId>,
-    /// Whether the store was restored and lacks its latest state. Then nothing may be written under a version that was
-    /// in use before.
+    /// Whether the store was restored from a backup and lacks its latest state. If so, nothing may be written under a
+    /// previously used version.
     pub recovers: bool,
-    /// The gap for which a peer answered last, by run, until its events have closed it.
+    /// By run, the gap most recently fetched from a peer, until the fetched events have closed it.
     pub answered: &'a BTreeMap<RunId, Gap>,
-    /// Runs with tasks in quarantine that may be applied any moment.
+    /// Runs with quarantined tasks that may be applied at any moment.
     pub quarantined: &'a BTreeSet<RunId>,
     /// The highest version of the workflow's deleted runs.
     pub buried: Option<FailoverVersion>,
-    /// How far the newest run had come that a caller deleted while it was current. No older run that is closed is current.
-    /// If a resend only says that a run is past, this is the next clock after that run.
+    /// The clock of the newest run that a caller deleted while it was current. No older closed run can be current. If a
+    /// resync only reports that a run has a removed successor, this is the next clock after that run's.
     pub deleted: Option<RunClock>,
-    /// Stretches of history that were read for this draft.
+    /// The event ranges that were read for this draft.
     pub read: &'a Stretches,
-    /// Replies to earlier requests that this transaction brings (buffered queries).
+    /// Replies to earlier requests that this transaction completes (buffered queries).
     pub replies: Vec<(RequestId, Reply)>,
     /// Reports for operators.
     pub reports: Vec<Report>,
 }
 
-/// What has to be read before something can be decided.
+/// Data that must be read before a decision can be made.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Need {
     /// A run of the workflow.
     Run(RunId),
-    /// A stretch of history.
+    /// An event range.
     Stretch(Stretch),
 }
 
@@ -99,27 +100,26 @@ pub enum Need {
 pub struct Run {
     /// Its state, as of the draft.
     pub state: MutableState,
-    /// What the draft did to it.
+    /// The draft's changes to the run.
     pub changes: Changes,
     /// The sizes of its rows.
     pub stored: Stored,
-    /// Queries that wait for a workflow task. They are only in memory; when they are lost, their callers get
-    /// UNAVAILABLE.
+    /// Queries waiting for a workflow task. They exist only in memory; if they are lost, their callers get UNAVAILABLE.
     pub queries: BTreeMap<String, BufferedQuery>,
-    /// What of its updates is only in memory.
+    /// The in-memory state of the run's updates.
     pub updates: UpdatesInMemory,
-    /// The tasks of a speculative workflow task that is only in memory.
+    /// The tasks of a speculative workflow task, which exists only in memory.
     pub unwritten: Vec<HistoryTask>,
 }
 
 impl Run {
-    /// Who waits in memory for something that the run will do.
+    /// The requests that are waiting in memory for this run.
     pub fn callers(&self) -> impl Iterator<Item = RequestId> {
         let asking = self.queries.values().map(|query| query.request);
         asking.chain(self.updates.callers.iter().map(|caller| caller.request))
     }
 
-    /// Forget what is only in memory. Answers who waited for it.
+    /// Drop the in-memory queries and updates. Returns the requests that were waiting for them.
     pub fn forget_callers(&mut self) -> Vec<RequestId> {
         let callers = self.callers().collect();
         self.queries.clear();
@@ -128,60 +128,60 @@ impl Run {
     }
 }
 
-/// A query that waits for the answer of a workflow task.
+/// A query waiting for the result of a workflow task.
 #[derive(Clone, Debug)]
 pub struct BufferedQuery {
-    /// The request that asks it.
+    /// The request that issued the query.
     pub request: RequestId,
     /// The query.
     pub query: WorkflowQuery,
-    /// The started workflow task that carries it, if one does.
+    /// The started workflow task that carries the query, if any.
     pub sent_with: Option<EventId>,
 }
 
-/// What a draft did to one run.
+/// A draft's changes to one run.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    /// Batches that are complete: received ones, or closed early.
+    /// Complete batches: replicated ones, or ones that were closed early.
     pub batches: Vec<HistoryBatch>,
-    /// Batches that are added to branches which are not current, by the index of the branch.
+    /// Batches to append to non-current branches, with the index of the branch.
     pub backfill: Vec<(usize, HistoryBatch)>,
     /// Events of the batch that is still open. They have ids and are applied.
     pub events: Vec<HistoryEvent>,
-    /// The run has closed, and is to be archived at this time.
+    /// When to archive the run, if it has just closed.
     pub archive_at: Option<Timestamp>,
     /// Whether the run did not exist before.
     pub created: bool,
-    /// Whether state changed, by an event or without one.
+    /// Whether the state changed, with or without an event.
     pub changed: bool,
     /// Whether a speculative workflow task was scheduled or started. That alone needs no write.
     pub speculated: bool,
-    /// Whether readers of the run's state transitions need not know of the change, because it is bookkeeping.
+    /// Whether the change is only bookkeeping and does not count as a state transition.
     pub uncounted: bool,
-    /// Whether something happened that the workflow must learn of.
+    /// Whether something happened that requires a workflow task.
     pub wants_workflow_task: bool,
-    /// Activities that changed without an event. Peers must get the change.
+    /// Activities that changed without an event and must be replicated.
     pub synced_activities: BTreeSet<EventId>,
-    /// Activities whose state is sent to peers again.
+    /// Activities whose state must be replicated again.
     pub retold_activities: BTreeSet<EventId>,
-    /// Whether a callback was delivered or given up. Peers must learn that.
+    /// Whether a callback was delivered or abandoned, which must be replicated.
     pub ended_callback: bool,
     /// A run that this one started in the same transaction.
     pub new_run: Option<RunId>,
-    /// The run whose history this one shares, when a reset made it in this draft.
+    /// The base run, if a reset created this run in this draft.
     pub base: Option<Base>,
-    /// Whether what lists show of the run changed.
+    /// Whether the run's visibility record changed.
     pub visibility: bool,
-    /// Whether the run follows another cluster in this draft: nothing is decided here, so no buffered event is flushed
-    /// and no workflow task scheduled when the draft closes.
+    /// Whether the draft applies replicated changes to the run. No decisions are made locally then, so closing the
+    /// draft neither flushes buffered events nor schedules a workflow task.
     pub passive: bool,
-    /// Whether to check the tasks of everything that is pending, and not only of what changed. That is so with the
-    /// first change after a promotion, when the state was rebuilt, and when the run became or ceased to be a zombie.
-    /// Missing tasks are added, others stay.
+    /// Whether to reconcile the tasks of everything that is pending, not only of what changed. Set on the first change
+    /// after a promotion, after a rebuild, and when the run becomes or stops being a zombie. Missing tasks are added;
+    /// existing ones stay.
     pub regenerate: bool,
-    /// Whether matching gave a task to the wrong workers, and has to hear of the run's tasks again.
+    /// Whether matching dispatched a task to the wrong workers, so that the run's tasks must be offered again.
     pub is_misdirected: bool,
-    /// Whether it won over an older run that another cluster has open and has to end.
+    /// Whether the run won over an older run that another cluster has open and must terminate.
     pub is_winner: bool,
 }
 
@@ -193,7 +193,7 @@ pub struct TaskIds {
 }
 
 impl TaskIds {
-    /// The sequence of a range: ids of a later range are higher than all of an earlier one.
+    /// The sequence for a range id. All ids of a later range are higher than those of an earlier one.
     #[must_use]
     pub fn of_range(range: crate::ids::RangeId) -> Self {
         Self { next: range.0 << RANGE_BITS, end: (range.0 + 1) << RANGE_BITS }
@@ -201,7 +201,7 @@ impl TaskIds {
 
     /// The next id.
     ///
-    /// Panics when the range is used up, which takes 2^24 ids; the shard renews its range well before.
+    /// Panics if the range's 2^24 ids are exhausted; the shard renews its range well before that.
     #[expect(clippy::should_implement_trait, reason = "it ends with the range, not with a None")]
     pub fn next(&mut self) -> TaskId {
         assert!(self.next < self.end, "the range is renewed before its ids run out");
@@ -221,23 +221,23 @@ impl TaskIds {
         self.end - self.next
     }
 
-    /// Whether the last sixteenth of the range has begun.
+    /// Whether less than a sixteenth of the range remains.
     pub(in crate::workflow) fn are_few(&self) -> bool {
         self.left() < 1 << (RANGE_BITS - 4)
     }
 }
 
-/// Ids per range, as a power of two: Temporal's, so that ids of both compare alike.
+/// Base-2 logarithm of the number of ids per range. Temporal's value, so that ids from both compare consistently.
 const RANGE_BITS: u32 = 24;
 
-/// One run of a draft.
+/// A draft's view of one run.
 #[derive(Debug)]
 pub struct Transition<'d> {
     /// The run.
     pub run: &'d mut Run,
-    /// The moment.
+    /// The time of the transaction.
     pub now: Timestamp,
-    /// Version that new events get: the namespace's, and never below the last event's.
+    /// The version of new events: the namespace's failover version, but never below that of the last event.
     pub version: FailoverVersion,
     /// The run's namespace.
     pub namespace: &'d Namespace,
@@ -245,23 +245,23 @@ pub struct Transition<'d> {
     pub namespaces: &'d BTreeMap<NamespaceId, Namespace>,
     /// The clusters.
     pub topology: &'d Topology,
-    /// What the other clusters know.
+    /// The features that the other clusters have announced.
     pub announced: &'d Announced,
-    /// How large it may grow.
+    /// The run's limits.
     pub limits: &'d RunLimits,
-    /// The Nexus endpoints that it may call.
+    /// The Nexus endpoints that the run may call.
     pub endpoints: &'d Endpoints,
-    /// The worker deployments of its namespace.
+    /// The worker deployments of the namespace.
     pub routing: &'d Routing,
     /// Source of ids.
     pub entropy: &'d mut Entropy,
-    /// The shard's sequence.
+    /// The shard's task id sequence.
     pub task_ids: &'d mut TaskIds,
 }
 
 impl Transition<'_> {
-    /// A cluster of the namespace that does not know a feature, or has not said yet that it does. Events of that
-    /// feature may not be written then.
+    /// A cluster of the namespace that does not support a feature, or has not announced support yet. While there is
+    /// one, the feature's events must not be written.
     #[must_use]
     pub fn lacks(&self, feature: Feature) -> Option<&ClusterName> {
         lacks(self.namespace, self.topology, self.announced, feature)
@@ -279,22 +279,22 @@ fn lacks<'n>(
 }
 
 impl Draft<'_> {
-    /// Refuse what a cluster of the namespace does not know ([`Transition::lacks`]).
+    /// Require that every cluster of the namespace supports a feature ([`Transition::lacks`]).
     ///
     /// # Errors
     ///
-    /// [`Failure::FailedPrecondition`], naming the cluster.
+    /// [`Failure::FailedPrecondition`], naming a cluster that does not.
     pub fn require_known(&self, feature: Feature) -> Result<(), Failure> {
         let Some(cluster) = lacks(self.namespace, self.topology, self.announced, feature) else { return Ok(()) };
         let text = format!("cluster {cluster} of the namespace does not know {feature} yet: upgrade it");
         Err(Failure::FailedPrecondition(text))
     }
 
-    /// Refuse unless this cluster may write for the namespace.
+    /// Require that this cluster may write for the namespace.
     ///
     /// # Errors
     ///
-    /// [`Failure::NotActive`], naming the cluster to ask.
+    /// [`Failure::NotActive`], naming the active cluster.
     pub fn require_active(&self) -> Result<(), Failure> {
         if self.namespace.is_active_in(self.topology.current()) || planted(Defect::StandbyDecides) {
             return Ok(());
@@ -302,12 +302,13 @@ impl Draft<'_> {
         Err(self.not_active(self.namespace.active.as_str().into()))
     }
 
-    /// The same for one run. Also, neither its last event nor an attempt may have a higher version than the namespace
-    /// has here. Otherwise another cluster is active, and this one has not heard of it yet.
+    /// Require that this cluster may write to a run. The namespace must be active here, and neither the run's last
+    /// event nor an activity attempt may have a higher version than the namespace's. A higher version means that
+    /// another cluster is active, and that this cluster has not learned of the failover yet.
     ///
     /// # Errors
     ///
-    /// [`Failure::NotActive`], naming the cluster to ask.
+    /// [`Failure::NotActive`], naming the active cluster.
     pub fn require_active_for(&self, run: RunId) -> Result<(), Failure> {
         self.require_active()?;
         let last = self.runs.get(&run).map(|run| run.state.newest_version());
@@ -323,7 +324,7 @@ impl Draft<'_> {
         Failure::NotActive { namespace: self.namespace.name.clone(), current, active }
     }
 
-    /// The view on a loaded run.
+    /// The view of a loaded run.
     pub fn transition(&mut self, run: RunId) -> Option<Transition<'_>> {
         let run = self.runs.get_mut(&run)?;
         Some(Transition {
@@ -342,7 +343,7 @@ impl Draft<'_> {
         })
     }
 
-    /// The named run, or the current one, unless it was deleted.
+    /// The given run, or else the current run, unless it was deleted.
     #[must_use]
     pub fn resolve(&self, run: Option<RunId>) -> Option<RunId> {
         let is_here = |run: &RunId| self.runs.get(run).is_some_and(|run| !run.state.local.is_deleted);

@@ -1,4 +1,4 @@
-//! Warnings about a history that a transaction takes beyond a limit.
+//! Warnings for a history that a transaction grows beyond a limit.
 
 use super::{draft::Run, limits::RunLimits};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 
 impl RunLimits {
-    /// The warnings for operators about a run that has just grown beyond a limit.
+    /// The operator warnings for a run whose history has just crossed a warning threshold.
     pub(in crate::workflow) fn warnings(&self, run: &Run, before: Grown) -> impl Iterator<Item = Report> {
         let now = Grown::stored(run);
         let measures = [
@@ -19,7 +19,7 @@ impl RunLimits {
     }
 }
 
-/// How large the history of a run is.
+/// The size and event count of a run's history.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(in crate::workflow) struct Grown {
     size: i64,
@@ -27,7 +27,7 @@ pub(in crate::workflow) struct Grown {
 }
 
 impl Grown {
-    /// As it is stored, without the current draft.
+    /// The stored size, excluding the current draft.
     pub(in crate::workflow) fn stored(run: &Run) -> Self {
         let (state, changes) = (&run.state, &run.changes);
         let next = changes.batches.first().map(|batch| batch.first());

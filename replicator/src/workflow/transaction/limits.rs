@@ -1,94 +1,94 @@
-//! How large a run may grow, and its defaults.
+//! Limits on the size of a run, and their defaults.
 //!
-//! The host that decides applies its own limits; clusters do not share them. The effect is written as events. A peer
-//! that follows these events applies no limit of its own.
+//! The host that makes a change applies its own limits; clusters do not share them. The effect is recorded as events,
+//! and a peer that replicates those events applies no limits of its own.
 
 use alloc::{collections::BTreeMap, string::String};
 use core::time::Duration;
 
-/// Limits of the runs of one namespace.
+/// The limits for the runs of one namespace.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RunLimits {
-    /// Bytes of history, as they are stored.
+    /// History size in stored bytes.
     pub history_size: HistoryLimit,
-    /// Events of history.
+    /// Number of history events.
     pub history_count: HistoryLimit,
-    /// Activities that may be pending at once; 0: any number.
+    /// Maximum number of pending activities; 0 means unlimited.
     pub pending_activities: usize,
-    /// The same of children.
+    /// Maximum number of pending children; 0 means unlimited.
     pub pending_children: usize,
-    /// The same of signals to other workflows.
+    /// Maximum number of pending signals to other workflows; 0 means unlimited.
     pub pending_signals: usize,
-    /// The same of cancel requests to other workflows.
+    /// Maximum number of pending cancel requests to other workflows; 0 means unlimited.
     pub pending_cancels: usize,
-    /// The same of Nexus operations.
+    /// Maximum number of pending Nexus operations.
     pub pending_operations: usize,
-    /// Callbacks that a run may have.
+    /// Maximum number of callbacks per run.
     pub callbacks: usize,
-    /// Bytes of payloads in one command. A run whose worker sends more is terminated.
+    /// Maximum size of the payloads in one command, in bytes. A run whose worker sends more is terminated.
     pub blob: usize,
-    /// Bytes of a memo, likewise.
+    /// Maximum size of a memo in bytes, enforced in the same way.
     pub memo: usize,
     /// Whether a workflow may start, signal and cancel workflows of other namespaces.
     pub other_namespaces: bool,
-    /// Whether a worker may take activities with the completion that schedules them.
+    /// Whether activities may be dispatched eagerly, in response to the workflow task completion that schedules them.
     pub eager_activities: bool,
-    /// Signals that a run may receive; 0: any number.
+    /// Maximum number of signals per run; 0 means unlimited.
     pub signals: usize,
-    /// Updates that a run may have; 0: any number.
+    /// Maximum number of updates per run; 0 means unlimited.
     pub updates: usize,
-    /// Those of them that may have no outcome yet; 0: any number.
+    /// Maximum number of updates without an outcome yet; 0 means unlimited.
     pub open_updates: usize,
-    /// The timeout of workflow tasks where a start names none.
+    /// The workflow task timeout used when a start request specifies none.
     pub task_timeout: Duration,
-    /// For the retry policies of activities.
+    /// Defaults for activity retry policies.
     pub activity_retries: RetryDefaults,
-    /// For those of workflows.
+    /// Defaults for workflow retry policies.
     pub workflow_retries: RetryDefaults,
 }
 
-/// What a retry policy gets where it says nothing.
+/// Defaults for the unset fields of a retry policy.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RetryDefaults {
-    /// The first interval.
+    /// The initial interval.
     pub initial: Duration,
-    /// The longest interval, as a multiple of the first.
+    /// The maximum interval, as a multiple of the initial interval.
     pub maximum_factor: f64,
-    /// By how much each interval is longer than the one before.
+    /// The backoff coefficient.
     pub coefficient: f64,
-    /// Attempts; 0: any number.
+    /// Maximum number of attempts; 0 means unlimited.
     pub attempts: i32,
 }
 
 impl Default for RetryDefaults {
-    /// Temporal's.
+    /// Temporal's defaults.
     fn default() -> Self {
         Self { initial: Duration::from_secs(1), maximum_factor: 100.0, coefficient: 2.0, attempts: 0 }
     }
 }
 
-/// Limits of a history, and what happens beyond each.
+/// The thresholds for one measure of a history.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct HistoryLimit {
-    /// A run that has more is terminated instead of the next change.
+    /// A run above this limit is terminated instead of making its next change.
     pub most: i64,
-    /// Operators get a warning of a run that has more.
+    /// Operators are warned about a run above this threshold.
     pub warning: i64,
-    /// Workers get the suggestion to continue a run as new that has as much.
+    /// Continue-as-new is suggested to workers once a run reaches this threshold.
     pub suggestion: i64,
 }
 
-/// Limits by the name of the namespace.
+/// Limits by namespace name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Limits {
-    /// The default.
+    /// The default limits.
     pub usual: RunLimits,
-    /// Namespaces with limits of their own.
+    /// Per-namespace overrides.
     pub by_namespace: BTreeMap<String, RunLimits>,
 }
 
 impl Limits {
-    /// Those of a namespace.
+    /// The limits of a namespace.
     #[must_use]
     pub fn of(&self, namespace: &str) -> &RunLimits {
         self.by_namespace.get(namespace).unwrap_or(&self.usual)
@@ -96,7 +96,7 @@ impl Limits {
 }
 
 impl Default for RunLimits {
-    /// Temporal's.
+    /// Temporal's defaults.
     fn default() -> Self {
         Self {
             history_size: HistoryLimit { most: 50 << 20, warning: 10 << 20, suggestion: 4 << 20 },
@@ -125,7 +125,8 @@ impl Default for RunLimits {
 mod tests {
     use super::*;
 
-    /// As `docs/configuration.md` lists them. The simulator's checkers take the limits from here, so they cannot tell.
+    /// The values listed in `docs/configuration.md`. The simulator's checkers read their limits from here, so they
+    /// cannot detect a wrong default.
     #[test]
     fn the_usual_limits_are_temporals() {
         let usual = RunLimits::default();

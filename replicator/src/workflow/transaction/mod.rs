@@ -1,4 +1,4 @@
-//! How the changes of one workflow become one transaction of the store.
+//! Turns the changes to one workflow into one store transaction.
 
 pub mod close;
 pub mod draft;

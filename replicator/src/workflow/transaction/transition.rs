@@ -1,4 +1,4 @@
-//! What a draft may do to one run: write events, or buffer them until the started workflow task ends.
+//! The operations of a draft on one run: recording events, or buffering them until the started workflow task ends.
 
 use alloc::{collections::BTreeMap, string::ToString, vec::Vec};
 
@@ -22,41 +22,41 @@ use crate::{
     },
 };
 
-/// What an event carries beside its attributes.
+/// The fields of an event outside its attributes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EventMeta {
-    /// What the caller wrote about it for people to read.
+    /// The human-readable metadata that the caller attached.
     pub user_metadata: Option<UserMetadata>,
-    /// What it is connected with.
+    /// Links to related entities.
     pub links: Vec<Link>,
 }
 
 impl Transition<'_> {
-    /// Write an event: it gets an id, is applied, and joins the open batch. An event of this cluster that does not
-    /// apply is a bug.
+    /// Record an event: assign its id, apply it, and add it to the open batch. A local event that fails to apply is a
+    /// bug.
     pub fn record(&mut self, attributes: Attributes) -> EventId {
         self.record_event(self.now, attributes, EventMeta::default())
     }
 
-    /// Write an event about an earlier moment.
+    /// Record an event with an earlier timestamp.
     pub fn record_at(&mut self, time: Timestamp, attributes: Attributes) -> EventId {
         self.record_event(time, attributes, EventMeta::default())
     }
 
-    /// Write an event with what its caller sent along.
+    /// Record an event with the caller's metadata and links.
     pub fn record_with(&mut self, attributes: Attributes, meta: EventMeta) -> EventId {
         self.record_event(self.now, attributes, meta)
     }
 
-    /// Something happened outside the workflow: write an event, or buffer it while a workflow task is started. In both
-    /// cases the workflow gets a task for it. If an activity closes, `started_event_id` is left 0, and is filled in
-    /// when the deferred start has its id.
+    /// Record an event that originates outside the workflow, or buffer it while a workflow task is started. Either way,
+    /// the workflow gets a task for it. For an event that closes an activity, leave `started_event_id` 0; it is filled
+    /// in once the deferred started event has its id.
     pub fn receive(&mut self, attributes: Attributes, meta: EventMeta) {
         self.receive_event(self.now, attributes, meta);
     }
 
-    /// Like [`Transition::receive`], but about an earlier moment: the deferred start of an activity. That alone is no
-    /// reason for a workflow task.
+    /// Like [`Transition::receive`], but with an earlier timestamp, for the deferred started event of an activity. That
+    /// event alone does not schedule a workflow task.
     pub fn receive_at(&mut self, time: Timestamp, attributes: Attributes, meta: EventMeta) {
         self.receive_event(time, attributes, meta);
     }
@@ -93,7 +93,7 @@ impl Transition<'_> {
                 event::set_activity_started(&mut attributes, event::id(start));
             }
         }
-        // The start of a child may have come with its end.
+        // The child's started event may have arrived together with its close.
         if let Some((initiated, TieNews::ChildClosed)) = event::of_tie(&attributes)
             && let Some((started, _)) = self.run.state.ties.child(initiated).and_then(|child| child.started)
         {
@@ -103,7 +103,7 @@ impl Transition<'_> {
         self.record_event(time, attributes, meta);
     }
 
-    /// A command had a consequence: buffer it until all commands of the completion have been carried out.
+    /// Buffer an event caused by a command until all commands of the workflow task completion have been processed.
     pub fn receive_after_commands(&mut self, attributes: Attributes) {
         self.keep(self.now, attributes, EventMeta::default());
     }
@@ -115,7 +115,7 @@ impl Transition<'_> {
         self.run.changes.changed = true;
     }
 
-    /// Whether events from outside have to wait for the started workflow task to end.
+    /// Whether external events must be buffered until the started workflow task ends.
     #[must_use]
     pub fn is_buffering(&self) -> bool {
         let state = &self.run.state;
@@ -128,8 +128,8 @@ impl Transition<'_> {
         !self.run.state.local.buffered.is_empty()
     }
 
-    /// Write the buffered events, if no workflow task is started. Answers whether there were any. Then the workflow
-    /// gets a first attempt for them, which replaces a transient task that has not started.
+    /// Flush the buffered events, unless a workflow task is started. Returns whether there were any. If so, the
+    /// workflow gets a new first-attempt task, which replaces a transient task that has not started.
     pub fn flush_buffered(&mut self) -> bool {
         if self.is_buffering() || !self.has_buffered() {
             return false;
@@ -137,7 +137,7 @@ impl Transition<'_> {
         let (mut started, mut children) = (BTreeMap::new(), BTreeMap::new());
         for mut event in in_order_of_flush(core::mem::take(&mut self.run.state.local.buffered)) {
             let attributes = event.attributes.as_mut().expect("what we buffered has attributes");
-            // The worker had the same update from its caller, who had asked both clusters, and has accepted it.
+            // The caller sent the same update to both clusters, and the worker has already accepted the copy sent here.
             if event::brings_update(attributes).is_some_and(|id| self.update_known(id)) {
                 continue;
             }
@@ -165,15 +165,16 @@ impl Transition<'_> {
         true
     }
 
-    /// Schedule a workflow task, unless one is pending, the run is over, or its first one is still delayed.
+    /// Schedule a workflow task, unless one is pending, the run is closed, or the first workflow task backoff has not
+    /// elapsed.
     pub fn schedule_workflow_task(&mut self) {
         if !self.run.state.execution.backoff_pending {
             self.schedule_workflow_task_now();
         }
     }
 
-    /// Schedule a workflow task, unless one is pending or the run is over. The first one's delay does not hold it up:
-    /// it has passed, or a cancel request or a signal-with-start ends it early.
+    /// Schedule a workflow task, unless one is pending or the run is closed. Ignores the first workflow task backoff:
+    /// it has elapsed, or a cancel request or a signal-with-start ends it early.
     pub fn schedule_workflow_task_now(&mut self) {
         let state = &self.run.state;
         if !state.is_open() || state.is_paused() || state.workflow_task.pending.is_some() {
@@ -182,7 +183,7 @@ impl Transition<'_> {
         match state.kind() {
             ExecutionKind::Workflow | ExecutionKind::BatchJob => {}
             ExecutionKind::StandaloneActivity | ExecutionKind::StandaloneOperation => return,
-            // It decides when the draft is closed.
+            // A schedule makes its decisions when the draft is closed.
             ExecutionKind::Schedule => {
                 self.run.changes.wants_workflow_task = true;
                 return;
@@ -207,26 +208,27 @@ impl Transition<'_> {
         }));
     }
 
-    /// Forget the worker that had the run in its cache. A task that waits in its queue moves to the normal one.
+    /// Clear the sticky queue. A task waiting there moves to the normal queue.
     pub fn clear_sticky(&mut self) {
         if self.run.state.local.sticky.take().is_some() {
             self.run.changes.changed = true;
         }
     }
 
-    /// A pending activity, unless its end is buffered.
+    /// A pending activity, unless its close event is buffered.
     #[must_use]
     pub fn activity(&self, scheduled: EventId) -> Option<&Activity> {
         self.run.state.activities.table.get(&scheduled).filter(|activity| !activity.is_closing)
     }
 
-    /// A pending timer, unless its firing is buffered.
+    /// A pending timer, unless its fired event is buffered.
     #[must_use]
     pub fn timer(&self, started: EventId) -> Option<&Timer> {
         self.run.state.timers.table.get(&started).filter(|timer| !timer.is_firing)
     }
 
-    /// Whether a signal with this request id came before, even if its event is only buffered. An empty id never counts.
+    /// Whether a signal with this request id was already received, even if its event is only buffered. An empty id
+    /// never matches.
     #[must_use]
     pub fn signal_request_known(&self, request_id: &str) -> bool {
         let state = &self.run.state;
@@ -238,7 +240,7 @@ impl Transition<'_> {
         !request_id.is_empty() && (known() || state.local.buffered.iter().any(buffered))
     }
 
-    /// Whether an event tells of an update with this id, even if it is only buffered.
+    /// Whether an event records an update with this id, even if the event is only buffered.
     #[must_use]
     pub fn update_known(&self, id: &str) -> bool {
         let state = &self.run.state;
@@ -246,7 +248,7 @@ impl Transition<'_> {
         state.updates.table.get(&id.to_string()).is_some() || state.local.buffered.iter().any(brings)
     }
 
-    /// Whether the run was asked to cancel itself, even if the event is only buffered.
+    /// Whether cancellation of the run was requested, even if the event is only buffered.
     #[must_use]
     pub fn cancel_requested(&self) -> bool {
         let state = &self.run.state;
@@ -256,8 +258,8 @@ impl Transition<'_> {
         state.execution.cancel_requested.is_some() || state.local.buffered.iter().any(buffered)
     }
 
-    /// Remove the buffered firing of a timer: the workflow cancelled the timer before it saw it fire. The timer is
-    /// pending again. Answers whether there was one.
+    /// Remove a timer's buffered fired event, because the workflow cancelled the timer before seeing it fire. The timer
+    /// becomes pending again. Returns whether there was such an event.
     pub fn remove_buffered_timer_fired(&mut self, started: EventId) -> bool {
         let state = &mut self.run.state;
         let is_firing = |event: &HistoryEvent| match &event.attributes {
@@ -272,7 +274,7 @@ impl Transition<'_> {
         true
     }
 
-    /// Whether so much is buffered that the workflow task has to fail with FORCE_CLOSE_COMMAND.
+    /// Whether the buffer exceeds its limits, so that the workflow task must fail with FORCE_CLOSE_COMMAND.
     #[must_use]
     pub fn buffer_is_full(&self) -> bool {
         self.run.state.buffer_is_full()
@@ -284,7 +286,7 @@ impl Transition<'_> {
 }
 
 impl MutableState {
-    /// Whether more than a hundred events or two mebibytes wait for the workflow task to end.
+    /// Whether more than 100 events or 2 MiB are buffered.
     #[must_use]
     pub fn buffer_is_full(&self) -> bool {
         let buffered = &self.local.buffered;
@@ -298,7 +300,7 @@ impl MutableState {
         }
     }
 
-    /// Mark the activity or timer that a buffered event ends.
+    /// Mark or unmark the item, such as an activity or a timer, that a buffered event ends.
     pub(in crate::workflow) fn set_over(&mut self, attributes: &Attributes, is_over: bool) {
         self.kinds_mut().for_each(|kind| kind.set_over(attributes, is_over));
     }
@@ -312,7 +314,7 @@ impl Changes {
         }
     }
 
-    /// Note what an event means beyond the state.
+    /// Update the change flags for an event's effects outside the mutable state.
     pub(in crate::workflow) fn note(&mut self, event: &HistoryEvent) {
         let Some(attributes) = &event.attributes else { return };
         self.visibility |= event::closes_run(attributes)
@@ -325,11 +327,11 @@ impl Changes {
             Attributes::WorkflowTaskFailedEventAttributes(_) | Attributes::WorkflowTaskTimedOutEventAttributes(_) => {
                 self.wants_workflow_task = true;
             }
-            // The task sees all events that were written before.
+            // The workflow task covers all earlier events.
             Attributes::WorkflowTaskScheduledEventAttributes(_) | Attributes::WorkflowTaskStartedEventAttributes(_) => {
                 self.wants_workflow_task = false;
             }
-            // Activities that wait for a worker wait in matching, or do not any more.
+            // Activities waiting for a worker must be withdrawn from matching, or offered to it again.
             Attributes::WorkflowExecutionPausedEventAttributes(_)
             | Attributes::WorkflowExecutionUnpausedEventAttributes(_) => {
                 self.regenerate = true;
@@ -340,7 +342,7 @@ impl Changes {
     }
 }
 
-/// An event that this cluster writes.
+/// Build an event that this cluster writes.
 pub(in crate::workflow) fn born(at: At, task_id: TaskId, attributes: Attributes, meta: EventMeta) -> HistoryEvent {
     let kind = event::event_type(&attributes).expect("we write no events that we cannot apply");
     HistoryEvent {
@@ -364,7 +366,7 @@ pub(in crate::workflow) fn born(at: At, task_id: TaskId, attributes: Attributes,
     }
 }
 
-/// Events that end something go last, so that a worker sees causes before their effects.
+/// Close events are flushed last, so that a worker sees causes before their effects.
 fn in_order_of_flush(buffered: Vec<HistoryEvent>) -> impl Iterator<Item = HistoryEvent> {
     let is_last = |event: &HistoryEvent| {
         let attributes = event.attributes.as_ref();
@@ -377,7 +379,7 @@ fn in_order_of_flush(buffered: Vec<HistoryEvent>) -> impl Iterator<Item = Histor
     first.into_iter().chain(last)
 }
 
-/// Whether the workflow needs a task for the event at once.
+/// Whether the event requires a workflow task immediately.
 fn tells_workflow(attributes: &Attributes) -> bool {
     match attributes {
         Attributes::ActivityTaskStartedEventAttributes(_)
@@ -392,13 +394,13 @@ fn tells_workflow(attributes: &Attributes) -> bool {
     }
 }
 
-/// Whether the next event begins a new batch. It does after the start of a workflow task, where histories can be cut
-/// and runs reset.
+/// Whether the next event starts a new batch. A batch ends after a workflow task started event, because that is where
+/// histories can be forked and runs reset.
 fn ends_batch(event: &HistoryEvent) -> bool {
     event.event_type == i32::from(EventType::WorkflowTaskStarted)
 }
 
-/// The most events that are buffered.
+/// Maximum number of buffered events.
 const MAX_BUFFERED: usize = 100;
-/// The most bytes that are buffered.
+/// Maximum total size of the buffered events, in bytes.
 const MAX_BUFFERED_BYTES: usize = 2 << 20;

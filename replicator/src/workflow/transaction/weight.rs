@@ -1,7 +1,7 @@
-//! About how many bytes of memory a loaded run takes.
+//! Estimates the memory that a loaded run uses.
 //!
-//! The estimate uses what is known already: the sizes of the stored rows, the sums that the run's tables keep, and the
-//! sizes of the structures around them. Nothing is encoded for it, and only what changed is looked at.
+//! The estimate uses values that are already known: the sizes of the stored rows, the sums that the run's tables
+//! maintain, and the sizes of the enclosing structures. Nothing is encoded for it, and only what changed is inspected.
 
 use prost::Message;
 use proto::temporal::api::history::v1::HistoryEvent;
@@ -14,7 +14,7 @@ use crate::workflow::state::{
 };
 
 impl Run {
-    /// About how many bytes of memory it takes.
+    /// The run's estimated size in memory, in bytes.
     #[must_use]
     pub fn weight(&self) -> usize {
         let state = &self.state;
@@ -29,7 +29,7 @@ impl Run {
     }
 }
 
-/// Payloads that a run holds from its start.
+/// The number of payloads that a run holds from its start.
 fn fields_of(execution: &Execution) -> usize {
     let attributes = &execution.start.attributes;
     let memo = attributes.memo.as_ref().map_or(0, |memo| memo.fields.len());
@@ -40,5 +40,5 @@ fn fields_of(execution: &Execution) -> usize {
     memo + search + given + headers + changed
 }
 
-/// What a caller takes that waits for a workflow task.
+/// Estimated size of a request that waits for a workflow task.
 const QUESTION: usize = 1 << 10;
