@@ -1,4 +1,4 @@
-//! Lists the plans in `../corpus/`, so that the program has them wherever it runs.
+//! Embeds the plans in `../corpus/`, so that the binary has them wherever it runs.
 
 #![allow(clippy::print_stdout, reason = "it is how a build script talks to cargo")]
 

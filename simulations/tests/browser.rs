@@ -1,4 +1,4 @@
-//! The page of a run, opened in a real headless browser: what a person looks for is there, and visible.
+//! The HTML report of a run, opened in a real headless browser: the expected elements exist and are visible.
 
 use std::{
     env, fs,
@@ -14,7 +14,7 @@ use simulations::{
     scenario,
 };
 
-/// What is looked for, said in the title of the page by the browser itself: how many of each are there and take up space.
+/// A script that writes into the page title how many of each expected element exist and take up space.
 const LOOK: &str = r##"<script>
     const seen = (what) => [...document.querySelectorAll(what)].filter((element) => {
         const box = element.getBoundingClientRect();
@@ -72,7 +72,7 @@ fn a_person_sees_lanes_messages_faults_failovers_branches_and_the_broken_promise
     assert_eq!(count("fetched"), 0, "the page stands alone");
 }
 
-/// What the browser says about the page.
+/// Opens the page, and returns what the script reported.
 fn look(browser: &Path, file: &Path, profile: &Path) -> Value {
     let mut command = Command::new(browser);
     command.args(["--headless", "--no-sandbox", "--disable-gpu", "--dump-dom", "--window-size=1600,1200"]);
@@ -85,7 +85,7 @@ fn look(browser: &Path, file: &Path, profile: &Path) -> Value {
     serde_json::from_str(&title).unwrap_or_else(|error| panic!("{error}: {title}"))
 }
 
-/// The browser: `CHROMIUM`, or the first that lies in the path.
+/// The browser: `CHROMIUM`, or the first one found in `PATH`.
 fn browser() -> Option<PathBuf> {
     if let Some(named) = env::var_os("CHROMIUM") {
         return Some(named.into());

@@ -36,39 +36,39 @@ use crate::{
     watches::Watches,
 };
 
-/// An answer of the store, or of a peer that was asked for events. Or a caller has gone.
+/// The result of an asynchronous operation: a response from the store or a peer, or the departure of a caller.
 enum Answer {
-    /// The answer to a read.
+    /// The result of a read.
     Loaded(LoadId, Loaded),
     /// The outcome of a write.
     Committed(TransactionId, CommitOutcome),
     /// The shard belongs to another host.
     NotOurs,
-    /// The caller of a query has gone.
+    /// The caller of a query has stopped waiting.
     Gone(WorkflowKey, RequestId),
-    /// Whether a run is in the archives now.
+    /// Whether a run was archived.
     Archived(NamespaceId, TaskKey, bool),
-    /// Another workflow has answered.
+    /// The outcome of an external request to another workflow.
     Called(CallId, Option<io::Answer>),
-    /// A request to a Nexus handler or to the receiver of a callback is over.
+    /// The result of a request to a Nexus handler or a callback receiver.
     Delivered(OutboundId, Box<Delivery>),
 }
 
-/// Whether the shard stays here.
+/// Whether the shard stays on this host.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Hold {
-    /// It does, or is to be taken. The value says why it will be taken the next time.
+    /// The shard is owned or about to be acquired. The value is the reason for the next acquisition.
     Kept(Occasion),
-    /// It does not: nothing is decided any more, and writes under way are finished.
+    /// The shard is being released: it decides nothing more, and finishes the writes in flight.
     Releasing,
 }
 
-/// Moves values between one shard and the world.
+/// Performs the I/O of one shard.
 pub(crate) struct Driver {
     shard: Shard,
     ports: Ports,
-    /// Reads and writes under way, and callers that may go away. The shard's task polls them itself. The store's
-    /// threads do the work, so an answer needs neither a task of its own nor a second wake-up.
+    /// Reads and writes in flight, and callers that may stop waiting. The shard's task polls them itself. The store's
+    /// threads do the work, so a completion needs neither its own task nor a second wake-up.
     underway: FuturesUnordered<Pin<Box<dyn Future<Output = Answer> + Send>>>,
     recent: Arc<Mutex<Recent>>,
     watches: Arc<Watches>,
@@ -78,7 +78,7 @@ pub(crate) struct Driver {
     share: Share,
     neighbours: Neighbours,
     streams: BTreeMap<StreamKey, (u64, mpsc::UnboundedSender<Frame>)>,
-    /// Batches of writes under way.
+    /// The history batches of the writes in flight.
     writing: BTreeMap<TransactionId, Vec<HistoryWrite>>,
     next_request: u64,
     hold: Hold,
@@ -110,10 +110,10 @@ impl Driver {
         }
     }
 
-    /// Run the shard until the process stops, or another host has the shard.
+    /// Runs the shard until the process stops or the shard moves to another host.
     pub(crate) async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Event>) {
         let mut clusters = self.ports.clusters.clone();
-        // The known namespaces come first. If the store was restored from a backup, the shard has to know which
+        // Handle the known namespaces first. If the store was restored from a backup, the shard has to know which
         // clusters to ask.
         while let Ok(event) = inbox.try_recv() {
             match event {
@@ -158,7 +158,7 @@ impl Driver {
         }
     }
 
-    /// Another host has the shard: callers that wait have to ask there. Nothing was done for them here.
+    /// The shard has moved to another host: waiting callers must retry there. Their requests had no effect here.
     fn end(mut self, mut inbox: mpsc::UnboundedReceiver<Event>) {
         inbox.close();
         while let Ok(event) = inbox.try_recv() {
@@ -173,7 +173,7 @@ impl Driver {
         tracing::info!(shard = self.shard.id().0, "shard is let go");
     }
 
-    /// Report how much the shard has in memory, and tell it how much it may have.
+    /// Reports the shard's memory use, and applies its current limits.
     fn keep_to_share(&mut self) {
         let limit = self.share.set((self.ports.clock)(), self.shard.cache());
         self.shard.limit_cache(limit);
@@ -218,7 +218,7 @@ impl Driver {
     fn handle(&mut self, event: Event) {
         let now = (self.ports.clock)();
         match event {
-            // The caller may have gone.
+            // The caller may have stopped waiting.
             Event::Request(_, caller, ..) if self.hold == Hold::Releasing => drop(caller.send(Err(Failure::Moved))),
             Event::Request(request, caller, waiting, span, gone) => {
                 let id = self.expect_reply(caller, Some(waiting));
@@ -253,13 +253,13 @@ impl Driver {
                 self.streams.remove(&key);
                 self.shard.handle_stream(now, key, StreamEvent::Closed);
             }
-            // A newer stream has replaced it.
+            // A newer stream has replaced this one.
             Event::StreamFrame(..) | Event::StreamClosed(..) => {}
             Event::WatchHandover(namespace, to) => self.shard.watch_handover(namespace, to),
             Event::Standings(caller) => {
                 let _ = caller.send(self.shard.standings().collect());
             }
-            // Before its record is read, the shard does not know, and gives no answer.
+            // The shard cannot know before it has read its record, so it does not reply.
             Event::IsSeeded(namespace, caller) if self.shard.is_ready() => {
                 let _ = caller.send(self.shard.is_seeded(namespace));
             }
@@ -292,7 +292,7 @@ impl Driver {
         }
     }
 
-    /// The id by which the shard will answer a caller.
+    /// Registers a caller, and returns the id under which the shard will reply.
     fn expect_reply(&mut self, caller: oneshot::Sender<Reply>, waiting: Option<Waiting>) -> RequestId {
         self.next_request += 1;
         let id = RequestId(self.next_request);
@@ -304,7 +304,7 @@ impl Driver {
         self.streams.get(&key).is_some_and(|(open, _)| *open == number)
     }
 
-    /// Carry out everything the shard wants.
+    /// Executes all of the shard's pending outputs.
     fn drain(&mut self) {
         while let Some(output) = self.shard.poll_output() {
             match output {
@@ -312,7 +312,7 @@ impl Driver {
                 Output::Commit(transaction) => self.commit(*transaction),
                 Output::Reply(id, reply) => {
                     self.followed.remove(&id);
-                    // The caller may have gone.
+                    // The caller may have stopped waiting.
                     if let Some((caller, _)) = self.callers.remove(&id) {
                         let _ = caller.send(*reply);
                     }
@@ -337,7 +337,7 @@ impl Driver {
                 Output::Dispatch(dispatch) => self.ports.sink.offer(dispatch),
                 Output::Withdraw(run, scheduled) => self.ports.sink.withdraw(run, scheduled),
                 Output::Frame(key, frame) => {
-                    // A stream that has just closed is reported by an event of its own.
+                    // A stream that has just closed is reported by a separate event.
                     if let Some((_, frames)) = self.streams.get(&key) {
                         let _ = frames.send(*frame);
                     }
@@ -393,8 +393,8 @@ impl Driver {
         self.underway.push(Box::pin(write.instrument(span)));
     }
 
-    /// The span of a write is that of the first caller that waits for its workflow. Others that it answers do not get
-    /// another one.
+    /// The span of a write is a child of the first traced caller that waits for its workflow. Other callers served by
+    /// the same write get no span.
     fn span_of_write(&self, transaction: &Transaction) -> Span {
         let run = transaction.runs.first().map(|write| &write.run);
         let is_of = |(workflow, _): &&(WorkflowKey, Span)| run.is_some_and(|run| run.workflow == *workflow);
@@ -408,7 +408,7 @@ impl Driver {
     }
 }
 
-/// Target of the spans of calls. The crate `hosts` uses the same name.
+/// Tracing target of call spans. The crate `hosts` uses the same name.
 pub(crate) const CALLS: &str = "calls";
 
 /// Fetch events from a peer: after `after` and before `before`, both exclusive.
@@ -454,6 +454,6 @@ async fn peer_history(
     }
 }
 
-/// How long a peer may take for a page of events. After that, the tasks that wait for them go to quarantine, so that
-/// the stream goes on.
+/// Timeout for fetching one page of events from a peer. After it, the tasks that need the events are quarantined, so
+/// that the stream can proceed.
 const FETCH: Duration = Duration::from_secs(30);

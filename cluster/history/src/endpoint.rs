@@ -1,4 +1,4 @@
-//! Answers peers' calls about runs: streams, missing events, and the state of a run.
+//! Serves peers' calls about runs: replication streams, missing events, and the state of a run.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ use crate::{
     streams::{HEADERS, Open},
 };
 
-/// Answers peers. Clones share everything.
+/// Serves peers. Clones share all state.
 #[derive(Clone)]
 pub struct Endpoint {
     history: History,
@@ -41,7 +41,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Answers from the shards of `history`.
+    /// An endpoint that serves the shards of `history`.
     #[must_use]
     pub fn new(history: History, metadata: Metadata) -> Self {
         Self { history, metadata }
@@ -72,8 +72,8 @@ impl ReplicationEndpoint for Endpoint {
         let me = view.federation.topology.current_id();
         let peer = view.peer(ClusterId(reader));
         let shard = u32::try_from(source_shard).ok().filter(|shard| (1..=self.history.shard_count()).contains(shard));
-        // Each mistake is an error of its own. If the stream just ended, the peer would think that there is nothing to
-        // do.
+        // Each mistake gets a distinct error. If the stream just ended, the peer would assume that there is nothing to
+        // replicate.
         if source != me.0 {
             return Err(Status::failed_precondition(format!("this is cluster {}, not {source}", me.0)));
         }
@@ -108,7 +108,7 @@ impl ReplicationEndpoint for Endpoint {
                 let message = tokio::select! {
                     biased;
                     () = &mut disconnected => {
-                        // The shard closes its end, and that ends the stream.
+                        // The shard closes its end, which ends the stream.
                         let _ = events.send(Event::StreamClosed(key, hears.number));
                         return;
                     }
@@ -122,7 +122,7 @@ impl ReplicationEndpoint for Endpoint {
             }
         }));
         let messages = UnboundedReceiverStream::new(outgoing).filter_map(move |frame| {
-            // The stream stays open for as long as this is read.
+            // The stream stays open for as long as the response is read.
             let _open = &open;
             response(frame).map(Ok)
         });
@@ -230,7 +230,7 @@ async fn disconnected(mut clusters: watch::Receiver<Arc<View>>, peer: ClusterId)
     }
 }
 
-/// The same run with one branch.
+/// Version histories that contain only this branch.
 fn single(branch: &replicator::version::histories::BranchHistory) -> replicator::version::VersionHistories {
     replicator::version::VersionHistories::new(branch.branch.clone(), branch.versions.clone())
 }
@@ -261,7 +261,7 @@ fn response(frame: Frame) -> Option<admin::StreamWorkflowReplicationMessagesResp
     }
 }
 
-/// The error that a peer gets. `NOT_FOUND` only if it is certain that the run is not here, because peers act on it.
+/// The status returned to a peer. `NOT_FOUND` only if the run certainly does not exist here, because peers act on it.
 fn status(failure: Failure) -> Status {
     match failure {
         Failure::NotFound(text) => Status::not_found(text),

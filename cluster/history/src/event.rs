@@ -18,37 +18,37 @@ use crate::room::Waiting;
 
 /// Everything that can wake a shard.
 pub(crate) enum Event {
-    /// A request of a caller, with its part of the host's memory. The span is the caller's, if calls are traced. A
-    /// query also has a channel that closes when its caller has gone.
+    /// A caller's request, with its memory reservation. The span is the caller's, if calls are traced. A query also has
+    /// a channel that closes when its caller stops waiting.
     Request(Box<Request>, oneshot::Sender<Reply>, Waiting, Span, Option<oneshot::Receiver<()>>),
     /// A namespace is new or has changed.
     Namespace(Box<Namespace>),
-    /// The limits of runs have changed.
+    /// The run limits have changed.
     Limits(Arc<Limits>),
     /// A stream opened; frames for the other end go to the channel. The number distinguishes it from later streams of
     /// the same key.
     StreamOpened(StreamKey, u64, mpsc::UnboundedSender<Frame>),
     /// A frame arrived on a stream.
     StreamFrame(StreamKey, u64, Box<Frame>),
-    /// A stream is gone.
+    /// A stream closed.
     StreamClosed(StreamKey, u64),
-    /// A namespace is to be handed over to this cluster.
+    /// A namespace is to be handed over to the named cluster.
     WatchHandover(NamespaceId, ClusterName),
-    /// Somebody asks what peers do not have.
+    /// Asks for the replication lag of each peer.
     Standings(oneshot::Sender<Vec<Standing>>),
-    /// Whether the shard has had a full resend of a namespace.
+    /// Asks whether the shard has completed a resync of a namespace.
     IsSeeded(NamespaceId, oneshot::Sender<bool>),
-    /// How the writes of a namespace are confirmed.
+    /// Asks how the writes of a namespace are confirmed.
     Confirmation(NamespaceId, oneshot::Sender<Confirmation>),
-    /// Which clusters' writes to a namespace may be missing.
+    /// Asks which clusters' writes to a namespace may be missing.
     Unheard(NamespaceId, oneshot::Sender<BTreeSet<ClusterName>>),
-    /// Which runs wait for the archives.
+    /// Asks which runs are waiting for archival.
     Unarchived(oneshot::Sender<Vec<(NamespaceId, usize, Timestamp)>>),
-    /// A request of an operator about the quarantine.
+    /// An operator's request about the quarantine.
     Quarantine(Ask),
     /// Matching has lost some tasks.
     OfferAgain,
-    /// Other hosts declared this one dead.
+    /// Other hosts declared this host dead, so the shard must be reacquired.
     Doubt,
     /// The shard moves to another host.
     Release,
@@ -60,8 +60,8 @@ pub(crate) enum Event {
 pub(crate) enum Ask {
     /// List the tasks.
     List(oneshot::Sender<Vec<QuarantinedTask>>),
-    /// Try this task now. The answer is whether it is the first of its run.
+    /// Retry this task now. The reply says whether it is the first of its run.
     Retry(TaskId, oneshot::Sender<bool>),
-    /// Skip these tasks. The answer comes when they are gone.
+    /// Skip these tasks. The reply is sent once they are removed.
     Skip(Vec<TaskId>, oneshot::Sender<Reply>),
 }

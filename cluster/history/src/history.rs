@@ -37,20 +37,20 @@ pub struct History {
 }
 
 impl History {
-    /// The shards of a cluster that has `count` of them. This host has none before [`Self::hold`].
+    /// The shards of a cluster that has `count` of them. This host owns none before [`Self::hold`].
     #[must_use]
     pub fn new(count: u32, ports: Ports) -> Self {
         let watches = Arc::new(Watches::default());
         Self { shards: Shards::new(count, ports.clone(), Arc::clone(&watches)), ports, watches }
     }
 
-    /// From now on, have these shards and no others. New ones are taken over, and answer as soon as they can. Those
-    /// that leave finish their writes; callers that wait at them get [`Failure::Moved`].
+    /// Sets the shards that this host owns. New ones are acquired, and serve requests as soon as they can. Removed ones
+    /// finish their writes, and their waiting callers get [`Failure::Moved`].
     pub fn hold(&self, shards: &BTreeSet<ShardId>) {
         self.shards.hold(shards);
     }
 
-    /// The same with all shards of the cluster.
+    /// Like [`Self::hold`], with all shards of the cluster.
     pub fn hold_all(&self) {
         self.hold(&(1..=self.shard_count()).map(ShardId).collect());
     }
@@ -61,19 +61,19 @@ impl History {
         self.shards.all().into_keys().collect()
     }
 
-    /// The shards of this host that panic again and again. Each starts again after a backoff.
+    /// The shards of this host that panic repeatedly. Each restarts after a backoff.
     #[must_use]
     pub fn failing(&self) -> Vec<ShardId> {
         self.shards.failing()
     }
 
-    /// How often a shard of this host has panicked.
+    /// The number of shard panics on this host.
     #[must_use]
     pub fn panic_count(&self) -> u64 {
         self.shards.panic_count()
     }
 
-    /// A sentence about the shards that keep failing, if there are any.
+    /// A message about the shards that keep failing, if there are any.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
         match self.failing()[..] {
@@ -83,30 +83,29 @@ impl History {
         }
     }
 
-    /// Wait until this host has none of these shards, and all their writes are finished.
+    /// Waits until this host owns none of these shards, and all their writes have finished.
     pub async fn released(&self, shards: &[ShardId]) {
         for shard in shards {
             self.shards.released(*shard).await;
         }
     }
 
-    /// Send a request to the workflow's shard and wait for the answer. What the answer promises is durable.
+    /// Sends a request to the workflow's shard and waits for the reply. Whatever the reply acknowledges is durable.
     ///
-    /// This always ends: a shard that is not here answers [`Failure::Moved`], and one that has stopped
-    /// [`Failure::Unavailable`]. When too many requests wait on this host, the answer is
-    /// [`Failure::ResourceExhausted`]. If the caller stops waiting, a question is cancelled; everything else is
-    /// still carried out.
+    /// This always returns: [`Failure::Moved`] if the shard is not on this host, [`Failure::Unavailable`] if it has
+    /// stopped, and [`Failure::ResourceExhausted`] if too many requests are pending on this host. If the caller stops
+    /// waiting, a query is cancelled; any other request is still executed.
     pub async fn call(&self, request: Request) -> Reply {
         self.shards.call(request).await
     }
 
-    /// Stored batches of the view's current branch with the events from `first` to before `end`, oldest first, until
-    /// there are `max_events`. Batches are never split, so the first one may begin before `first`. Recent batches come
-    /// from memory.
+    /// Stored batches of the view's current branch with the events from `first` to before `end`, oldest first, up to
+    /// `max_events`. Batches are never split, so the first one may begin before `first`. Recent batches come from
+    /// memory.
     ///
     /// # Errors
     ///
-    /// [`Failure::NotFound`] when the run is gone, [`Failure::Unavailable`] when the store cannot answer.
+    /// [`Failure::NotFound`] when the run no longer exists, [`Failure::Unavailable`] when the store is unavailable.
     pub async fn events(
         &self,
         view: &RunView,
@@ -126,7 +125,7 @@ impl History {
         }
         let read = |from| self.ports.store.read_history(shard, &view.run.workflow, branch, from, end, max_events);
         let page = match read(first).await {
-            // The stretch begins within a batch. So read from an earlier event, and leave out what was not asked for.
+            // The range begins within a batch, so read from an earlier event and drop what was not requested.
             Err(HistoryError::NotFound | HistoryError::DataLoss(_)) if first > EventId::FIRST => {
                 return self.events_within(view, first, end).await;
             }
@@ -150,7 +149,7 @@ impl History {
         Ok(Events { batches, next: None })
     }
 
-    /// The same, newest batch first: batches that hold events before `end`.
+    /// Like [`Self::events`], but newest batch first: the batches that hold events before `end`.
     ///
     /// # Errors
     ///
@@ -163,21 +162,21 @@ impl History {
         Ok(Events { batches: page.batches.into_iter().map(|batch| batch.events).collect(), next: page.next })
     }
 
-    /// Watch a run. Begin to watch before reading the run's view: then no change is missed in between.
+    /// Watches a run. Start watching before reading the run's view, so that no change is missed in between.
     #[must_use]
     pub fn watch(&self, run: &RunKey) -> RunWatch {
         self.watches.watch(self.shard_of(&run.workflow), run)
     }
 
-    /// Give every shard the present record of a namespace, also those that come later. They act on it at once, above
-    /// all on a failover.
+    /// Gives the current record of a namespace to every shard, including those acquired later. They act on it
+    /// immediately, in particular on a failover.
     pub fn put_namespace(&self, namespace: &Namespace) {
         self.shards.put_namespace(namespace);
     }
 
-    /// Have every shard report through [`Ports::handover`] when `to` is near enough to take over a namespace.
+    /// Has every shard report through [`Ports::handover`] when `to` has caught up enough to take over a namespace.
     pub fn watch_handover(&self, namespace: NamespaceId, to: &ClusterName) {
-        // A shard that has stopped reports nothing, and the handover ends by its time limit.
+        // A shard that has stopped reports nothing, and the handover times out.
         self.shards.tell(|| Event::WatchHandover(namespace, to.clone()));
     }
 
@@ -186,12 +185,12 @@ impl History {
         self.shards.tell(|| Event::OfferAgain);
     }
 
-    /// What peers lack, from every shard that answers. At most `limit` tasks are counted that are only in the store. If
-    /// there are more, [`Standing::stored`] is still set.
+    /// The replication lag of each peer, from every shard that replies. Counts at most `limit` tasks that are only in
+    /// the store. If there are more, [`Standing::stored`] remains set.
     pub async fn standings(&self, limit: usize) -> BTreeMap<ShardId, Vec<Standing>> {
         let mut standings = self.ask(Event::Standings).await;
         for (shard, of_shard) in &mut standings {
-            // A shard without a range waits for its store. A read would wait, too.
+            // A shard without a range id is waiting for its store. A read would wait, too.
             for standing in of_shard.iter_mut().filter(|standing| standing.has_range()) {
                 self.count_stored(*shard, standing, limit).await;
             }
@@ -199,7 +198,7 @@ impl History {
         standings
     }
 
-    /// Count what a peer lacks and memory does not hold.
+    /// Counts the tasks that a peer lacks and that are not in memory.
     async fn count_stored(&self, shard: ShardId, standing: &mut Standing, limit: usize) {
         let (mut after, mut counted) = (standing.acked, 0);
         while let Some(last) = standing.stored {
@@ -220,12 +219,12 @@ impl History {
         }
     }
 
-    /// For every shard that answers: whether it has had a full resend of a namespace.
+    /// For every shard that replies: whether it has completed a resync of a namespace.
     pub async fn told(&self, namespace: NamespaceId) -> BTreeMap<ShardId, bool> {
         self.ask(|answer| Event::IsSeeded(namespace, answer)).await
     }
 
-    /// For every shard that answers: how the writes of a namespace are confirmed.
+    /// For every shard that replies: how the writes of a namespace are confirmed.
     pub async fn confirmations(&self, namespace: NamespaceId) -> BTreeMap<ShardId, Confirmation> {
         self.ask(|answer| Event::Confirmation(namespace, answer)).await
     }
@@ -237,17 +236,17 @@ impl History {
         unheard.into_values().flatten().collect()
     }
 
-    /// For each shard and namespace: how many runs wait for the archives, and since when.
+    /// For each shard and namespace: how many runs are waiting for archival, and since when.
     pub async fn unarchived(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
         self.ask(Event::Unarchived).await.into_values().flatten()
     }
 
-    /// Other hosts declared this one dead, and may have taken its shards: have every shard be taken again.
+    /// Has every shard reacquired: other hosts declared this host dead, and may have taken its shards.
     pub fn doubt(&self) {
         self.shards.tell(|| Event::Doubt);
     }
 
-    /// Ask every shard of this host. Those that have stopped do not answer.
+    /// Sends a request to every shard of this host. Stopped shards do not reply.
     pub(crate) async fn ask<T>(&self, event: impl Fn(oneshot::Sender<T>) -> Event) -> BTreeMap<ShardId, T> {
         let mut answers = BTreeMap::new();
         for (shard, handle) in self.shards.all() {
@@ -261,7 +260,7 @@ impl History {
         answers
     }
 
-    /// What the shards of this host have in memory.
+    /// The memory use of this host's shards.
     #[must_use]
     pub fn memory(&self) -> Memory {
         self.shards.room().memory()
@@ -272,7 +271,7 @@ impl History {
         self.shards.room().limit_cache(bytes);
     }
 
-    /// Limit how large runs may grow, where this cluster decides.
+    /// Limits how large runs may grow while this cluster is active.
     pub fn limit_runs(&self, limits: Limits) {
         self.shards.put_limits(Arc::new(limits));
     }
@@ -289,7 +288,7 @@ impl History {
         self.shards.count()
     }
 
-    /// Stop the shards. Callers of requests under way get no answer.
+    /// Stops the shards. Requests in flight get no reply.
     pub fn shut_down(&self) {
         self.shards.stop();
     }
@@ -315,8 +314,8 @@ fn failure(error: HistoryError) -> Failure {
     }
 }
 
-/// Tasks per read when counting what peers lack.
+/// Tasks per read when counting a peer's backlog.
 const BACKLOG: usize = 128;
 
-/// Events per read when a stretch begins within a batch.
+/// Events per read when a range begins within a batch.
 const PAGE: usize = 1000;

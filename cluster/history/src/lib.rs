@@ -1,11 +1,12 @@
-//! This crate decides nothing. It moves values between [`replicator::shard::Shard`] and the world: requests and replies,
-//! reads and writes of the store, dispatches to matching, frames to and from peers, and the clock.
+//! This crate decides nothing. It performs the I/O of [`replicator::shard::Shard`]: requests and replies, reads and
+//! writes of the store, dispatches to matching, frames to and from peers, and the clock.
 //!
 //! [`History`] is the handle for the other parts of the process. Each shard in `shards` has a task that owns it
-//! (`driver`). `streams` dials peers and answers theirs. `recent` keeps what was just written, so that it is not read
-//! again. `watches` wakes callers that wait for a run to change. `neighbours` passes on what workflows want of each other. `room` shares a host's memory among its shards.
-//! `quarantine` has the operators' requests about tasks that could not be applied.
-//! `ports` has what the shards need from the process, and `event` the messages that a shard's task receives.
+//! (`driver`). `streams` dials peers and serves their streams. `recent` caches what was just written, so that it is not
+//! read again. `watches` wakes callers that wait for a run to change. `neighbours` forwards external requests between
+//! workflows. `room` shares a host's memory among its shards. `quarantine` has the operators' requests about tasks that
+//! could not be applied. `ports` has what the shards need from the process, and `event` the messages that a shard's
+//! task receives.
 
 mod driver;
 mod endpoint;

@@ -1,4 +1,4 @@
-//! What workflows want of each other goes from shard to shard.
+//! Routes external requests (from one workflow to another) between shards.
 
 use std::{future::Future, sync::Arc};
 
@@ -10,17 +10,17 @@ use crate::ports::CallElsewhere;
 /// Sends a request to a shard of this host. `None`: the host has shut down.
 pub(crate) type CallHere = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Reply>> + Send + Sync>;
 
-/// The other shards of the cluster, and this one.
+/// Routes requests to any shard of the cluster, including the caller's.
 #[derive(Clone)]
 pub(crate) struct Neighbours {
-    /// Those of this host.
+    /// For shards of this host.
     pub(crate) here: CallHere,
-    /// Those of other hosts and clusters.
+    /// For shards of other hosts and clusters.
     pub(crate) elsewhere: Option<CallElsewhere>,
 }
 
 impl Neighbours {
-    /// Pass on what a workflow wants of another one. `None`: it has to be repeated.
+    /// Forwards an external request to its target workflow. `None`: it must be retried.
     pub(crate) fn call(&self, request: Request) -> impl Future<Output = Option<Answer>> + Send + use<> {
         let Self { here, elsewhere } = self.clone();
         async move {

@@ -18,76 +18,76 @@ use store::{Spawner, Store};
 
 /// Where tasks for workers go.
 pub trait TaskSink: Send + Sync + 'static {
-    /// A task waits for a worker. Offers may repeat.
+    /// Offers a task to workers. Offers may repeat.
     fn offer(&self, dispatch: Dispatch);
-    /// A task is no longer wanted.
+    /// Withdraws a task that is no longer needed.
     fn withdraw(&self, run: RunKey, scheduled: EventId);
 }
 
-/// Asks whether a shard may be taken. `true`: its last owner has released it, or cannot be asked. `false`: it belongs
+/// Asks whether a shard may be acquired. `true`: its last owner has released it, or is unreachable. `false`: it belongs
 /// to another host.
 pub type Claim = Arc<dyn Fn(ShardId, Occasion) -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// Passes what one workflow wants of another on to that one's host or cluster. `None`: it has to be repeated.
+/// Forwards an external request to the host or cluster of its target workflow. `None`: it must be retried.
 pub type CallElsewhere = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
 
-/// Makes sure that a closed run of a shard is in the archives of its namespace. `false`: it has to be repeated.
+/// Ensures that a closed run of a shard is in the archives of its namespace. `false`: it must be retried.
 pub type Archiver = Arc<dyn Fn(ShardId, RunKey) -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// Why a shard is to be taken.
+/// Why a shard is being acquired.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Occasion {
     /// This host is its new owner.
     Given,
-    /// Another host took it, though it belongs here.
+    /// Another host acquired it, although it belongs to this host.
     Lost,
-    /// It belongs here, and needs a new range.
+    /// It belongs to this host, and needs a new range id.
     Renewal,
 }
 
-/// Carries the requests of runs to Nexus handlers and to the receivers of callbacks.
+/// Sends the outbound requests of runs to Nexus handlers and callback receivers.
 pub trait Courier: Send + Sync {
-    /// The endpoints that there are now.
+    /// The current Nexus endpoints.
     fn endpoints(&self) -> Arc<Endpoints>;
 
-    /// Send a request of a run of this namespace, once. That takes some seconds at most.
+    /// Makes one attempt to send a request of a run in this namespace. Takes a few seconds at most.
     fn send(self: Arc<Self>, from: NamespaceId, request: Box<Outbound>) -> BoxFuture<'static, Delivery>;
 }
 
-/// Everything that the shards need from the world.
+/// Everything that the shards need from the process.
 #[derive(Clone)]
 pub struct Ports {
     /// The cluster's store.
     pub store: Arc<dyn Store>,
-    /// Its clock.
+    /// The wall clock.
     pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     /// Runs background work.
     pub spawn: Spawner,
-    /// Seeds all ids that the shards draw; different at every start.
+    /// Seeds all ids that the shards generate; different at every start.
     pub seed: u64,
     /// Matching.
     pub sink: Arc<dyn TaskSink>,
     /// The clusters, as they change.
     pub clusters: watch::Receiver<Arc<View>>,
-    /// Gets what shards report for operators.
+    /// Receives the shards' reports for operators.
     pub report: Arc<dyn Fn(ShardId, Report) + Send + Sync>,
-    /// Gets how far a shard is with handing over a namespace.
+    /// Receives a shard's progress in the handover of a namespace.
     pub handover: Arc<dyn Fn(ShardId, NamespaceId, HandoverProgress) + Send + Sync>,
-    /// Asked to fetch a namespace from a peer that has a newer record.
+    /// Fetches a namespace from a peer that has a newer record.
     pub refresh_namespace: Arc<dyn Fn(NamespaceId, ClusterName) + Send + Sync>,
     /// How much each shard keeps for a disconnected peer.
     pub backlog_limit: BacklogLimit,
-    /// The first limits of runs; [`crate::History::limit_runs`] changes them.
+    /// The initial run limits; [`crate::History::limit_runs`] changes them.
     pub run_limits: Limits,
-    /// Calls a workflow whose shard is on another host, or whose namespace is active in another cluster. `None`: there are
-    /// neither.
+    /// Calls a workflow whose shard is on another host, or whose namespace is active in another cluster. `None`: there
+    /// are no other hosts or clusters.
     pub call_elsewhere: Option<CallElsewhere>,
-    /// `None`: there are no endpoints, and callbacks stay due.
+    /// `None`: there are no Nexus endpoints, and callbacks stay pending.
     pub courier: Option<Arc<dyn Courier>>,
-    /// `None`: this cluster has no archives, and no run waits for them.
+    /// `None`: this cluster has no archives, and no run waits for archival.
     pub archiver: Option<Archiver>,
-    /// Tells which worker deployments there are now.
+    /// Returns the current worker deployments.
     pub routings: Arc<dyn Fn() -> Arc<Routings> + Send + Sync>,
-    /// Whether a shard may be taken. `None`: there are no other hosts, so shards are taken at once.
+    /// Asks whether a shard may be acquired. `None`: there are no other hosts, so shards are acquired immediately.
     pub claim: Option<Claim>,
 }

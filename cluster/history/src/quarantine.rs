@@ -1,4 +1,4 @@
-//! Operators' requests about peers' tasks in quarantine: list them, try one again, or skip some.
+//! Operators' requests about quarantined replication tasks: list, retry or skip them.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ use crate::{
 };
 
 impl History {
-    /// The tasks in quarantine, from every shard that answers, in the order in which they came.
+    /// The quarantined tasks of every shard that replies, in order of arrival.
     pub async fn quarantined(&self) -> BTreeMap<ShardId, Vec<QuarantinedTask>> {
         let mut found = self.ask(|answer| Event::Quarantine(Ask::List(answer))).await;
         found.values_mut().for_each(|of_shard| of_shard.sort_by_key(|kept| kept.task));
         found
     }
 
-    /// Try a task now. Answers whether it is the first of its run: the others have to wait for that one.
+    /// Retries a task now. Returns whether it is the first of its run: later ones have to wait for the first.
     ///
     /// # Errors
     ///
@@ -33,8 +33,8 @@ impl History {
         reply.await.map_err(|_| gone())
     }
 
-    /// Remove tasks of a shard without applying them, all in one write. When they are gone, the answer names those that
-    /// were there.
+    /// Removes tasks of a shard without applying them, all in one write. Once they are removed, returns those that
+    /// existed.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! Recent writes, kept so that they are not read again.
+//! A cache of recently written history batches, so that they are not read from the store.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ use replicator::{
 
 use crate::page::Events;
 
-/// The newest batches of a shard. The oldest are dropped first.
+/// The newest batches of a shard. The oldest are evicted first.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     batches: BTreeMap<(BranchId, EventId), (EventId, Bytes)>,
@@ -20,7 +20,7 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
-    /// A batch is durable. At most `limit` bytes are kept.
+    /// Adds a durable batch. At most `limit` bytes are kept.
     pub(crate) fn add(&mut self, write: &HistoryWrite, limit: usize) {
         let key = (write.branch, write.node);
         self.bytes += write.events.len();
@@ -36,7 +36,7 @@ impl Recent {
         }
     }
 
-    /// The batches that make up `ranges`, up to `max_events` events, if all of them are here.
+    /// The batches that make up `ranges`, up to `max_events` events, if all of them are cached.
     pub(crate) fn read(&self, ranges: &[BranchRange], max_events: usize) -> Option<Events> {
         let mut batches = Vec::new();
         let mut events = 0;
@@ -59,5 +59,5 @@ impl Recent {
 
 /// A few seconds of heavy load. Workers need these events with their next task.
 const MAX_BYTES: usize = 8 << 20;
-/// Limits what many small batches cost.
+/// Bounds the overhead of many small batches.
 const MAX_BATCHES: usize = 32 << 10;

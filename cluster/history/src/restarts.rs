@@ -1,4 +1,4 @@
-//! When a shard whose task panicked starts again, and when it counts as failing.
+//! When a shard whose task panicked restarts, and when it counts as failing.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use tokio::time::Instant;
 /// The recent panics of one shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Panics {
-    /// How many came in a row, each within [`STABLE`] of the shard's start.
+    /// The number of consecutive panics, each within [`STABLE`] of the shard's start.
     in_a_row: u32,
-    /// When the shard starts again after the last one.
+    /// When the shard restarts after the last panic.
     pub(crate) restart: Instant,
 }
 
 impl Panics {
-    /// One more, after those `before`.
+    /// The state after one more panic.
     pub(crate) fn after(before: Option<Self>, now: Instant) -> Self {
         let earlier = before.filter(|before| before.is_recent(now)).map_or(0, |before| before.in_a_row);
         let backoff = FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(earlier)).min(LONGEST_BACKOFF);
@@ -34,10 +34,10 @@ impl Panics {
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
 
-/// A shard that has run for so long is well.
+/// A shard that has run for this long is healthy.
 const STABLE: Duration = Duration::from_secs(30);
 
-/// With so many panics in a row it keeps failing.
+/// The number of consecutive panics from which a shard counts as failing.
 const FAILING: u32 = 3;
 
 #[cfg(test)]

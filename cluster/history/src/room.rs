@@ -1,8 +1,8 @@
-//! How much memory the shards of a host take together, and how much they may take.
+//! The memory budget that the shards of a host share.
 //!
-//! Each shard reports how much it has in memory, and gets its limit: what the others leave, but at least an equal part
-//! of the whole. So a busy shard uses what idle ones do not, and no setting depends on the number of shards. When all
-//! need more, those above their part have to give way. An idle one among them is woken for that.
+//! Each shard reports its memory use and gets its limit: what the others leave unused, but at least an equal share of
+//! the total. So a busy shard uses what idle ones do not, and no setting depends on the number of shards. When all need
+//! more, those above their share must evict. An idle one among them is woken to do so.
 
 use std::sync::{
     Arc,
@@ -11,40 +11,40 @@ use std::sync::{
 
 use replicator::{shard::Cache, time::Timestamp};
 
-/// The limits for all shards of a host, and what they use.
+/// The limits for all shards of a host, and their current use.
 pub(crate) struct Room {
     /// Bytes that workflows may take.
     limit: AtomicUsize,
-    /// Shards that are here.
+    /// The number of shards on this host.
     shards: AtomicUsize,
     /// How many workflows they have in memory.
     workflows: AtomicUsize,
     cached: AtomicUsize,
     evicted: AtomicU64,
-    /// Bytes of requests that are not answered.
+    /// Bytes of pending requests.
     waiting: AtomicUsize,
-    /// Requests for which there was no room.
+    /// Requests rejected for lack of capacity.
     refused: AtomicU64,
-    /// Changes when memory is short, and shards above their part should check their use.
+    /// Signalled when memory is short, and shards above their share should check their use.
     pressure: watch::Sender<()>,
-    /// When it last changed.
+    /// When `pressure` was last signalled.
     pressed: AtomicI64,
 }
 
-/// What the shards of a host have in memory.
+/// The memory use of a host's shards.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Memory {
     /// Bytes that workflows may take.
     pub limit: usize,
-    /// About how many they take.
+    /// Estimated bytes that they take.
     pub cached: usize,
     /// Workflows in memory.
     pub workflows: usize,
-    /// How many were dropped to make room, so far.
+    /// Workflows evicted so far.
     pub evicted: u64,
-    /// Bytes of requests that are not answered.
+    /// Bytes of pending requests.
     pub waiting: usize,
-    /// Requests that were refused because there was no room for them, so far.
+    /// Requests rejected so far for lack of capacity.
     pub refused: u64,
 }
 
@@ -69,7 +69,7 @@ impl Room {
         self.pressure.send_replace(());
     }
 
-    /// What there is now.
+    /// The current use.
     pub(crate) fn memory(&self) -> Memory {
         Memory {
             limit: self.limit.load(Relaxed),
@@ -81,8 +81,8 @@ impl Room {
         }
     }
 
-    /// Reserve room for a request of so many bytes until it is answered. If no other request waits, it is accepted
-    /// whatever its size.
+    /// Reserves `bytes` for a request until it gets its reply. If no other request is pending, it is accepted whatever
+    /// its size.
     pub(crate) fn admit(self: &Arc<Self>, bytes: usize) -> Option<Waiting> {
         let take = |waiting: usize| (waiting == 0 || waiting + bytes <= WAITING).then_some(waiting + bytes);
         if self.waiting.fetch_update(Relaxed, Relaxed, take).is_ok() {
@@ -92,13 +92,13 @@ impl Room {
         None
     }
 
-    /// An equal part of `whole` for each shard.
+    /// Each shard's equal share of `whole`.
     fn part(&self, whole: usize) -> usize {
         whole / self.shards.load(Relaxed).max(1)
     }
 }
 
-/// The room of a request, until it is answered.
+/// The memory reserved for a request until it gets its reply.
 pub(crate) struct Waiting {
     room: Arc<Room>,
     bytes: usize,
@@ -110,10 +110,10 @@ impl Drop for Waiting {
     }
 }
 
-/// One shard's part of the room, for as long as the shard is here.
+/// One shard's share of the budget, for as long as the shard is on this host.
 pub(crate) struct Share {
     room: Arc<Room>,
-    /// What it last reported.
+    /// The use that the shard last reported.
     cache: Cache,
     pressure: watch::Receiver<()>,
 }
@@ -125,11 +125,11 @@ impl Share {
         Self { room, cache: Cache::default(), pressure }
     }
 
-    /// The shard now has so much in memory. Answers how many bytes its workflows may take.
+    /// Records the shard's current use. Returns how many bytes its workflows may take.
     pub(crate) fn set(&mut self, now: Timestamp, cache: Cache) -> usize {
         let room = &self.room;
         room.evicted.fetch_add(cache.evicted - self.cache.evicted, Relaxed);
-        // The sums wrap while only a part of a negative change is done, and are right afterwards.
+        // A decrease wraps around in the subtraction and again in the addition, so the sums end up correct.
         room.workflows.fetch_add(cache.workflows.wrapping_sub(self.cache.workflows), Relaxed);
         let change = cache.bytes.wrapping_sub(self.cache.bytes);
         let all = room.cached.fetch_add(change, Relaxed).wrapping_add(change);
@@ -146,7 +146,7 @@ impl Share {
         self.room.part(BATCHES)
     }
 
-    /// Ends when the shard is above its part and others need theirs.
+    /// Completes when the shard is above its share and others need theirs.
     pub(crate) async fn pressed(&mut self) {
         if !self.is_above() || self.pressure.changed().await.is_err() {
             std::future::pending().await
@@ -176,11 +176,11 @@ impl Drop for Share {
 
 /// Default limit of the bytes that workflows take in memory.
 const CACHED: usize = 256 << 20;
-/// The most bytes of requests that wait for an answer. A host with more is too slow for its callers, and says so.
+/// Maximum bytes of pending requests. A host with more is too slow for its callers, and rejects requests.
 const WAITING: usize = 64 << 20;
-/// Bytes of recent batches for those who read them, and as many for replication.
+/// Bytes of recent batches kept for readers. The same amount is kept for replication.
 const BATCHES: usize = 32 << 20;
-/// Nanoseconds between two times that shards are woken for this.
+/// Minimum interval between two pressure signals, in nanoseconds.
 const PAUSE: i64 = 100_000_000;
 
 #[cfg(test)]
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(shares[0].set(at(0), bytes(10)), 100);
         assert_eq!(shares[1].set(at(0), bytes(60)), 90);
         assert_eq!(shares[2].set(at(0), bytes(30)), 30);
-        // The first one may have its part, however much others use. One above its part then has to give way.
+        // The first shard may have its share, however much the others use. A shard above its share must then evict.
         assert_eq!(shares[0].set(at(0), bytes(25)), 25);
         assert_eq!(shares[1].set(at(0), bytes(60)), 45);
         assert_eq!(shares[2].set(at(0), bytes(30)), 25);

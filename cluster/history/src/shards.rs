@@ -1,4 +1,4 @@
-//! Which shards this host has, and how they start and end.
+//! Which shards this host owns, and how they start and stop.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,27 +40,27 @@ pub(crate) struct Shards {
     watches: Arc<Watches>,
     room: Arc<Room>,
     state: RwLock<State>,
-    /// Shards call each other for their workflows.
+    /// Shards call each other on behalf of their workflows.
     myself: Weak<Self>,
 }
 
-/// What only one caller at a time may change.
+/// The mutable state, behind a lock.
 #[derive(Default)]
 struct State {
     held: BTreeMap<ShardId, Arc<Handle>>,
     /// For each shard that is leaving, a channel that closes when its last write is finished.
     leaving: BTreeMap<ShardId, watch::Receiver<()>>,
-    /// For shards that come later.
+    /// Kept for shards that start later.
     namespaces: BTreeMap<NamespaceId, Namespace>,
-    /// The same.
+    /// Also kept for shards that start later.
     limits: Arc<Limits>,
-    /// How often each shard started here. No two of its lives may draw the same ids.
+    /// How often each shard has started on this host. No two starts may generate the same ids.
     lives: BTreeMap<ShardId, u64>,
-    /// Of shards whose task has panicked.
+    /// The recent panics of each shard that had any.
     panics: BTreeMap<ShardId, Panics>,
     /// All panics since the process started.
     panic_count: u64,
-    /// The process is about to end, so no shard starts again.
+    /// The process is about to end, so no shard restarts.
     is_stopping: bool,
 }
 
@@ -79,7 +79,7 @@ impl Shards {
         Arc::new_cyclic(|myself| Self { count, ports, watches, room, state, myself: myself.clone() })
     }
 
-    /// Send a request to the workflow's shard and wait for the answer ([`crate::History::call`]).
+    /// Sends a request to the workflow's shard and waits for the reply ([`crate::History::call`]).
     pub(crate) async fn call(&self, request: Request) -> Reply {
         let (answer, reply) = oneshot::channel();
         let (namespace, workflow) = (request.workflow.namespace, &request.workflow.workflow);
@@ -89,7 +89,7 @@ impl Shards {
             return Err(Failure::ResourceExhausted { message, cause: ResourceExhaustedCause::SystemOverloaded.into() });
         };
         let span = if tracing::enabled!(target: CALLS, Level::INFO) { Span::current() } else { Span::none() };
-        // It closes when this call ends or is dropped.
+        // The channel closes when this call returns or is dropped.
         let (_waits, gone) = oneshot::channel();
         let gone = request.call.may_wait().then_some(gone);
         let sent = handle.events.send(Event::Request(Box::new(request), answer, waiting, span, gone));
@@ -109,7 +109,7 @@ impl Shards {
         })
     }
 
-    /// The memory that they share.
+    /// The memory budget that the shards share.
     pub(crate) fn room(&self) -> &Arc<Room> {
         &self.room
     }
@@ -118,7 +118,7 @@ impl Shards {
         self.count
     }
 
-    /// A shard, if this host has it.
+    /// A shard, if this host owns it.
     pub(crate) fn get(&self, shard: ShardId) -> Option<Arc<Handle>> {
         self.read().held.get(&shard).cloned()
     }
@@ -130,17 +130,17 @@ impl Shards {
         held.map(|(shard, handle)| (*shard, Arc::clone(handle))).collect()
     }
 
-    /// Have these shards and no others.
+    /// Sets the shards that this host owns.
     pub(crate) fn hold(&self, wanted: &BTreeSet<ShardId>) {
         let mut state = self.write();
         let unwanted: Vec<_> = state.held.extract_if(.., |shard, _| !wanted.contains(shard)).collect();
         for (shard, handle) in unwanted {
-            // It may have ended by itself.
+            // The shard may have stopped by itself.
             let _ = handle.events.send(Event::Release);
             state.leaving.insert(shard, handle.ended.clone());
         }
         for shard in wanted {
-            // If another host took the shard, its task has ended by itself.
+            // If another host acquired the shard, its task has ended by itself.
             let is_backing_off = state.panics.get(shard).is_some_and(|panics| Instant::now() < panics.restart);
             if state.held.get(shard).is_none_or(|handle| handle.events.is_closed() && !is_backing_off) {
                 self.begin(&mut state, *shard);
@@ -148,7 +148,7 @@ impl Shards {
         }
     }
 
-    /// The task of a shard has panicked. Start it again after a backoff, from what the store has.
+    /// Restarts a shard whose task has panicked, after a backoff and from the stored state.
     fn restart(&self, id: ShardId) {
         self.watches.end(id);
         let mut state = self.write();
@@ -168,7 +168,7 @@ impl Shards {
         }));
     }
 
-    /// The shards of this host that panic again and again.
+    /// The shards of this host that panic repeatedly.
     pub(crate) fn failing(&self) -> Vec<ShardId> {
         let (state, now) = (self.read(), Instant::now());
         let failing = state.panics.iter().filter(|(id, panics)| panics.is_failing(now) && state.held.contains_key(id));
@@ -179,7 +179,7 @@ impl Shards {
         self.read().panic_count
     }
 
-    /// End every shard, because the process ends.
+    /// Stops every shard, because the process is ending.
     pub(crate) fn stop(&self) {
         self.write().is_stopping = true;
         self.tell(|| Event::Stop);
@@ -199,21 +199,21 @@ impl Shards {
         let neighbours = Neighbours { here: self.call_here(), elsewhere: self.ports.call_elsewhere.clone() };
         let driver = Driver::new(shard, self.ports.clone(), Arc::clone(&recent), watches, share, neighbours);
         for namespace in state.namespaces.values() {
-            // Its task has not begun, so this does not fail.
+            // The shard's task has not started, so this cannot fail.
             let _ = events.send(Event::Namespace(Box::new(namespace.clone())));
         }
         let _ = events.send(Event::Limits(Arc::clone(&state.limits)));
         let (before, myself) = (state.leaving.remove(&id), self.myself.clone());
         (self.ports.spawn)(Box::pin(async move {
             if let Some(mut before) = before {
-                // The earlier task may still write, but only under the range that this one is about to replace.
+                // The earlier task may still write, but only under the range id that this one is about to replace.
                 let _ = before.changed().await;
             }
             let ended = AssertUnwindSafe(driver.run(inbox)).catch_unwind().await;
             drop(alive);
             if let Err(panic) = ended {
                 myself.upgrade().inspect(|shards| shards.restart(id));
-                // Whoever runs tasks sees it, too. For the simulator it breaks a promise.
+                // The spawner sees the panic, too. In the simulator it violates an invariant.
                 resume_unwind(panic);
             }
         }));
@@ -222,7 +222,7 @@ impl Shards {
         state.held.insert(id, Arc::new(Handle { events, recent, ended }));
     }
 
-    /// Wait until this host does not have a shard, and its writes are finished.
+    /// Waits until this host no longer owns a shard, and the shard's writes have finished.
     pub(crate) async fn released(&self, shard: ShardId) {
         loop {
             let ended = {
@@ -245,33 +245,33 @@ impl Shards {
     /// Send an event to every shard.
     pub(crate) fn tell(&self, event: impl Fn() -> Event) {
         for handle in self.read().held.values() {
-            // It may have stopped.
+            // The shard may have stopped.
             let _ = handle.events.send(event());
         }
     }
 
-    /// Give every shard the present record of a namespace, also those that come later.
+    /// Gives the current record of a namespace to every shard, including those that start later.
     pub(crate) fn put_namespace(&self, namespace: &Namespace) {
         let mut state = self.write();
         state.namespaces.insert(namespace.id, namespace.clone());
         for handle in state.held.values() {
-            // It may have stopped.
+            // The shard may have stopped.
             let _ = handle.events.send(Event::Namespace(Box::new(namespace.clone())));
         }
     }
 
-    /// Give every shard the limits of runs, also those that come later.
+    /// Gives the run limits to every shard, including those that start later.
     pub(crate) fn put_limits(&self, limits: Arc<Limits>) {
         let mut state = self.write();
         for handle in state.held.values() {
-            // It may have stopped.
+            // The shard may have stopped.
             let _ = handle.events.send(Event::Limits(Arc::clone(&limits)));
         }
         state.limits = limits;
     }
 
     fn read(&self) -> RwLockReadGuard<'_, State> {
-        // A panic leaves nothing half changed.
+        // A panic cannot leave the state half updated.
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -280,5 +280,5 @@ impl Shards {
     }
 }
 
-/// Makes the seeds of one life of a shard differ from those of the next.
+/// Makes the random seed of one start of a shard differ from that of the next.
 const LIFE: u64 = 0x9e37_79b9_7f4a_7c15;

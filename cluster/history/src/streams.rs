@@ -1,4 +1,5 @@
-//! The streams that we dial: one for every pair of a shard here and a shard of a connected peer.
+//! The replication streams that this cluster dials: one for every pair of a local shard and a shard of a connected
+//! peer.
 
 use std::{
     collections::BTreeMap,
@@ -24,19 +25,19 @@ use tonic::{Request, Status, metadata::MetadataValue};
 
 use crate::{event::Event, ports::Ports};
 
-/// Where a shard gets events of its streams.
+/// The channel on which a shard receives the events of its streams.
 type Events = mpsc::UnboundedSender<Event>;
 
 /// Numbers the streams of this process, so that late events of a replaced one are recognised.
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
 
-/// A number that no other stream has.
+/// A unique stream number.
 pub(crate) fn next_number() -> u64 {
     NEXT_STREAM.fetch_add(1, Ordering::Relaxed)
 }
 
-/// For one shard of ours, until it has ended: dial clusters that are new or have a new address, and close the streams
-/// to those that are gone.
+/// Until the local shard has stopped: dials clusters that are new or have a new address, and closes the streams to
+/// those that were removed.
 pub(crate) async fn follow_clusters(
     ports: Ports,
     shard: ShardId,
@@ -75,7 +76,7 @@ fn pairs(ours: u32, theirs: u32) -> Vec<(ShardId, ShardId)> {
     (1..=more).map(|shard| (fold(shard, ours), fold(shard, theirs))).collect()
 }
 
-/// From a shard here to a shard of a peer.
+/// Dials the stream between a local shard and a shard of a peer.
 struct Way {
     ports: Ports,
     peer: Peer,
@@ -96,7 +97,7 @@ impl Way {
                 ended = self.stream() => ended,
             };
             match ended {
-                // The stream had worked, so the cause may be over: dial again soon.
+                // The stream had opened, so the failure may be transient: reset the backoff.
                 Ok(()) => pause = FIRST_PAUSE,
                 Err(status) => {
                     tracing::debug!(%peer, shard, reason = status.message(), "no replication stream");
@@ -148,7 +149,7 @@ impl Way {
     }
 }
 
-/// A stream that its shard counts as open, until this is dropped.
+/// A stream that its shard considers open until this is dropped.
 pub(crate) struct Open {
     key: StreamKey,
     pub(crate) number: u64,
@@ -156,7 +157,7 @@ pub(crate) struct Open {
 }
 
 impl Open {
-    /// Tell the shard that a stream is open, and where frames for its other end go.
+    /// Notifies the shard that a stream is open, and where to send frames for its other end.
     pub(crate) fn new(key: StreamKey, events: Events, frames: mpsc::UnboundedSender<Frame>) -> Arc<Self> {
         let number = next_number();
         // The shard may have stopped.
@@ -189,9 +190,9 @@ pub(crate) const HEADERS: [&str; 4] = [
     "temporal-server-shard-id",
 ];
 
-/// How long to wait before a broken stream is dialled again. The pause grows while that fails.
+/// Initial backoff before a broken stream is dialled again. It grows while dialling fails.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// The longest pause, and so the longest time for which the return of a peer goes unnoticed.
+/// The maximum backoff, and so the longest time for which the return of a peer goes unnoticed.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

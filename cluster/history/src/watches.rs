@@ -10,8 +10,8 @@ use replicator::{
     io::Notification,
 };
 
-/// The callers that wait, by run. Runs without any take no room. The order is fixed, so that simulations repeat
-/// exactly.
+/// The waiting callers, by run. Runs without any take no memory. The order is fixed, so that simulations are
+/// deterministic.
 #[derive(Default)]
 pub(crate) struct Watches {
     runs: Mutex<BTreeMap<RunKey, (ShardId, Weak<Channel>)>>,
@@ -19,7 +19,7 @@ pub(crate) struct Watches {
 
 type Channel = watch::Sender<News>;
 
-/// What is known of a run for which a caller waits.
+/// The latest update of a watched run.
 #[derive(Clone)]
 enum News {
     None,
@@ -27,7 +27,7 @@ enum News {
     Ended,
 }
 
-/// This host no longer has the shard of the run, so no news will come.
+/// This host no longer owns the run's shard, so no more updates will come.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Ended;
 
@@ -36,7 +36,7 @@ impl Watches {
     pub(crate) fn watch(self: &Arc<Self>, shard: ShardId, run: &RunKey) -> RunWatch {
         let mut runs = self.lock();
         let known = runs.get(run).and_then(|(_, channel)| channel.upgrade());
-        // Callers of a channel that has ended are about to learn that. This one gets a new channel.
+        // The watchers of an ended channel are about to find out. A new watcher gets a new channel.
         let known = known.filter(|channel| !matches!(*channel.borrow(), News::Ended));
         let channel = known.unwrap_or_else(|| {
             let channel = Arc::new(watch::Sender::new(News::None));
@@ -48,7 +48,7 @@ impl Watches {
         RunWatch { run: run.clone(), changes, channel, watches: Arc::clone(self) }
     }
 
-    /// A run has changed, durably.
+    /// Notifies the watchers of a durable change of a run.
     pub(crate) fn notify(&self, notification: Notification) {
         let channel = self.lock().get(&notification.run).and_then(|(_, channel)| channel.upgrade());
         if let Some(channel) = channel {
@@ -56,7 +56,7 @@ impl Watches {
         }
     }
 
-    /// This host no longer has a shard.
+    /// Ends the watches of a shard that this host no longer owns.
     pub(crate) fn end(&self, shard: ShardId) {
         let ended: Vec<_> = {
             let runs = self.lock();
@@ -77,7 +77,7 @@ impl Watches {
 pub struct RunWatch {
     run: RunKey,
     changes: watch::Receiver<News>,
-    /// Keeps the channel alive for as long as somebody waits.
+    /// Keeps the channel alive for as long as it has a watcher.
     channel: Arc<Channel>,
     watches: Arc<Watches>,
 }
@@ -87,7 +87,7 @@ impl RunWatch {
     ///
     /// # Errors
     ///
-    /// [`Ended`] when no more news will come.
+    /// [`Ended`] when no more updates will come.
     pub async fn changed(&mut self) -> Result<Notification, Ended> {
         loop {
             self.changes.changed().await.map_err(|watch::Closed| Ended)?;

@@ -1,4 +1,4 @@
-//! Two hosts over one store: shards go from one to the other.
+//! Two hosts on one store: shards move from one to the other.
 
 #![allow(clippy::disallowed_methods, reason = "a test brings its own world")]
 
@@ -52,7 +52,7 @@ async fn a_shard_answers_where_it_is_held_and_nowhere_else() {
     two.hold(&mine);
     check(ask(&two, "w").await, "not found");
 
-    // And back again, while the other has not let go: the range tells them apart.
+    // And back again, before the other host has released the shard: the range id tells the owners apart.
     one.hold_all();
     check(ask(&one, "w").await, "not found");
 }
@@ -85,7 +85,7 @@ async fn a_shard_that_may_not_be_taken_is_not() {
     assert_eq!(one.held(), BTreeSet::new());
 }
 
-/// A workflow is to begin in an hour, and the clock jumps over that hour, as it does when a machine was suspended.
+/// A workflow is to start in an hour, and the clock jumps over that hour, as it does when a machine was suspended.
 #[tokio::test]
 async fn a_timer_is_not_late_when_the_clock_jumps() {
     let world = World::new().await;
@@ -101,15 +101,15 @@ async fn a_timer_is_not_late_when_the_clock_jumps() {
     };
     let call = Call::Start(start.into());
     one.call(Request { workflow: run("w").workflow, run: None, call }).await.expect("it starts");
-    // Until its shard sleeps.
+    // Wait until its shard sleeps.
     tokio::time::sleep(Duration::from_millis(100)).await;
     world.clock.fetch_add(i64::try_from(hour.as_nanos()).expect("an hour"), Ordering::Relaxed);
     let offered = tokio::time::timeout(Duration::from_secs(60), world.offered.notified()).await;
     assert!(offered.is_ok(), "the workflow does not begin");
 }
 
-/// Nobody works for a workflow. Somebody asks, and gives up; the next one finds the place free, and a worker that comes is asked
-/// by him alone.
+/// A workflow has no worker. One caller sends a query and gives up. The next query is accepted, and a worker that then
+/// polls gets only that one.
 #[tokio::test]
 async fn a_question_is_forgotten_with_its_caller() {
     let world = World::new().await;
@@ -138,7 +138,7 @@ async fn a_question_is_forgotten_with_its_caller() {
     assert_eq!(second.now_or_never(), None, "it is not refused");
 }
 
-/// The shards of a workflow, and the others.
+/// The shard of a workflow, and all other shards.
 fn split(history: &History, workflow: &str) -> (BTreeSet<ShardId>, BTreeSet<ShardId>) {
     let shard = history.shard_of(&run(workflow).workflow);
     (1..=SHARDS).map(ShardId).partition(|other| *other == shard)
@@ -166,13 +166,13 @@ fn run(workflow: &str) -> RunKey {
     RunKey { workflow, run: RunId(Uuid::from_bytes([9; 16])) }
 }
 
-/// A store, and what is known of clusters.
+/// A store and the cluster metadata.
 struct World {
     store: Arc<dyn Store>,
     metadata: Metadata,
     /// The time, in nanoseconds.
     clock: Arc<AtomicI64>,
-    /// Told of every task for a worker.
+    /// Notified of every task for a worker.
     offered: Arc<Notify>,
 }
 
@@ -208,7 +208,7 @@ impl World {
         Self { store, metadata, clock, offered }
     }
 
-    /// A host that holds nothing yet.
+    /// A host that owns no shard yet.
     fn host(&self, seed: u64, claim: Option<Claim>) -> History {
         let clock = self.clock.clone();
         let ports = Ports {
@@ -235,7 +235,7 @@ impl World {
     }
 }
 
-/// Says when there is a task, and takes none.
+/// Signals each offered task, and takes none.
 struct Worker(Arc<Notify>);
 
 impl TaskSink for Worker {

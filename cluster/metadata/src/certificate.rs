@@ -1,11 +1,11 @@
-//! Which cluster a caller's certificate belongs to, or the secret that it showed instead. A caller can only be the cluster
-//! that these name.
+//! Which cluster a caller's certificate or shared secret belongs to. A caller can only act as the cluster that its
+//! credential names.
 
 use std::{fmt, sync::Arc};
 
 use tonic::{Extensions, Status};
 
-/// A trusted certificate or secret of a caller, as an extension of its calls.
+/// A caller's trusted certificate or secret, attached to its calls as an extension.
 #[derive(Clone)]
 pub struct Certificate {
     what: &'static str,
@@ -14,7 +14,7 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// A certificate: its names, for people, and whether they include that of a cluster.
+    /// A certificate: its names, for display, and a test of whether they include a cluster's name.
     pub fn new(names: String, is_of: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         Self { what: "certificate", names: names.into(), is_of: Arc::new(is_of) }
     }
@@ -26,7 +26,7 @@ impl Certificate {
         Self { what: "secret", names: cluster.into(), is_of: Arc::new(move |cluster| cluster == name) }
     }
 
-    /// Whether a caller may act for a cluster. A caller without a certificate may: if that is not wanted, the
+    /// Checks that a caller may act for a cluster. A caller without a certificate may: to prevent that, the
     /// configuration has to require certificates.
     ///
     /// # Errors

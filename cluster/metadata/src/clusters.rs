@@ -34,9 +34,9 @@ pub struct Own {
     pub cluster_id: Uuid,
     /// How many shards it has.
     pub shard_count: u32,
-    /// Its frontend's address, as other clusters are told: `host:port`.
+    /// The frontend address advertised to other clusters: `host:port`.
     pub address: String,
-    /// Its HTTP endpoint's address, as other clusters are told.
+    /// The HTTP address advertised to other clusters.
     pub http_address: String,
     /// Distance between two failover versions of one cluster.
     pub failover_version_increment: i64,
@@ -48,23 +48,22 @@ pub struct Own {
     pub is_master: bool,
     /// Where namespaces may archive histories.
     pub history_archival: Offer,
-    /// Where they may archive records for lists.
+    /// Where namespaces may archive visibility records.
     pub visibility_archival: Offer,
-    /// The other clusters that its configuration names, with their addresses. They are asked after a restore.
+    /// The other clusters that its configuration names, with their addresses. They are consulted after a restore.
     pub configured_peers: BTreeMap<ClusterName, String>,
 }
 
-/// The known clusters at one moment.
+/// A snapshot of the known clusters.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Their names and ids, and what they allow a namespace to be.
+    /// Their names and ids, and the namespace settings that they allow.
     pub federation: Federation,
     /// Their records, as stored.
     pub records: BTreeMap<ClusterName, ClusterMetadata>,
-    /// Connected clusters. Replication goes to and from each of them. As in Temporal, the flag for the connection
-    /// decides.
+    /// Connected clusters. Replication goes to and from each of them. As in Temporal, the connection flag decides.
     pub peers: BTreeMap<ClusterName, Peer>,
-    /// How often each record was written, by cluster.
+    /// The version of each stored record, by cluster.
     versions: BTreeMap<ClusterName, i64>,
 }
 
@@ -84,23 +83,23 @@ impl View {
 
 /// The known clusters, including this one. Clones share them.
 ///
-/// Code that depends on them uses [`Self::watch`], and so learns at once when a peer was added or removed.
+/// Code that depends on them uses [`Self::watch`], and so learns immediately when a peer is added or removed.
 #[derive(Clone)]
 pub struct Clusters {
     ports: Ports,
     own: Own,
     view: Arc<watch::Sender<Arc<View>>>,
-    /// Only one write at a time: each is checked against the result of the one before.
+    /// Serializes writes: each is checked against the result of the previous one.
     writing: Arc<Mutex<()>>,
 }
 
 impl Clusters {
-    /// Read the known clusters. Write this cluster's own record if it has changed.
+    /// Reads the known clusters, and writes this cluster's own record if it has changed.
     ///
     /// # Errors
     ///
-    /// When the configuration contradicts the store: the store belongs to another cluster, or a setting was changed
-    /// that never may.
+    /// When the configuration contradicts the store: the store belongs to another cluster, or an immutable setting was
+    /// changed.
     pub async fn open(ports: Ports, own: Own) -> Result<Self, OpenError> {
         check_own(&own)?;
         let mine = own.record();
@@ -112,7 +111,7 @@ impl Clusters {
         Err(OpenError::Unavailable(Unavailable("somebody else writes this cluster's record".into())))
     }
 
-    /// `None` when another host of the cluster wrote the record at the same time.
+    /// `None` when another host of the cluster wrote the record concurrently.
     async fn try_open(ports: &Ports, own: &Own, mine: &ClusterMetadata) -> Result<Option<Self>, OpenError> {
         let mut stored = ports.store.clusters().await.map_err(OpenError::Unavailable)?;
         let known = stored.iter().find(|record| record.name == own.name.as_str());
@@ -163,13 +162,13 @@ impl Clusters {
         self.view.subscribe()
     }
 
-    /// Ask which cluster is at an address.
+    /// Asks which cluster is at an address, and validates it.
     ///
-    /// A known peer need not answer if it is only to be disconnected: perhaps that is why it is disconnected.
+    /// A known peer need not respond if it is only to be disconnected: being unreachable may be the reason for that.
     ///
     /// # Errors
     ///
-    /// `Unavailable` when no cluster answers there, `InvalidArgument` when the two cannot be connected.
+    /// `Unavailable` when no cluster responds there, `InvalidArgument` when the two cannot be connected.
     pub(crate) async fn greet(&self, join: &Join) -> Result<DescribeClusterResponse, Status> {
         if !is_address(&join.address) {
             let text = format!("{:?} is not an address: host:port", join.address);
@@ -192,7 +191,7 @@ impl Clusters {
         Ok(answer)
     }
 
-    /// Add the cluster that answered, or update its record.
+    /// Adds the cluster that responded, or updates its record.
     ///
     /// # Errors
     ///
@@ -253,8 +252,8 @@ impl Clusters {
                 name.as_str()
             )));
         }
-        // Remove its place in the queue first. If it kept that and came back, it would miss messages. Without it, it
-        // starts from the beginning.
+        // Remove its position in the namespace queue first. If it kept the position and came back, it would miss
+        // messages. Without one, it starts from the beginning.
         self.ports.store.ack_published(name.as_str(), None).await.map_err(|cause| unavailable(&cause))?;
         self.ports.store.delete_cluster(name.as_str()).await.map_err(|cause| unavailable(&cause))?;
         self.reload().await?;
@@ -262,7 +261,7 @@ impl Clusters {
         Ok(())
     }
 
-    /// Another host has changed a record: read everything again, unless that is under way.
+    /// Reloads the records if another host has changed any.
     pub(crate) async fn read_again(&self) -> Result<(), Status> {
         let before = self.view();
         let stored = self.ports.store.clusters().await.map_err(|cause| unavailable(&cause))?;
@@ -275,7 +274,7 @@ impl Clusters {
         Ok(())
     }
 
-    /// Read the records again, and wake those who watch them.
+    /// Reloads the records and wakes their watchers.
     async fn reload(&self) -> Result<(), Status> {
         let stored = self.ports.store.clusters().await.map_err(|cause| unavailable(&cause))?;
         let view = build(&self.ports, &self.own, &stored, Some(&self.view()))
@@ -284,7 +283,7 @@ impl Clusters {
         Ok(())
     }
 
-    /// What the cluster at an address knows of the one with this name; of itself if the name is empty.
+    /// Asks the cluster at an address to describe the cluster with this name, or itself if the name is empty.
     pub(crate) async fn ask(&self, address: &str, name: &str) -> Result<DescribeClusterResponse, Status> {
         let mut peer = AdminServiceClient::new((self.ports.dial)(address));
         let question = peer.describe_cluster(DescribeClusterRequest { cluster_name: name.to_owned() });
@@ -292,7 +291,7 @@ impl Clusters {
         answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer within 10 s"))).map(|a| a.into_inner())
     }
 
-    /// The cluster that answered, with a channel to it, if it is to be connected and is not yet.
+    /// The cluster that responded, with a channel to it, if it is to be connected and is not yet.
     pub(crate) fn newcomer(&self, join: &Join, answer: &DescribeClusterResponse) -> Option<(ClusterName, PeerChannel)> {
         let name = ClusterName::from(answer.cluster_name.as_str());
         let is_new = join.connection && !self.view().peers.contains_key(&name);
@@ -302,7 +301,7 @@ impl Clusters {
         })
     }
 
-    /// The record of the cluster at an address, in the form of an answer.
+    /// The stored record of the cluster at an address, in the form of a response.
     fn known_at(&self, address: &str) -> Option<DescribeClusterResponse> {
         let view = self.view();
         let known = view.records.values().find(|record| record.cluster_address == address)?;
@@ -319,7 +318,7 @@ impl Clusters {
         })
     }
 
-    /// Whether a cluster can belong to this one's federation, in the API's words.
+    /// Checks that a cluster can join this one's federation. The errors have the wording of Temporal's API.
     fn check_remote(&self, view: &View, remote: &DescribeClusterResponse) -> Result<(), &'static str> {
         let own = &self.own;
         if remote.cluster_name == own.name.as_str() {
@@ -342,7 +341,7 @@ impl Clusters {
         }
         let name = ClusterName::from(remote.cluster_name.as_str());
         let id = i32::try_from(remote.initial_failover_version).unwrap_or(0);
-        // Its old record must not count against it.
+        // The cluster's old record must not conflict with its new one.
         let mut others = view.federation.topology.clone();
         others.remove(&name);
         match others.add(name, ClusterId(id)) {
@@ -358,7 +357,7 @@ impl Clusters {
 pub struct Join {
     /// Its address.
     pub address: String,
-    /// The address of its HTTP endpoint; empty: the one that it names.
+    /// The address of its HTTP endpoint; empty: the one that it advertises.
     pub http_address: String,
     /// Whether the two are connected.
     pub connection: bool,
@@ -409,7 +408,7 @@ fn check_own(own: &Own) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Settings that never change once they are written.
+/// Checks the settings that never change once they are written.
 fn check_immutable(before: &ClusterMetadata, now: &ClusterMetadata) -> Result<(), String> {
     let name = &before.cluster_name;
     let same = |what: &str, before: &dyn fmt::Display, now: &dyn fmt::Display| {
@@ -497,7 +496,7 @@ fn invalid_config(text: &str) -> Status {
 /// Why a cluster does not start.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum OpenError {
-    /// The store is not there.
+    /// The store is unavailable.
     Unavailable(Unavailable),
     /// The configuration contradicts the store, and an operator has to act. Nothing was changed.
     Contradiction(String),
@@ -514,8 +513,8 @@ impl fmt::Display for OpenError {
 
 impl std::error::Error for OpenError {}
 
-/// How many hosts of a cluster may start for the first time at the same moment.
+/// Attempts to write this cluster's record, and so the number of hosts that may start for the first time concurrently.
 const OTHERS: usize = 100;
 
-/// How long a new cluster may take to answer.
+/// Timeout for the response of a new cluster.
 const DESCRIBE: Duration = Duration::from_secs(10);

@@ -11,8 +11,8 @@ use tonic::{Request, Response, Status, metadata::MetadataMap};
 
 use crate::{Clusters, Namespaces};
 
-/// Header that asks a Meridian cluster to answer only when a namespace has at least this failover version. Other
-/// clusters answer at once, and are asked again.
+/// Header that asks a Meridian cluster to respond only when a namespace has at least this failover version. Other
+/// clusters respond immediately, and are polled.
 const VERSION: &str = "meridian-version";
 
 /// Wait until a peer has received a failover version of a namespace, however long that takes.
@@ -44,7 +44,7 @@ async fn ask(
     Ok(FailoverVersion(answer.failover_version))
 }
 
-/// Delay an answer until the namespace has the version that the request names, or for a limited time.
+/// Delays a response until the namespace has the version that the request names, or until a timeout.
 pub(crate) async fn wait(namespaces: &Namespaces, id: NamespaceId, metadata: &MetadataMap) {
     let wanted = metadata.get(VERSION).and_then(|version| version.to_str().ok()?.parse::<i64>().ok());
     let Some(wanted) = wanted else { return };
@@ -56,9 +56,9 @@ pub(crate) async fn wait(namespaces: &Namespaces, id: NamespaceId, metadata: &Me
     let _late = tokio::time::timeout(LONGEST_WAIT, has_it).await;
 }
 
-/// The longest delay of an answer.
+/// The maximum delay of a response.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
-/// How often a cluster is asked that answers at once.
+/// Poll interval for a cluster that responds immediately.
 const POLL: Duration = Duration::from_millis(200);
-/// How long to wait after a cluster did not answer.
+/// How long to wait after a cluster did not respond.
 const PAUSE: Duration = Duration::from_millis(50);

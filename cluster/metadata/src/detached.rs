@@ -1,4 +1,4 @@
-//! Work that is always finished once it has begun.
+//! Work that always runs to completion once it has started.
 
 use std::future::Future;
 
@@ -6,14 +6,14 @@ use store::Spawner;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-/// Run `work` to its end even if its caller goes away: what is in memory must follow what was written.
+/// Runs `work` to completion even if its caller is cancelled: the state in memory must follow what was written.
 pub(crate) async fn detached<T: Send + 'static>(
     spawn: &Spawner,
     work: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
     let (answer, wait) = oneshot::channel();
     spawn(Box::pin(async move {
-        // The caller may have gone.
+        // The caller may have stopped waiting.
         let _ = answer.send(work.await);
     }));
     wait.await.unwrap_or_else(|_| Err(Status::unavailable("the server is stopping")))

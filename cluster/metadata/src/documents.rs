@@ -1,4 +1,4 @@
-//! Messages that the store keeps whole, and that every host of the cluster may change.
+//! Documents: messages that are stored whole, and that every host of the cluster may change.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use tonic::Status;
 
 use crate::{Clusters, Peer, Ports, status::unavailable};
 
-/// A document and its version. One that was never written is empty, and has none.
+/// A document and its version. A document that was never written is empty and has no version.
 pub(crate) async fn read<M: Message + Default>(ports: &Ports, name: &str) -> Result<(M, Option<i64>), Unavailable> {
     let Some((version, bytes)) = ports.store.document(name).await? else { return Ok((M::default(), None)) };
     Ok((M::decode(bytes).map_err(|error| Unavailable(format!("document {name}: {error}")))?, Some(version)))
 }
 
-/// Write what `decide` makes of a document, and tell the other hosts. Answers how it is then.
+/// Applies `decide` to a document, writes it and notifies the other hosts. Returns the resulting document.
 pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
     ports: &Ports,
     name: &str,
@@ -30,7 +30,7 @@ pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
             return Ok((next, version));
         }
         let written = ports.store.put_document(name, version, next.encode_to_vec().into()).await;
-        // A write that has failed may be there all the same.
+        // A failed write may still have been applied.
         ports.tell().await;
         if let Some(version) = written.map_err(|cause| unavailable(&cause))? {
             return Ok((next, Some(version)));
@@ -39,7 +39,7 @@ pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
     Err(Status::unavailable("other hosts are changing the same; try again"))
 }
 
-/// Compare documents with all peers at once, for `patience` at most. `subject` names the documents in the log.
+/// Compares documents with all peers concurrently, for at most `patience`. `subject` names the documents in the log.
 pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
     clusters: &Clusters,
     subject: &str,
@@ -55,21 +55,21 @@ pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
             }
         });
     }
-    // A peer that is late gets the change with the next comparison.
+    // A slow peer gets the change with the next comparison.
     let _ = timeout(patience, join_all(comparisons)).await;
 }
 
-/// A number by which clusters compare a document: FNV-1a. That of an empty one is 0.
+/// The digest by which clusters compare a document: FNV-1a. It is 0 for an empty document.
 pub(crate) fn digest(document: &impl Message) -> u64 {
     document.encode_to_vec().iter().fold(0, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// How often a change is decided again because another host was quicker.
+/// How often a change is attempted when other hosts write concurrently.
 const ATTEMPTS: usize = 8;
 
-/// How long an operator waits for the peers to hear of a change.
+/// How long an operator's call waits for the peers to receive a change.
 pub(crate) const SOON: Duration = Duration::from_secs(1);
 
-/// Between two comparisons, and how long one may take.
+/// The interval between two comparisons, and the timeout of one.
 pub(crate) const AGAIN: Duration = Duration::from_secs(3);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);

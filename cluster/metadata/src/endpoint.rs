@@ -1,4 +1,4 @@
-//! The part of AdminService that another crate answers: everything about runs.
+//! The part of AdminService that another crate implements: everything about runs.
 
 use std::pin::Pin;
 
@@ -9,10 +9,10 @@ use tonic::{Request, Response, Status, async_trait};
 /// A stream of messages.
 pub type MessageStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send + 'static>>;
 
-/// Answers calls of peers about runs. Requests keep their headers, which name the shards at the ends of a stream.
+/// Serves peers' calls about runs. Requests keep their headers, which name the shards at the ends of a stream.
 #[async_trait]
 pub trait ReplicationEndpoint: Send + Sync + 'static {
-    /// Tasks of one shard for one shard of a peer, for as long as both are there.
+    /// Streams the tasks of one shard to one shard of a peer, for as long as both are available.
     async fn stream_workflow_replication_messages(
         &self,
         request: Request<MessageStream<admin::StreamWorkflowReplicationMessagesRequest>>,

@@ -1,8 +1,8 @@
 //! The namespace replication queue, as peers read it.
 //!
-//! A reader without a valid place in the queue gets all namespaces as they are now, and then goes on from the end of
-//! the queue. So nothing has to be kept for a peer that never came. A peer that was disconnected for too long misses
-//! nothing, and neither does one whose place is in a queue that this cluster has lost.
+//! A reader without a valid position in the queue gets a snapshot of all namespaces, and then continues from the end of
+//! the queue. So nothing has to be kept for a peer that never connected. A peer that was disconnected for too long
+//! misses nothing, and neither does one whose position is in a queue that this cluster has lost.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,20 +18,20 @@ use tonic::Status;
 
 use crate::{clusters::Clusters, namespaces::Namespaces, ports::Ports, status::unavailable};
 
-/// Header by which one Meridian cluster asks another to delay its answer until there is news, and by which that one
-/// confirms it. Temporal clusters neither send nor answer it.
+/// Header by which one Meridian cluster requests a long poll from another, and by which the other confirms it. Temporal
+/// clusters neither send nor return it.
 pub(crate) const WAIT: &str = "meridian-wait";
 
-/// What a reader writes into that header if it knows what becomes of removed namespaces. Readers of earlier releases write
-/// something else, and are not told of any.
+/// The value of that header from a reader that supports removed namespaces. Readers of earlier releases send another
+/// value, and receive no removals.
 pub(crate) const KNOWS_REMOVALS: &str = "removals";
 
-/// How a reader understands answers.
+/// The capabilities of a reader.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Reader {
-    /// Whether an answer without news may be delayed.
+    /// Whether an empty response may be delayed (a long poll).
     pub(crate) waits: bool,
-    /// Whether it is told of removed namespaces.
+    /// Whether the reader receives removed namespaces.
     pub(crate) knows_removals: bool,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    /// Answer a peer with what is new since its last request. An answer without news may be delayed for a while.
+    /// Returns the messages since a peer's last request. An empty response may be delayed for a while.
     pub(crate) async fn messages(
         &self,
         request: &GetNamespaceReplicationMessagesRequest,
@@ -69,7 +69,7 @@ impl Feed {
             }
             tokio::select! {
                 biased;
-                // The reader comes back to another host, or later.
+                // The reader retries on another host, or later.
                 () = self.stop.cancelled() => return Err(Status::unavailable("the server is stopping")),
                 changed = published.changed() => if changed.is_ok() { continue },
                 () = &mut until => {}
@@ -78,8 +78,8 @@ impl Feed {
         }
     }
 
-    /// Where the reader goes on; `None` when it has no valid place. What it has received is noted, and deleted once
-    /// every peer has it.
+    /// The position from which the reader continues; `None` when it has no valid one. Records what the reader has
+    /// processed, and deletes the messages that every peer has.
     async fn place(&self, request: &GetNamespaceReplicationMessagesRequest) -> Result<Option<i64>, Status> {
         let reader = request.cluster_name.as_str();
         let store = &self.ports.store;
@@ -95,13 +95,14 @@ impl Feed {
             }
         }
         Ok(match request.last_retrieved_message_id {
-            // It has restarted. This is the place that it last confirmed.
+            // The reader has restarted. Use the position that it last acknowledged.
             NOTHING => known,
             place => Some(place),
         })
     }
 
-    /// Delete what every connected peer has received, and what exceeds the limit for one that does not read.
+    /// Deletes the messages that every connected peer has received, and those beyond the limit for a peer that does not
+    /// read.
     async fn forget(&self, acks: &BTreeMap<String, i64>, last: i64) {
         let view = self.clusters.view();
         let taken_by_all =
@@ -121,7 +122,7 @@ impl Feed {
         let rows = store.published(place, PAGE).await.map_err(|cause| unavailable(&cause))?;
         let is_next = match rows.first() {
             Some((first, _)) => *first == place + 1,
-            // The reader is at the end, unless later messages were deleted or the queue never was so long.
+            // The reader is at the end, unless later messages were deleted or the queue never reached its position.
             None => store.last_published().await.map_err(|cause| unavailable(&cause))? == place,
         };
         if !is_next {
@@ -138,10 +139,10 @@ impl Feed {
         Ok(messages)
     }
 
-    /// Every global namespace as it is now, and the end of the queue from before.
+    /// A snapshot of every global namespace, with the end of the queue as read before the snapshot.
     async fn everything(&self) -> Result<ReplicationMessages, Status> {
         let store = &self.ports.store;
-        // A change may be in the queue and not in memory yet. A reader that goes on after it would never get it.
+        // A change may be in the queue and not in memory yet. A reader that continues after it would never get it.
         let mut settled = self.namespaces.settled().await;
         let mut last = store.last_published().await.map_err(|cause| unavailable(&cause))?;
         settled.read().await?;
@@ -152,7 +153,8 @@ impl Feed {
         if last == NOTHING
             && let Some(first) = tasks.first()
         {
-            // In Temporal's messages, an empty queue has no end from which to go on. A repeated message gives it one.
+            // Temporal's messages cannot express the end of an empty queue. Publishing a duplicate message gives it an
+            // end.
             let repeated = store.publish(vec![first.encode_to_vec().into()]).await;
             last = repeated.map_err(|cause| unavailable(&cause))?;
         }
@@ -166,14 +168,14 @@ fn is_removal(task: &ReplicationTask) -> bool {
     namespace.info.as_ref().is_some_and(|info| info.state == NamespaceState::Deleted as i32)
 }
 
-/// A place before the first message. Readers also send it to go on from their last place.
+/// The position before the first message. Readers also send it to resume from their last position.
 pub(crate) const NOTHING: i64 = -1;
 
-/// Messages in one answer, as in Temporal.
+/// Messages per response, as in Temporal.
 const PAGE: usize = 100;
 
-/// The longest delay of an answer. Proxies do not take the connection for dead within this time.
+/// The maximum delay of a response: short enough that proxies do not consider the connection dead.
 const LONGEST_WAIT: Duration = Duration::from_secs(20);
 
-/// Messages that are kept for a peer that does not read. Beyond that it gets all namespaces instead.
+/// The number of messages kept for a peer that does not read. Beyond that it gets a snapshot instead.
 const LONGEST_QUEUE: i64 = 10_000;

@@ -1,8 +1,9 @@
-//! What a cluster says about itself with every call to another one, and whether that fits what is known here.
+//! The identity that a cluster sends with every call to another one, and its validation by the receiver.
 //!
-//! Temporal's calls say little about their caller, and its clusters trust that: any caller may acknowledge for any
-//! cluster. Calls of Meridian clusters name the caller and the cluster that is meant. If that does not fit what the
-//! receiver knows, it refuses the call and says why. Calls without this are from operators and from Temporal clusters.
+//! Temporal's calls say little about their caller, and its clusters trust them: any caller may acknowledge for any
+//! cluster. Calls of Meridian clusters name the caller and the intended receiver. If that does not match the receiver's
+//! records, it rejects the call with the reason. Calls without an introduction come from operators and Temporal
+//! clusters.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::{
     clusters::{Clusters, View},
 };
 
-/// What a caller says about itself, and which cluster it means.
+/// The identity of a caller, and the cluster that it intends to call.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Introduction {
     /// The caller's name.
@@ -28,9 +29,9 @@ pub struct Introduction {
     pub id: ClusterId,
     /// The id that its store was given at its first start.
     pub cluster_id: Arc<str>,
-    /// The distance between two of its failover versions.
+    /// Its failover version increment.
     pub increment: i64,
-    /// The cluster that it means.
+    /// The intended receiver.
     pub to: ClusterId,
 }
 
@@ -47,7 +48,7 @@ impl Interceptor for Introduction {
 }
 
 impl Introduction {
-    /// What a call says about its caller; `None` when it says nothing.
+    /// Parses the introduction of a call; `None` when it has none.
     ///
     /// # Errors
     ///
@@ -77,11 +78,11 @@ impl Introduction {
         }))
     }
 
-    /// Whether all of it fits what is known here.
+    /// Checks the introduction against the known clusters.
     ///
     /// # Errors
     ///
-    /// `FailedPrecondition`, naming what does not.
+    /// `FailedPrecondition`, naming the mismatch.
     pub fn check(&self, view: &View) -> Result<(), Status> {
         let topology = &view.federation.topology;
         let refuse = |text: String| Err(Status::failed_precondition(text));
@@ -108,7 +109,8 @@ impl Introduction {
         }
     }
 
-    /// The first difference from the record: the name of the value, as it is known, and as the caller sent it.
+    /// The first difference from the record: the name of the field, its known value, and the value that the caller
+    /// sent.
     fn difference(&self, known: &ClusterMetadata) -> Option<(&'static str, String, String)> {
         let parts = [
             ("initial failover version", known.initial_failover_version.to_string(), self.id.0.to_string()),
@@ -119,7 +121,7 @@ impl Introduction {
     }
 }
 
-/// Refuses calls of clusters that are not what they claim, for all methods.
+/// Rejects calls of clusters that are not who they claim to be, for all methods.
 #[derive(Clone)]
 pub struct Guard(Clusters);
 
@@ -147,7 +149,7 @@ impl Interceptor for Guard {
                 }
             })?;
         }
-        // Streams name their reader by number. Those of Temporal clusters have nothing else.
+        // Streams name their reader by cluster id. Streams of Temporal clusters carry no other identity.
         let reader = request.metadata().get(READER).and_then(|id| id.to_str().ok()?.parse().ok());
         if let Some(peer) = reader.and_then(|id| self.0.view().peer(ClusterId(id)).cloned()) {
             Certificate::check(request.extensions(), peer.name.as_str())?;

@@ -1,11 +1,12 @@
 //! This crate runs no workflow and knows no shard. It decides nothing about a namespace: the rules are in
-//! [`replicator_types::namespace`], and this crate writes and sends the results. It does not poll for changes where it can be
-//! told of them: every change is pushed to those who wait for it.
+//! [`replicator_types::namespace`], and this crate stores and sends the results. It avoids polling where it can: every
+//! change is pushed to its watchers.
 //!
-//! It holds the namespaces ([`Namespaces`]), the clusters ([`Clusters`]) and the Nexus endpoints ([`NexusEndpoints`]). It
-//! exchanges namespaces and endpoints with peers, and answers the calls about all of that ([`service`]). [`Metadata`] is the whole.
+//! It holds the namespaces ([`Namespaces`]), the clusters ([`Clusters`]) and the Nexus endpoints ([`NexusEndpoints`]).
+//! It exchanges namespaces and endpoints with peers, and serves the calls about all of them ([`service`]). [`Metadata`]
+//! combines these parts.
 //!
-//! [`status::status`] packs the details of errors for those who answer calls.
+//! [`status::status`] encodes error details for RPC handlers.
 
 pub mod ports;
 pub mod status;
@@ -76,11 +77,11 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Read what is stored. Nothing is exchanged with peers before [`Self::start`].
+    /// Loads the stored metadata. Nothing is exchanged with peers before [`Self::start`].
     ///
     /// # Errors
     ///
-    /// When the store does not answer, or contradicts `own`.
+    /// When the store is unavailable, or contradicts `own`.
     pub async fn open(ports: Ports, own: Own) -> Result<Self, OpenError> {
         let clusters = Clusters::open(ports.clone(), own).await?;
         let namespaces = Namespaces::open(ports.clone(), clusters.clone()).await?;
@@ -102,23 +103,23 @@ impl Metadata {
         Ok(Self { ports, clusters, namespaces, nexus_endpoints, routings, feed, pullers, recall, refresher, stop })
     }
 
-    /// After a restore, no namespace goes on without this one's ruling. Called once, before [`Self::start`].
+    /// After a restore, no namespace resumes without this arbiter's ruling. Called once, before [`Self::start`].
     pub fn defer_to(&self, arbiter: Arbiter) {
         self.recall.defer_to(arbiter);
     }
 
-    /// From now on receive the namespaces of every connected peer.
+    /// Starts receiving the namespaces of every connected peer.
     pub fn start(&self) {
         self.hear_peers(self.stop.clone());
     }
 
-    /// Wait until every connected peer has sent its namespaces, but no longer than `patience`. They may have failed
-    /// over while this cluster was down.
+    /// Waits until every connected peer has sent its namespaces, for at most `patience`. They may have failed over
+    /// while this cluster was down.
     pub async fn first_word(&self, patience: Duration) {
         self.recall.first_word(patience).await;
     }
 
-    /// Receive the namespaces of every connected peer until `stop`. In a cluster of several hosts only one does so.
+    /// Receives the namespaces of every connected peer until `stop`. In a cluster of several hosts only one does so.
     pub fn hear_peers(&self, stop: CancellationToken) {
         let both = join(self.nexus_endpoints.clone().keep_in_step(), self.routings.clone().keep_in_step());
         let in_step = stop.clone().run_until_cancelled_owned(both);
@@ -126,11 +127,11 @@ impl Metadata {
         (self.ports.spawn)(Box::pin(self.pullers.until(stop).run()));
     }
 
-    /// Another host of this cluster has changed something: read it again.
+    /// Reloads the metadata after another host of this cluster has changed it.
     ///
     /// # Errors
     ///
-    /// When the store does not answer.
+    /// When the store is unavailable.
     pub async fn read_again(&self) -> Result<(), Status> {
         // Clusters first, because namespaces name them.
         self.clusters.read_again().await?;
@@ -139,7 +140,7 @@ impl Metadata {
         self.nexus_endpoints.read().await.map(drop).map_err(|cause| status::unavailable(&cause))
     }
 
-    /// Receive nothing any more, and answer peers that wait for news.
+    /// Stops receiving, and ends the long polls of peers.
     pub fn stop(&self) {
         self.stop.cancel();
     }
@@ -168,11 +169,11 @@ impl Metadata {
         &self.clusters
     }
 
-    /// Connect a peer, or update how it is known.
+    /// Connects a peer, or updates its record.
     ///
     /// # Errors
     ///
-    /// `Unavailable` when no cluster answers there, `InvalidArgument` when the two cannot be connected,
+    /// `Unavailable` when no cluster responds there, `InvalidArgument` when the two cannot be connected,
     /// `FailedPrecondition` when a shared namespace of one has the name of another namespace in the other.
     pub async fn join(&self, join: Join) -> Result<(), Status> {
         let (clusters, namespaces) = (self.clusters.clone(), self.namespaces.clone());
@@ -197,26 +198,26 @@ impl Metadata {
         detached::detached(&self.ports.spawn, work).await
     }
 
-    /// Check that a namespace's name does not belong to another namespace in a cluster where it is to be, or to which
-    /// its calls are forwarded.
+    /// Checks that a namespace's name does not belong to another namespace in a cluster to which it is replicated, or
+    /// to which its calls are forwarded.
     ///
     /// # Errors
     ///
-    /// `FailedPrecondition`, naming both and what to do. If the cluster cannot be asked, that is no error.
+    /// `FailedPrecondition`, naming both and the fix. An unreachable cluster is not an error.
     pub async fn check_name(&self, namespace: &Namespace, in_cluster: &ClusterName) -> Result<(), Status> {
         self.namespaces.names().check_peer(namespace, in_cluster).await
     }
 
-    /// Names that belong to two namespaces, of which one is to be in both clusters. Only the host that receives from
-    /// peers knows them.
+    /// Names that belong to two namespaces, one of which spans both clusters. Only the host that receives from peers
+    /// knows them.
     #[must_use]
     pub fn collisions(&self) -> Vec<Collision> {
         self.namespaces.names().collisions(&self.namespaces)
     }
 
-    /// Fetch a namespace from a peer that has a newer record. Shards ask for this with
-    /// [`replicator_types::io::Output::RefreshNamespace`]. Listeners get it like any change. Another request for the
-    /// same namespace does nothing meanwhile.
+    /// Fetches a namespace from a peer that has a newer record. Shards request this with
+    /// [`replicator_types::io::Output::RefreshNamespace`]. Listeners get it like any change. A concurrent request for
+    /// the same namespace does nothing.
     ///
     /// # Errors
     ///
@@ -242,8 +243,8 @@ impl Metadata {
         self.namespaces.life() != Life::FIRST
     }
 
-    /// Namespaces that wait because the store was restored, and for each the clusters that still have to send what they
-    /// know of it.
+    /// Namespaces that await recovery after a restore of the store, each with the clusters that have yet to send their
+    /// record of it.
     #[must_use]
     pub fn resting(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
         self.recall.resting()

@@ -1,5 +1,5 @@
-//! Peers that a restored cluster has to ask although its backup does not know them: those of its configuration, and those
-//! that the operator names with `schema restored --peer`. Each is connected if it knows this cluster.
+//! Peers that a restored cluster has to consult although its backup does not know them: those of its configuration, and
+//! those that the operator names with `schema restored --peer`. Each is connected if it knows this cluster.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -22,11 +22,11 @@ pub(crate) struct NamedPeers {
     pending: Arc<watch::Sender<BTreeSet<String>>>,
 }
 
-/// Have the next server on a restored store ask the clusters at these addresses, in place of those named before.
+/// Has the next server on a restored store consult the clusters at these addresses. Replaces those named before.
 ///
 /// # Errors
 ///
-/// When the store does not answer.
+/// When the store is unavailable.
 pub async fn name_peers(store: &dyn Store, addresses: &[String]) -> Result<(), Unavailable> {
     loop {
         let (version, _) = read(store).await?;
@@ -46,7 +46,7 @@ impl NamedPeers {
         if life != Life::FIRST {
             pending.extend(read(&*store).await?.1);
         }
-        // Once every namespace goes on, a cluster that the store does not know is one that an operator has removed.
+        // Once every namespace has resumed, a cluster that the store does not know is one that an operator has removed.
         if life != Life::FIRST && (all.is_empty() || all.iter().any(|known| recovery::is_waiting(known, life))) {
             let view = clusters.view();
             let unknown = clusters.own().configured_peers.iter().filter(|(name, _)| !view.records.contains_key(name));
@@ -63,7 +63,7 @@ impl NamedPeers {
         self.pending.subscribe()
     }
 
-    /// Connect all of them, however long they take to answer.
+    /// Connects all pending peers, however long they take to respond.
     pub(crate) async fn connect(&self) {
         join_all(self.pending().into_iter().map(|address| self.connect_at_last(address))).await;
     }
@@ -98,7 +98,8 @@ impl NamedPeers {
         self.strike_off(address).await.map_err(|cause| crate::status::unavailable(&cause))
     }
 
-    /// If an operator disconnects it later, the next start must not connect it again.
+    /// Removes an address from the stored list: if an operator disconnects the peer later, the next start must not
+    /// reconnect it.
     async fn strike_off(&self, address: &str) -> Result<(), Unavailable> {
         loop {
             let (version, mut named) = read(&*self.store).await?;
@@ -119,8 +120,8 @@ async fn read(store: &dyn Store) -> Result<(Option<i64>, Vec<String>), Unavailab
     Ok((Some(version), String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()))
 }
 
-/// It has an address in each line.
+/// The document has one address per line.
 const DOCUMENT: &str = "peers-to-ask";
 
-/// How long to wait before a peer that did not answer is tried again.
+/// How long to wait before retrying a peer that did not respond.
 const RETRY: Duration = Duration::from_millis(500);

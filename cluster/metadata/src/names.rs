@@ -1,8 +1,8 @@
 //! Checks whether a name belongs to the same namespace in other clusters ([`replicator_types::namespace::collision`]).
 //!
-//! No cluster sends its local namespaces to others, so others have to be asked: before a change puts a namespace there,
-//! and again as soon as a cluster can be reached, because it may be unreachable before. The question is a call that
-//! every cluster answers.
+//! Clusters do not replicate their local namespaces, so they have to be asked: before a change adds a namespace to a
+//! cluster, and again as soon as the cluster is reachable, because it may not have been before. The check uses an RPC
+//! that every cluster serves.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -39,7 +39,7 @@ pub(crate) struct Names {
     clusters: Clusters,
     /// The latest results, by peer and name.
     found: Arc<Mutex<BTreeMap<(ClusterName, String), Collision>>>,
-    /// Namespaces that were found to be the same under their name in a peer, since it was connected.
+    /// Namespaces whose name was found to denote the same namespace in a peer, since the peer was connected.
     same: Arc<Mutex<HashSet<(ClusterName, NamespaceId)>>>,
 }
 
@@ -48,11 +48,11 @@ impl Names {
         Self { clusters, found: Arc::default(), same: Arc::default() }
     }
 
-    /// Refuse a change that would put a namespace into a cluster where another one has its name.
+    /// Rejects a change that would add a namespace to a cluster where another one has its name.
     ///
     /// # Errors
     ///
-    /// `FailedPrecondition`, naming both. If the cluster cannot be asked, that is no error.
+    /// `FailedPrecondition`, naming both. An unreachable cluster is not an error.
     pub(crate) async fn check_change(&self, old: Option<&Namespace>, new: &Namespace) -> Result<(), Status> {
         let here = &self.clusters.own().name;
         let ours = Held::after(old, new, here);
@@ -72,7 +72,7 @@ impl Names {
     }
 
     async fn check(&self, name: &str, ours: &Held, peer: &ClusterName) -> Result<(), Status> {
-        // A failover does not wait for an answer that is known.
+        // A failover must not wait for a result that is already known.
         if ours.id().is_some_and(|id| self.is_same(peer, id)) {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl Names {
             let mut is_answered = true;
             for ours in namespaces.list() {
                 let is_shared = ours.is_global && ours.is_on(&peer.name);
-                // If it is the peer's namespace that is shared, the peer sends it to us.
+                // If it is the peer's namespace that is shared, the peer replicates it to this cluster.
                 let is_wanted = is_shared || is_first || self.is_found(&peer.name, &ours.name);
                 if ours.state == NamespaceState::Deleted || !is_wanted || self.is_same(&peer.name, ours.id) {
                     continue;
@@ -168,7 +168,7 @@ impl Names {
         }
     }
 
-    /// A peer has sent a namespace that it shares.
+    /// Checks a shared namespace received from a peer.
     pub(crate) fn hear(&self, namespaces: &Namespaces, peer: &ClusterName, task: &NamespaceTaskAttributes) {
         let Some(name) = task.info.as_ref().map(|info| info.name.as_str()) else { return };
         let ours = namespaces.get(name).map(|ours| Held::of(&ours, &self.clusters.own().name));
@@ -222,8 +222,8 @@ impl Names {
     }
 }
 
-/// What a cluster has under a name. The call has no introduction, because a cluster that does not know this one yet
-/// would refuse it.
+/// Looks up a name in a cluster. The call has no introduction, because a cluster that does not know this one yet would
+/// reject it.
 async fn ask(channel: PeerChannel, name: &str, peer: &ClusterName) -> Result<Option<Held>, Status> {
     let mut request = Request::new(GetNamespaceRequest { attributes: Some(Attributes::Namespace(name.to_owned())) });
     request.set_timeout(PATIENCE);
@@ -240,14 +240,14 @@ fn refusal(found: &Collision) -> Status {
     Status::failed_precondition(found.to_string())
 }
 
-/// How long a cluster may take to answer. A caller waits for it.
+/// Timeout for one lookup. A caller is waiting for it.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The same for all names, when a cluster is to be connected.
+/// Timeout for the lookups of all names when a cluster is to be connected.
 const NEWCOMER: Duration = Duration::from_secs(10);
-/// How many names are compared at the same time then.
+/// How many of those lookups run concurrently.
 const AT_ONCE: usize = 32;
-/// How long to wait after a peer did not answer.
+/// Backoff after a peer did not respond.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// How often a peer is asked again that has another namespace of a name, or has not received ours yet.
+/// Interval for rechecking a peer that has a colliding namespace, or has not received ours yet.
 const AGAIN: Duration = Duration::from_secs(10);

@@ -34,12 +34,12 @@ use crate::{
     status::{namespace_not_found, refused, unavailable},
 };
 
-/// Gets every namespace, and then every change as soon as it is durable, in order.
+/// Receives every namespace, and then every change as soon as it is durable, in order.
 pub type Listener = Box<dyn Fn(&Arc<Namespace>) + Send + Sync>;
 
 /// The namespaces of this cluster, all in memory. Clones share them.
 ///
-/// A change is answered when it is durable, visible in here and known to every listener.
+/// A change returns once it is durable, visible here and delivered to every listener.
 #[derive(Clone)]
 pub struct Namespaces {
     shared: Arc<Shared>,
@@ -47,42 +47,42 @@ pub struct Namespaces {
 
 struct Shared {
     ports: Ports,
-    /// The life of the store.
+    /// The store incarnation.
     life: Life,
     clusters: Clusters,
     names: Names,
     table: watch::Sender<Table>,
     writer: Mutex<Writer>,
     entropy: SyncMutex<Entropy>,
-    /// Changes whenever there is news for peers.
+    /// Changes whenever a message for peers is published.
     published: watch::Sender<u64>,
 }
 
-/// What only one change at a time may use.
+/// The state behind the write lock.
 struct Writer {
-    /// The number of the last change, which the next write must name.
+    /// The notification version of the last change, on which the next write is conditional.
     notification: i64,
     listeners: Vec<Listener>,
 }
 
-/// While this is held, no change is under way in this process.
+/// While this is held, no change is in progress in this process.
 pub(crate) struct Settled<'a> {
     shared: &'a Shared,
     writer: MutexGuard<'a, Writer>,
 }
 
 impl Settled<'_> {
-    /// Read the store again: another host may have changed something.
+    /// Reloads from the store: another host may have changed something.
     pub(crate) async fn read(&mut self) -> Result<(), Status> {
         self.shared.reload(&mut self.writer).await
     }
 }
 
-/// The namespaces at one moment.
+/// A snapshot of the namespaces.
 #[derive(Default)]
 pub(crate) struct Table {
     by_id: HashMap<NamespaceId, Arc<Namespace>>,
-    /// Ordered, because lists have pages.
+    /// Ordered, for pagination.
     by_name: BTreeMap<String, NamespaceId>,
 }
 
@@ -110,12 +110,12 @@ impl Namespaces {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// The life of the store.
+    /// The store incarnation.
     pub(crate) fn life(&self) -> Life {
         self.shared.life
     }
 
-    /// Whether a namespace waits for other clusters, because the store was restored from a backup.
+    /// Whether a namespace is waiting for other clusters because the store was restored from a backup.
     #[must_use]
     pub fn is_waiting(&self, namespace: &Namespace) -> bool {
         recovery::is_waiting(namespace, self.shared.life)
@@ -162,7 +162,7 @@ impl Namespaces {
         ids.map(|(_, id)| table.by_id[id].clone()).collect()
     }
 
-    /// Wait until a namespace differs from `seen`; `None` when it is gone.
+    /// Waits until a namespace differs from `seen`; `None` when it no longer exists.
     pub async fn changed(&self, seen: &Arc<Namespace>) -> Option<Arc<Namespace>> {
         let mut table = self.shared.table.subscribe();
         let other = |table: &Table| table.by_id.get(&seen.id).is_none_or(|now| !Arc::ptr_eq(now, seen));
@@ -179,8 +179,8 @@ impl Namespaces {
         table.by_name(name).cloned()
     }
 
-    /// Give `listener` all namespaces, and then every change. Others wait while it is called, so it must not wait
-    /// itself.
+    /// Calls `listener` with all namespaces, and then with every change. It runs under the write lock, so it must not
+    /// block.
     pub async fn listen(&self, listener: Listener) {
         let mut writer = self.shared.writer.lock().await;
         for namespace in self.list() {
@@ -189,7 +189,7 @@ impl Namespaces {
         writer.listeners.push(listener);
     }
 
-    /// Wait until no change is under way. While the answer is held, this process changes nothing.
+    /// Waits until no change is in progress. While the guard is held, this process changes nothing.
     pub(crate) async fn settled(&self) -> Settled<'_> {
         Settled { shared: &self.shared, writer: self.shared.writer.lock().await }
     }
@@ -199,28 +199,28 @@ impl Namespaces {
         self.shared.table.subscribe()
     }
 
-    /// Changes whenever there is news for peers.
+    /// Changes whenever a message for peers is published.
     pub(crate) fn published(&self) -> watch::Receiver<u64> {
         self.shared.published.subscribe()
     }
 
-    /// Merge a record that a peer sent. Answers whether it changed anything.
+    /// Merges a record that a peer sent. Returns whether it changed anything.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` when it can never be merged. Any other error may pass.
+    /// `InvalidArgument` when it can never be merged. Any other error may be transient.
     pub async fn hear(&self, task: NamespaceTaskAttributes) -> Result<bool, Status> {
         let here = self.shared.clusters.own().name.clone();
         let wrote = self.write(move |table, _| heard(table, &task, &here)).await?;
         Ok(wrote.is_some())
     }
 
-    /// Change a namespace. `decide` gets the present record and returns the change. It is called again if another
-    /// change came first.
+    /// Changes a namespace. `decide` gets the current record and returns the change. It is called again after a
+    /// conflict with another change.
     ///
     /// # Errors
     ///
-    /// The refusal of `decide`, or that the store does not answer.
+    /// The refusal of `decide`, or that the store is unavailable.
     pub async fn change(
         &self,
         name: String,
@@ -230,7 +230,7 @@ impl Namespaces {
         Ok(wrote.expect("a change is written"))
     }
 
-    /// The same, but `decide` may say that nothing has to change.
+    /// Like [`Self::change`], but `decide` may return that nothing has to change.
     ///
     /// # Errors
     ///
@@ -248,8 +248,8 @@ impl Namespaces {
         .await
     }
 
-    /// Check that a change does not put a namespace into a cluster where another one has its name. That means asking
-    /// other clusters, and nothing waits meanwhile: the change is decided again when it is written.
+    /// Checks that a change does not add a namespace to a cluster where another one has its name. This calls other
+    /// clusters, so no lock is held: the change is decided again when it is written.
     pub(crate) async fn check_names(
         &self,
         name: &str,
@@ -264,11 +264,11 @@ impl Namespaces {
         }
     }
 
-    /// Remove a namespace. Answers it as it is from now on.
+    /// Removes a namespace, and returns its new record.
     ///
     /// # Errors
     ///
-    /// When there is no such namespace, it cannot be removed here, or the store does not answer.
+    /// When there is no such namespace, it cannot be removed here, or the store is unavailable.
     pub(crate) async fn remove(&self, name: String, keep: Duration) -> Result<Arc<Namespace>, Status> {
         let (clock, known) = (self.shared.ports.clock.clone(), name.clone());
         let remove = move |table: &Table, federation: &Federation| {
@@ -281,11 +281,11 @@ impl Namespaces {
         }
     }
 
-    /// Forget a removed namespace, of which no run is left.
+    /// Deletes the record of a removed namespace that has no runs left.
     ///
     /// # Errors
     ///
-    /// When the store does not answer.
+    /// When the store is unavailable.
     pub async fn forget(&self, id: NamespaceId) -> Result<(), Status> {
         let shared = self.shared.clone();
         detached(&self.shared.ports.spawn, async move {
@@ -296,11 +296,11 @@ impl Namespaces {
         .await
     }
 
-    /// Let a namespace go on after the store was restored. Answers its failover version.
+    /// Resumes a namespace after the store was restored. Returns its failover version.
     ///
     /// # Errors
     ///
-    /// When there is no such namespace, or the store does not answer.
+    /// When there is no such namespace, or the store is unavailable.
     pub(crate) async fn resume(&self, name: String, ruling: Ruling) -> Result<i64, Status> {
         let (clock, life) = (self.shared.ports.clock.clone(), self.shared.life);
         let known = name.clone();
@@ -315,7 +315,7 @@ impl Namespaces {
         self.resolve(&name).map(|namespace| namespace.failover_version.0)
     }
 
-    /// Add a namespace. `decide` learns whether its name is taken.
+    /// Adds a namespace. The first argument of `decide` is whether the name is taken.
     pub(crate) async fn add(
         &self,
         name: String,
@@ -341,7 +341,7 @@ impl Namespaces {
         detached(&self.shared.ports.spawn, async move {
             let wrote = shared.write(decide).await;
             if !matches!(wrote, Ok(None)) {
-                // Release the lock first: other hosts may be about to tell us of a change, too.
+                // The lock is released first: other hosts may be about to notify this one of a change, too.
                 shared.ports.tell().await;
             }
             wrote
@@ -349,15 +349,15 @@ impl Namespaces {
         .await
     }
 
-    /// Another host has changed something: read everything again. Answers when that is visible in here.
+    /// Reloads everything after another host has changed something. Returns once the change is visible here.
     ///
     /// # Errors
     ///
-    /// When the store does not answer.
+    /// When the store is unavailable.
     pub async fn read_again(&self) -> Result<(), Status> {
         let mut writer = self.shared.writer.lock().await;
         self.shared.reload(&mut writer).await?;
-        // The news for peers is in the store.
+        // The messages for peers are in the store.
         self.shared.published.send_modify(|step| *step += 1);
         Ok(())
     }
@@ -369,7 +369,7 @@ impl Shared {
         decide: impl Fn(&Table, &Federation) -> Result<Option<Change>, Refusal>,
     ) -> Result<Option<Arc<Namespace>>, Status> {
         let mut writer = self.writer.lock().await;
-        // The result of a write whose outcome is unknown, if it happened.
+        // The record that a write with an unknown outcome would have stored.
         let mut doubtful: Option<Namespace> = None;
         for _ in 0..ATTEMPTS {
             if let Some(namespace) = doubtful.take()
@@ -430,7 +430,7 @@ impl Shared {
         Err(Status::unavailable("namespaces are being changed by others, try again"))
     }
 
-    /// An id that no namespace here has. If a seed is used twice, no namespace may replace another.
+    /// An id that no namespace here has. Even if a seed is used twice, a new namespace must not replace another.
     fn fresh_id(&self, table: &Table) -> NamespaceId {
         let mut entropy = self.entropy.lock().unwrap_or_else(PoisonError::into_inner);
         let mut ids = std::iter::repeat_with(|| NamespaceId(entropy.uuid()));
@@ -439,7 +439,7 @@ impl Shared {
 
     /// Make a durable change visible.
     fn install(&self, writer: &Writer, namespace: Arc<Namespace>) {
-        // Listeners first, above all the shards: whoever sees the change in the table and acts on it may rely on them.
+        // Listeners first, above all the shards: code that sees the change in the table relies on them knowing it.
         for listener in &writer.listeners {
             listener(&namespace);
         }
@@ -469,7 +469,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The same, for as long as the store does not answer: until then the true state is unknown.
+    /// Reloads, retrying with backoff while the store is unavailable: until then the true state is unknown.
     async fn reload_at_last(&self, writer: &mut Writer) {
         let mut pause = RELOAD_PAUSE;
         while let Err(cause) = self.reload(writer).await {
@@ -513,7 +513,7 @@ impl Table {
     }
 }
 
-/// The change that a peer's record causes.
+/// The change that results from a peer's record.
 fn heard(table: &Table, task: &NamespaceTaskAttributes, here: &ClusterName) -> Result<Option<Change>, Refusal> {
     let by_id = NamespaceId::parse(&task.id).ok().and_then(|id| table.by_id.get(&id));
     let by_name = task.info.as_ref().and_then(|info| table.by_name(&info.name));
@@ -522,9 +522,9 @@ fn heard(table: &Table, task: &NamespaceTaskAttributes, here: &ClusterName) -> R
         .map(|namespace| Change { publish: merge::passed_on(known.by_id, &namespace), namespace }))
 }
 
-/// How often a change is tried when others come first. Temporal tries a peer's record as often.
+/// Maximum attempts of a change on conflicts. Temporal tries a peer's record as often.
 const ATTEMPTS: usize = 30;
 
-/// How long to wait between attempts to read the true state.
+/// Backoff between attempts to reload.
 const RELOAD_PAUSE: Duration = Duration::from_millis(50);
 const RELOAD_PAUSE_LONGEST: Duration = Duration::from_secs(1);

@@ -23,7 +23,7 @@ pub struct Signature {
 }
 
 impl Signature {
-    /// Of calls to this cluster.
+    /// A signer of calls to the cluster `to`.
     #[must_use]
     pub fn new(to: ClusterName, sign: Sign) -> Self {
         Self { to, sign }
@@ -60,21 +60,21 @@ pub struct Peer {
     pub name: ClusterName,
     /// Its id on the wire.
     pub id: ClusterId,
-    /// Its address, as an operator gave it, and never what it says itself.
+    /// Its address as an operator gave it, never the one that it advertises.
     pub address: String,
     /// How many shards it has.
     pub shard_count: u32,
-    /// The channel to it, which everything shares.
+    /// The shared channel to it.
     pub channel: PeerChannel,
-    /// The same, without signatures.
+    /// The same channel, without signing.
     pub(crate) unsigned: Channel,
     pub(crate) signature: Signature,
-    /// What this cluster says about itself with every call.
+    /// The identity that this cluster sends with every call.
     pub introduction: Introduction,
 }
 
 impl Peer {
-    /// Its admin service. Answers may be as long as Temporal allows.
+    /// A client of its admin service. Responses may be as large as Temporal allows.
     #[must_use]
     pub fn admin(&self) -> AdminServiceClient<InterceptedService<Channel, Introduced>> {
         let introduced = Introduced(self.signature.clone(), self.introduction.clone());
@@ -90,7 +90,7 @@ pub fn is_address(text: &str) -> bool {
     parts.is_ok_and(|parts| !parts.host().is_empty() && parts.port_u16().is_some() && !text.contains('@'))
 }
 
-/// The longest answer that Temporal lets a peer receive.
+/// The largest response that Temporal lets a peer receive.
 const LONGEST_ANSWER: usize = 128 << 20;
 
 #[cfg(test)]

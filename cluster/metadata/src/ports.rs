@@ -1,4 +1,4 @@
-//! What this crate needs from the world.
+//! What this crate needs from the rest of the process.
 
 use std::{future::Future, pin::Pin, sync::Arc};
 
@@ -8,20 +8,20 @@ use tonic::{metadata::MetadataMap, transport::Channel};
 
 use crate::peer::Signature;
 
-/// Tells the time.
+/// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Returns a channel to exactly this address, which an operator gave. The channel connects when it is first used.
 pub type Dial = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 
-/// Adds to a call to another cluster what makes this one known there.
+/// Adds this cluster's credentials to a call to another cluster.
 pub type Sign = Arc<dyn Fn(&ClusterName, &mut MetadataMap) + Send + Sync>;
 
-/// Tells the other hosts of this cluster that something here has changed. Waits until they know it, or cannot be
-/// reached for now.
+/// Notifies the other hosts of this cluster that the metadata has changed. Waits until each has received that or is
+/// currently unreachable.
 pub type Tell = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
-/// Everything that comes in from outside.
+/// The external dependencies of this crate.
 #[derive(Clone)]
 pub struct Ports {
     /// The cluster's store.
@@ -36,7 +36,7 @@ pub struct Ports {
     pub sign: Sign,
     /// Seeds the ids of new namespaces; different at every start.
     pub seed: u64,
-    /// Tells the other hosts; `None` when there are none.
+    /// Notifies the other hosts; `None` when there are none.
     pub tell: Option<Tell>,
 }
 
@@ -46,7 +46,7 @@ impl Ports {
         Signature::new(to.clone(), self.sign.clone())
     }
 
-    /// Tell the other hosts of a durable change.
+    /// Notifies the other hosts of a durable change.
     pub(crate) async fn tell(&self) {
         if let Some(tell) = &self.tell {
             tell().await;

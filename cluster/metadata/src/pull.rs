@@ -1,4 +1,4 @@
-//! Reads the namespace replication queues of peers, all the time.
+//! Continuously reads the namespace replication queues of peers.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -36,7 +36,7 @@ pub(crate) struct Pullers {
     aside: Arc<Mutex<VecDeque<SetAside>>>,
 }
 
-/// A message that could not be applied. Those after it were.
+/// A message that could not be applied and was skipped. Later messages were applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SetAside {
     /// The peer that sent it.
@@ -58,7 +58,7 @@ impl Pullers {
         Self { ports, clusters, namespaces, recall, stop, aside: Arc::default() }
     }
 
-    /// The same, with another end.
+    /// A clone with a different stop token.
     pub(crate) fn until(&self, stop: CancellationToken) -> Self {
         Self { stop, ..self.clone() }
     }
@@ -122,8 +122,8 @@ impl Puller {
         let mut pause = Duration::ZERO;
         let mut failures = 0;
         let recall = &self.shared.recall;
-        // This comes first: a peer may delay its answer to any other request until it has news. A restored store may lack any
-        // record, and earlier releases were not told of deleted namespaces.
+        // Request a snapshot first: a peer may hold any other request until it has an update. A restored store may lack
+        // any record, and earlier releases did not receive deleted namespaces.
         let mut all_after = Some(NOWHERE);
         loop {
             let asked = Instant::now();
@@ -138,7 +138,8 @@ impl Puller {
                     }
                     (pause, failures) = (Duration::ZERO, 0);
                     if all_after == Some(NOWHERE) && !waited {
-                        // A Temporal cluster has nothing at that place, and sends what it has kept if it is asked so.
+                        // A Temporal cluster has nothing at that position. Reading from position 0 gets what it has
+                        // retained.
                         all_after = recall.wants(&self.peer.name).then_some(0);
                         continue;
                     }
@@ -147,11 +148,11 @@ impl Puller {
                     for task in messages.replication_tasks {
                         self.take(task).await;
                     }
-                    // A reader without a place also gets all namespaces.
+                    // A reader without a position also gets all namespaces.
                     all_after = None;
                     recall.note(&self.peer.name);
                     if was_silent && !waited {
-                        // A Temporal cluster answers at once, so it is asked once a second.
+                        // A Temporal cluster responds immediately, so it is polled once a second.
                         tokio::time::sleep_until(asked + POLL).await;
                     }
                 }
@@ -167,8 +168,8 @@ impl Puller {
         }
     }
 
-    /// Ask for what comes after a place, and confirm that everything up to `taken` was applied. Also answers whether
-    /// the peer delays answers until it has news.
+    /// Fetches the messages after a position, and acknowledges that everything up to `taken` was applied. Also returns
+    /// whether the peer supports long polls.
     async fn ask(&self, after: i64, taken: i64) -> Result<(ReplicationMessages, bool), Status> {
         let mut request = Request::new(GetNamespaceReplicationMessagesRequest {
             last_retrieved_message_id: after,
@@ -185,7 +186,7 @@ impl Puller {
         Ok((messages.ok_or_else(|| Status::internal("an answer without messages"))?, waited))
     }
 
-    /// Apply a message, or set it aside when that is impossible.
+    /// Applies a message, or skips and records it when that is impossible.
     async fn take(&self, task: ReplicationTask) {
         let cause = match &task.attributes {
             Some(Attributes::NamespaceTaskAttributes(attributes)) => {
@@ -196,7 +197,7 @@ impl Puller {
                     match namespaces.hear(attributes.clone()).await {
                         Ok(_) => return,
                         Err(status) if is_final(&status) => break status.message().to_owned(),
-                        // The store does not answer. That is not the message's fault, and no other message could be
+                        // The store is unavailable. That is not the message's fault, and no other message could be
                         // applied either.
                         Err(status) if status.code() == Code::Unavailable => {}
                         Err(status) if attempt == ATTEMPTS => break status.message().to_owned(),
@@ -228,27 +229,26 @@ fn type_name(task: &ReplicationTask) -> String {
         .map_or_else(|_| task.task_type.to_string(), |known| known.as_str_name().to_owned())
 }
 
-/// A place that no queue has. A Meridian cluster answers it with all namespaces as they are.
+/// A position that no queue has. A Meridian cluster responds to it with a snapshot of all namespaces.
 const NOWHERE: i64 = i64::MAX;
 
-/// How often a Temporal cluster is asked.
+/// Poll interval for a Temporal cluster.
 const POLL: Duration = Duration::from_secs(1);
 
-/// How long to wait for an answer. Peers delay answers for less than this.
+/// Timeout for a response. Long polls of peers are shorter than this.
 const FETCH: Duration = Duration::from_secs(30);
 
-/// How long to wait after a peer did not answer. The longest pause is also how long the return of a peer may go
-/// unnoticed.
+/// Backoff after a peer did not respond. The maximum is also how long the return of a peer may go unnoticed.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// How many requests have to fail in a row before there is a warning. A peer that is starting, or does not know this
-/// cluster yet, answers sooner.
+/// The number of consecutive failures before a warning. A peer that is starting, or does not know this cluster yet,
+/// responds sooner.
 const LASTING: u32 = 10;
 
-/// How often and how fast a message is tried again.
+/// Maximum attempts to apply a message, and the interval between them.
 const ATTEMPTS: usize = 30;
 const RETRY: Duration = Duration::from_millis(200);
 
-/// How many messages are remembered that could not be applied.
+/// How many skipped messages are remembered.
 const LONGEST_ASIDE: usize = 1000;

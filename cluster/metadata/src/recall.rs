@@ -1,10 +1,10 @@
-//! After the store was restored from a backup, asks other clusters what they know of namespaces
+//! After the store was restored from a backup, fetches the other clusters' namespace records
 //! ([`replicator_types::namespace::recovery`]).
 //!
 //! Every peer is asked for all its namespaces: what it sent after the backup is lost here, and it would not send that
-//! again. A namespace of the backup waits for every peer, because it may have been shared with any of them since. Clusters
-//! that an operator has disconnected, or has taken out of the namespace since this process started, do not count: they
-//! may be gone for good. Last, the [`Arbiter`] says whether a quorum decides about the namespace.
+//! again. A namespace of the backup waits for every peer, because it may have been shared with any of them since.
+//! Clusters that an operator has disconnected, or has removed from the namespace since this process started, do not
+//! count: they may be gone permanently. Finally, the [`Arbiter`] determines whether a quorum governs the namespace.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,26 +26,26 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{clusters::Clusters, named_peers::NamedPeers, namespaces::Namespaces, peer::Peer};
 
-/// Says how a namespace goes on whose peers have all answered, or why it cannot yet.
+/// Decides how a namespace resumes once all its peers have responded, or returns why it cannot yet.
 pub type Arbiter = Arc<dyn Fn(Arc<Namespace>, Vec<Peer>) -> BoxFuture<'static, Result<Ruling, String>> + Send + Sync>;
 
-/// How a namespace goes on after a restore.
+/// How a namespace resumes after a restore.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Ruling {
-    /// No quorum decides about it. If it is active here, this cluster takes a new failover version by itself.
+    /// No quorum governs it. If it is active here, this cluster takes a new failover version by itself.
     Ungoverned,
-    /// Its record says what the quorum has decided since the restore.
+    /// Its record reflects what the quorum has decided since the restore.
     Decided,
 }
 
-/// The peers that have answered since this process started.
+/// Tracks which peers have responded since this process started, and resumes namespaces.
 #[derive(Clone)]
 pub(crate) struct Recall {
     clusters: Clusters,
     namespaces: Namespaces,
     named: NamedPeers,
     heard: Arc<watch::Sender<BTreeSet<ClusterName>>>,
-    /// The namespaces that waited when this process started, each with the clusters that it was in.
+    /// The namespaces that awaited recovery when this process started, each with its clusters at that time.
     restored: Arc<BTreeMap<NamespaceId, BTreeSet<ClusterName>>>,
     arbiter: Arc<OnceLock<Arbiter>>,
 }
@@ -66,7 +66,7 @@ impl Recall {
         recall
     }
 
-    /// From now on no namespace goes on without the arbiter's ruling.
+    /// From this call on, no namespace resumes without the arbiter's ruling.
     pub(crate) fn defer_to(&self, arbiter: Arbiter) {
         assert!(self.arbiter.set(arbiter).is_ok(), "a cluster has one quorum");
     }
@@ -76,14 +76,14 @@ impl Recall {
         self.is_restored() && !self.heard.borrow().contains(peer)
     }
 
-    /// A peer has sent all its namespaces, and they were merged.
+    /// Records that a peer has sent all its namespaces, and that they were merged.
     pub(crate) fn note(&self, peer: &ClusterName) {
         if !self.heard.borrow().contains(peer) {
             self.heard.send_modify(|heard| _ = heard.insert(peer.clone()));
         }
     }
 
-    /// Wait until every connected peer has sent its namespaces, but no longer than `patience`.
+    /// Waits until every connected peer has sent its namespaces, for at most `patience`.
     pub(crate) async fn first_word(&self, patience: Duration) {
         let mut heard = self.heard.subscribe();
         let peers: BTreeSet<ClusterName> = self.clusters.view().peers.keys().cloned().collect();
@@ -93,7 +93,7 @@ impl Recall {
         }
     }
 
-    /// Until `stop`, let each namespace go on as soon as everybody was asked.
+    /// Until `stop`, resumes each namespace as soon as all its peers have responded.
     pub(crate) async fn run(self, stop: CancellationToken) {
         if self.is_restored() {
             stop.run_until_cancelled(join(self.named.connect(), self.resume_all())).await;
@@ -127,7 +127,7 @@ impl Recall {
         }
     }
 
-    /// Let a namespace go on whose peers have all answered, or give its name and why it cannot.
+    /// Resumes a namespace whose peers have all responded, or returns its name and why it cannot resume.
     async fn resume(&self, known: Arc<Namespace>) -> Result<(), (String, String)> {
         let namespace = known.name.clone();
         let ruling = match self.arbiter.get() {
@@ -141,7 +141,7 @@ impl Recall {
         Ok(())
     }
 
-    /// Namespaces that wait, and the clusters that still have to be asked about each.
+    /// The namespaces that await recovery, each with the clusters that have yet to respond.
     pub(crate) fn resting(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
         self.waiting().iter().map(|known| (known.name.clone(), self.awaited(known))).collect()
     }
@@ -156,16 +156,16 @@ impl Recall {
         all
     }
 
-    /// The connected clusters that may know more of a namespace.
+    /// The connected clusters that may have a newer record of a namespace.
     fn peers(&self, known: &Namespace) -> Vec<Peer> {
         let (view, then) = (self.clusters.view(), self.restored.get(&known.id));
         let counts = |peer: &&Peer| known.is_on(&peer.name) || then.is_some_and(|then| !then.contains(&peer.name));
         view.peers.values().filter(counts).cloned().collect()
     }
 
-    /// Those of them that have not answered, and the addresses of named peers that are not connected yet.
+    /// The namespace's peers that have not responded, and the addresses of named peers that are not connected yet.
     fn awaited(&self, known: &Namespace) -> BTreeSet<ClusterName> {
-        // In this order: a named peer is connected before it is struck off.
+        // The order matters: a named peer is connected before it is removed from the pending set.
         let named = if self.restored.contains_key(&known.id) { self.named.pending() } else { BTreeSet::new() };
         let peers = self.peers(known).into_iter().map(|peer| peer.name);
         let unheard = peers.filter(|name| !self.heard.borrow().contains(name));
@@ -178,8 +178,8 @@ impl Recall {
     }
 }
 
-/// How long to wait before a namespace that could not go on is tried again.
+/// How long to wait before retrying a namespace that could not resume.
 const RETRY: Duration = Duration::from_millis(250);
 
-/// Namespaces about which the arbiter is asked at the same time.
+/// The maximum number of concurrent calls of the arbiter.
 const AT_ONCE: usize = 16;

@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::{clusters::Clusters, namespaces::Namespaces};
 
-/// Fetches namespaces, each once at a time.
+/// Fetches namespaces, with at most one fetch in flight for each.
 #[derive(Clone)]
 pub(crate) struct Refresher {
     clusters: Clusters,
@@ -28,7 +28,7 @@ impl Refresher {
         Self { clusters, namespaces, under_way: Arc::default() }
     }
 
-    /// Fetch a namespace from a peer, and merge it. Does nothing when that is under way already.
+    /// Fetches a namespace from a peer, and merges it. Does nothing when a fetch is already in flight.
     pub(crate) async fn refresh(&self, namespace: NamespaceId, from: ClusterId) -> Result<(), Status> {
         let Some(_turn) = Turn::begin(&self.under_way, namespace) else { return Ok(()) };
         let view = self.clusters.view();

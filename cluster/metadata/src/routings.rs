@@ -29,13 +29,13 @@ use crate::{
     documents::{self, AGAIN, PATIENCE, SOON},
 };
 
-/// Changes a record, or refuses to. It may be asked again if another host was quicker.
+/// Changes a record, or refuses to. It is called again after a conflict with another host.
 pub type Decide = Box<dyn FnMut(&mut Record) -> Result<(), Status> + Send>;
 
-/// Gets every new routing of a namespace before anybody else sees it.
+/// Receives every new routing of a namespace before it becomes visible.
 pub type Listener = Box<dyn Fn(NamespaceId, Arc<Routing>) + Send>;
 
-/// Those of a cluster. Clones share them.
+/// The routings of a cluster. Clones share them.
 #[derive(Clone)]
 pub struct Routings(Arc<Shared>);
 
@@ -56,18 +56,18 @@ struct Known {
 }
 
 impl Routings {
-    /// There are none until they are read.
+    /// Empty until the routings are read from the store.
     pub(crate) fn new(ports: Ports, clusters: Clusters, namespaces: Namespaces) -> Self {
         Self(Arc::new(Shared { ports, clusters, namespaces, known: Mutex::default(), writer: Default::default() }))
     }
 
-    /// As they are now.
+    /// The current routings.
     #[must_use]
     pub fn all(&self) -> Arc<routing::Routings> {
         self.known().all.clone()
     }
 
-    /// Tell a listener of those that there are, and from now on of every change.
+    /// Calls a listener with the existing routings, and then with every change.
     pub fn listen(&self, listener: Listener) {
         let mut known = self.known();
         known.all.iter().for_each(|(namespace, routing)| listener(*namespace, routing.clone()));
@@ -82,7 +82,7 @@ impl Routings {
         self.known().documents.get(&namespace).map_or(0, |(_, digest)| *digest)
     }
 
-    /// Read what the store has.
+    /// Reads the routings from the store.
     pub(crate) async fn read(&self) -> Result<(), Unavailable> {
         let (index, _) = documents::read::<Index>(&self.0.ports, INDEX).await?;
         let ids: Vec<_> = index.namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok()).collect();
@@ -92,7 +92,7 @@ impl Routings {
         try_join_all(reads).await.map(drop)
     }
 
-    /// Answers whether the document is news.
+    /// Installs a document if it is newer than the known one, and returns whether it was.
     fn keep(&self, namespace: NamespaceId, (record, version): (Record, Option<i64>)) -> bool {
         let mut known = self.known();
         if known.documents.get(&namespace).is_some_and(|(newest, _)| version <= *newest) {
@@ -105,11 +105,11 @@ impl Routings {
         true
     }
 
-    /// Change the record of a namespace. This waits a moment for its other clusters to hear of it.
+    /// Changes the record of a namespace, and waits briefly for its other clusters to receive the change.
     ///
     /// # Errors
     ///
-    /// What `decide` says, or that the record would be too large, or that the store does not answer.
+    /// When `decide` fails, the record would be too large, or the store is unavailable.
     pub async fn change(&self, namespace: NamespaceId, mut decide: Decide) -> Result<(), Status> {
         let bounded = move |record: &mut Record| {
             let most = LARGEST.max(record.encoded_len());
@@ -158,7 +158,7 @@ impl Routings {
         self.write(namespace, Box::new(merge)).await.map(|_| Some(namespace))
     }
 
-    /// Compare them with those of the peers, for ever.
+    /// Syncs the routings with the peers periodically. Never returns.
     pub(crate) async fn keep_in_step(self) {
         loop {
             self.meet_peers(&Vec::from_iter(self.all().keys().copied()), PATIENCE).await;
@@ -222,5 +222,5 @@ fn name(namespace: NamespaceId) -> String {
 
 const INDEX: &str = "routings";
 
-/// Bytes of one record.
+/// Maximum size of one record, in bytes.
 const LARGEST: usize = 4 << 20;

@@ -1,4 +1,4 @@
-//! Errors as clients get them: a code, a sentence, and a detail by which clients decide.
+//! Errors as clients get them: a code, a message, and a detail on which clients branch.
 
 use bytes::Bytes;
 use prost::{Message, Name};
@@ -46,7 +46,7 @@ pub fn refused(refusal: &Refusal) -> Status {
     }
 }
 
-/// The store does not answer; the call may be repeated.
+/// The store is unavailable; the call may be retried.
 pub fn unavailable(cause: &Unavailable) -> Status {
     Status::unavailable(format!("the store is not available: {cause}"))
 }

@@ -1,24 +1,24 @@
-//! This crate decides what the operating system would: what `getrandom` draws on a thread whose seed was given, and what
-//! `clock_gettime` says there.
+//! Makes the operating system deterministic on a seeded thread, by overriding `getrandom` and `clock_gettime`.
 //!
-//! The standard library draws the keys of its hash tables there, and tokio, from those, the order in which it wakes the
-//! receivers of a `watch` and polls the branches of a `select!`. So a program whose hash tables are walked, and whose tasks
-//! wait for the same news, does the same again from the same seed.
+//! The standard library takes the keys of its hash tables from `getrandom`, and tokio derives from those the order in
+//! which it wakes the receivers of a `watch` and polls the branches of a `select!`. So a program that iterates over
+//! hash tables, and whose tasks wait for the same event, behaves identically for the same seed.
 //!
-//! The clock stands still there. Worlds have a clock of their own, but libraries look at the system's all the same: h2 forgets a
-//! stream that was reset a second ago, and with it changes the order in which it tells the others that a connection is
-//! gone, so how fast a machine was decided who called first on the next one. Linux alone: elsewhere a seed changes nothing.
+//! The clock is frozen on such a thread. Worlds have their own clock, but libraries still read the system's: h2 forgets
+//! a stream a second after it was reset, which changes the order in which it notifies the other streams of a closed
+//! connection. The speed of the machine would thus decide who calls first on the next connection. Linux only: elsewhere
+//! a seed has no effect.
 
 use std::cell::Cell;
 
 thread_local! {
-    /// Where the sequence of this thread stands. Without a value the system draws.
+    /// The state of this thread's generator. `None`: the system's randomness is used.
     static STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Draw from a sequence from now on, on this thread.
+/// Seeds this thread's randomness.
 ///
-/// Tables keep the keys that they have, and a thread draws keys once: it is to be called first on a thread of its own.
+/// Existing tables keep their keys, and a thread generates keys only once, so call this first on a new thread.
 pub fn pin(seed: u64) {
     STATE.set(Some(seed));
 }
@@ -38,21 +38,21 @@ mod linux {
 
     use libc::{c_int, c_uint, clockid_t, size_t, ssize_t, timespec};
 
-    /// When it is on a thread whose seed was given, by any clock: in January 2027.
+    /// The time of every clock on a seeded thread: in January 2027.
     const ALWAYS: timespec = timespec { tv_sec: 1_800_000_000, tv_nsec: 0 };
 
-    /// Say how late it is, as clock_gettime(2) does.
+    /// Returns the time, as clock_gettime(2) does.
     ///
     /// # Safety
     ///
-    /// There is room for a time at `time`.
+    /// `time` is valid for writing a `timespec`.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
         if super::STATE.get().is_none() {
-            // SAFETY: what the caller promises is what the system asks for.
+            // SAFETY: the caller's guarantees are those that the system call requires.
             return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int };
         }
-        // SAFETY: so the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { time.write(ALWAYS) };
         0
     }
@@ -65,11 +65,11 @@ mod linux {
     #[unsafe(no_mangle)]
     unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
         let Some(first) = super::draw() else {
-            // SAFETY: what the caller promises is what the system asks for.
+            // SAFETY: the caller's guarantees are those that the system call requires.
             return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as ssize_t };
         };
         if length > 0 {
-            // SAFETY: so the caller promises, and what is written is plain bytes.
+            // SAFETY: guaranteed by the caller, and only plain bytes are written.
             let buffer = unsafe { slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
             let mut next = Some(first);
             for part in buffer.chunks_mut(8) {
@@ -91,7 +91,7 @@ mod tests {
 
     use super::pin;
 
-    /// The order in which a hash table is walked on a thread of its own.
+    /// The iteration order of a hash table on a new thread.
     fn order(seed: Option<u64>) -> Vec<u32> {
         let walk = move || {
             seed.into_iter().for_each(pin);

@@ -1,4 +1,4 @@
-//! What the program can be told to do.
+//! The command-line arguments.
 
 use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
 
@@ -251,7 +251,7 @@ pub(crate) enum Format {
     Json,
 }
 
-/// Parse a length of time as a person writes it. A number alone is seconds.
+/// Parses a human-readable duration. A bare number is seconds.
 fn time(text: &str) -> Result<Duration, String> {
     let unit = if text.ends_with(|last: char| last.is_ascii_digit()) { "s" } else { "" };
     written::duration(&format!("{text}{unit}"))

@@ -1,22 +1,22 @@
-//! One thing to run: a world, and how it came to be run.
+//! A test case: a world, and where it comes from.
 
 use std::path::PathBuf;
 
 use conversations::{drawn, script::ALL};
 use simulations::{plan::Plan, plans::Plans, run, scenario::Scenario, world::Outcome};
 
-/// Something to run.
+/// A test case.
 #[derive(Clone, Debug)]
 pub(crate) enum Case {
-    /// A seed that once failed, and the promise that it broke.
+    /// A seed that once failed, and the invariant that it violated.
     Corpus(u64, String),
     /// A plan that once failed.
     CorpusPlan(PathBuf, Box<Plans>),
-    /// A seed: its world, a written conversation, and one or two drawn ones.
+    /// A seed: its world, a written conversation, and one or two generated ones.
     Seed(u64),
-    /// The world of a seed alone.
+    /// Only the world of a seed.
     World(u64),
-    /// A story.
+    /// A scripted scenario.
     Scenario(&'static Scenario),
     /// A plan in a file.
     Plan(PathBuf, Box<Plans>),
@@ -31,12 +31,12 @@ impl Case {
         }
     }
 
-    /// That of the shards' world.
+    /// The plan of the shard-level world.
     pub(crate) fn plan(&self) -> Plan {
         self.plans().world
     }
 
-    /// What it showed when it failed before.
+    /// What the case revealed when it failed before.
     pub(crate) fn note(&self) -> Option<&str> {
         match self {
             Self::Corpus(_, showed) => Some(showed),
@@ -45,7 +45,7 @@ impl Case {
         }
     }
 
-    /// Run it to its end.
+    /// Runs the case to completion.
     pub(crate) fn run(&self, keeps_lines: bool) -> Outcome {
         match self {
             Self::Scenario(scenario) => scenario.play(),
@@ -59,7 +59,7 @@ impl Case {
         }
     }
 
-    /// The group to which it belongs.
+    /// The case's group in reports.
     pub(crate) fn group(&self) -> &'static str {
         match self {
             Self::Corpus(..) | Self::CorpusPlan(..) => "corpus",
@@ -69,7 +69,7 @@ impl Case {
         }
     }
 
-    /// What it is called in a title.
+    /// The case's name in a title.
     pub(crate) fn title(&self) -> String {
         match self {
             Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => format!("Seed {seed}"),
@@ -78,7 +78,7 @@ impl Case {
         }
     }
 
-    /// What it is called, and what replays it when it follows `simulate replay`.
+    /// The case's name, which is also the argument of `simulate replay` that replays it.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Corpus(seed, _) | Self::Seed(seed) | Self::World(seed) => seed.to_string(),
@@ -88,7 +88,7 @@ impl Case {
     }
 }
 
-/// The first conversation of a seed that breaks a promise.
+/// The first conversation of a seed that violates an invariant.
 pub(crate) fn broken_conversation(seed: u64, keeps_lines: bool) -> Option<Outcome> {
     let broken = |played: Outcome| played.violation.is_some().then_some(played);
     broken(conversations::of_seed(&ALL, seed, keeps_lines)).or_else(|| broken(drawn::of_seed(seed, keeps_lines)))

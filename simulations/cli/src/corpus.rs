@@ -1,4 +1,4 @@
-//! The corpus: plans that once failed, a file each. A list of seeds can stand in for it.
+//! The corpus: plans that once failed, one per file. A list of seeds can be used instead.
 
 use std::{fs, path::Path};
 
@@ -7,13 +7,13 @@ use simulations::plans::Plans;
 
 use crate::case::Case;
 
-/// Where the corpus is, from the root of the repository.
+/// The corpus folder, relative to the root of the repository.
 pub(crate) const FOLDER: &str = "simulations/corpus";
 
-/// Name and text of its files, when this program was built.
+/// The name and text of each corpus file at build time.
 const BUILT_IN: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/corpus.rs"));
 
-/// The corpus that belongs to this program.
+/// The corpus embedded in this binary.
 pub(crate) fn built_in() -> anyhow::Result<Vec<Case>> {
     BUILT_IN.iter().map(|(name, text)| plan(&Path::new(FOLDER).join(name), text)).collect()
 }
@@ -37,7 +37,7 @@ fn plan(file: &Path, text: &str) -> anyhow::Result<Case> {
     Ok(Case::CorpusPlan(file.to_owned(), Box::new(plans)))
 }
 
-/// Each line has a seed, then the promise that it broke. Lines that are empty or begin with `#` are for people.
+/// Each line has a seed, then the invariant that it violated. Lines that are empty or begin with `#` are ignored.
 fn seeds(text: &str) -> anyhow::Result<Vec<Case>> {
     let lines = text.lines().enumerate().map(|(number, line)| (number + 1, line.trim()));
     let entries = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

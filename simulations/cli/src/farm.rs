@@ -1,4 +1,4 @@
-//! Threads: each takes the next case, runs a world of its own from its beginning to its end, and says what came of it.
+//! A thread pool: each thread takes the next case, runs its world to completion, and reports the result.
 
 use std::{
     num::NonZeroUsize,
@@ -15,9 +15,9 @@ use simulations::{checkers::Violation, coverage::Coverage};
 
 use crate::case::Case;
 
-/// A case that was run.
+/// The result of a case.
 pub(crate) struct Done {
-    /// Its place among the cases.
+    /// The index of the case.
     pub(crate) place: usize,
     pub(crate) case: Case,
     pub(crate) violation: Option<Violation>,
@@ -26,12 +26,12 @@ pub(crate) struct Done {
     pub(crate) simulated: Duration,
     pub(crate) happenings: u64,
     pub(crate) hash: u64,
-    /// How long that took.
+    /// Real time.
     pub(crate) took: Duration,
 }
 
-/// Run cases until there are no more or `heard` says that it is enough. `heard` is told of each in the order in which they
-/// end, and may be told of a few more.
+/// Runs cases until none are left or `heard` asks to stop. `heard` gets each result in order of completion, and may get
+/// a few more after asking to stop.
 pub(crate) fn run(
     jobs: NonZeroUsize,
     cases: impl Iterator<Item = Case> + Send,
@@ -46,7 +46,7 @@ pub(crate) fn run(
             scope.spawn(move || {
                 while !is_enough.load(Ordering::Relaxed) {
                     let Some((place, case)) = cases.lock().expect("nobody panics with it").next() else { return };
-                    // Nobody listens any more when the other end has failed.
+                    // The receiver is gone if the main thread has failed.
                     if sender.send(run_one(place, case)).is_err() {
                         return;
                     }
@@ -65,14 +65,14 @@ pub(crate) fn run(
     })
 }
 
-/// Whether more is to be run.
+/// Whether to stop running cases.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Enough {
     Yes,
     No,
 }
 
-/// One world for each core.
+/// The default number of jobs: one world per core.
 pub(crate) fn cores() -> NonZeroUsize {
     thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
 }

@@ -1,7 +1,7 @@
-//! `simulate`: runs simulated clusters from seeds, and tells what went wrong so that it can be seen again.
+//! `simulate`: runs simulated clusters from seeds, and reports failures so that they can be reproduced.
 //!
-//! Threads, clocks and files are here and not in the simulator: one world belongs to one thread, and a seed says
-//! everything about it.
+//! Threads, clocks and files are here and not in the simulator: one world belongs to one thread, and its seed
+//! determines it completely.
 
 mod args;
 mod case;
@@ -21,11 +21,11 @@ use clap::Parser;
 
 use args::{Args, Command};
 
-/// Worlds allocate and free small things all the time: a seventh of their time went there.
+/// Worlds make many small allocations, which take a seventh of their time with the default allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Whether every promise was kept.
+/// Whether the command found a failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Verdict {
     Kept,
@@ -33,7 +33,7 @@ enum Verdict {
 }
 
 fn main() -> ExitCode {
-    // An assertion of the core that fails is a finding like any other, and told as one.
+    // A failed assertion of the core is a finding like any other, and is reported as one.
     std::panic::set_hook(Box::new(|panic| {
         if !simulations::run::is_in_world() {
             let _ = writeln!(io::stderr(), "simulate: {panic}");
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
         Ok(Verdict::Broken) => ExitCode::from(1),
         Err(error) if is_gone(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            // Nothing more can be done when not even this can be written.
+            // Nothing more can be done if even this cannot be written.
             let _ = writeln!(io::stderr(), "simulate: {error:#}");
             ExitCode::from(2)
         }
@@ -73,7 +73,7 @@ fn carry_out(args: &Args, out: &mut impl Write) -> anyhow::Result<Verdict> {
     }
 }
 
-/// Whoever read what is printed has seen enough.
+/// Whether the reader of the output has closed the pipe.
 fn is_gone(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }

@@ -1,26 +1,26 @@
-//! A bar on the terminal that says how far it has come. Elsewhere nothing is shown.
+//! A progress bar, shown only on a terminal.
 
 use std::{
     io::{self, IsTerminal, Write},
     time::{Duration, Instant},
 };
 
-/// How far it has come.
+/// The progress bar.
 pub(crate) struct Progress {
     is_shown: bool,
     begin: Instant,
     shown: Option<Instant>,
-    /// What there is to do.
+    /// The total work.
     goal: Goal,
     done: u64,
 }
 
-/// What there is to do.
+/// The total work.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
-    /// So many worlds.
+    /// A number of worlds.
     Worlds(u64),
-    /// As many as there is time for.
+    /// As many worlds as fit in this time.
     Time(Duration),
 }
 
@@ -29,19 +29,19 @@ impl Progress {
         Self { is_shown: io::stderr().is_terminal(), begin: Instant::now(), shown: None, goal, done: 0 }
     }
 
-    /// One more is done.
+    /// Counts one more finished world.
     pub(crate) fn advance(&mut self) {
         self.done += 1;
         let is_due = self.shown.is_none_or(|shown| shown.elapsed() >= EVERY);
         if self.is_shown && is_due {
             self.shown = Some(Instant::now());
             let bar = bar(self.done, self.goal, self.begin.elapsed());
-            // A bar that cannot be shown is not missed.
+            // A failure to draw the bar is harmless.
             let _ = write!(io::stderr(), "\r{bar}");
         }
     }
 
-    /// Make room for what is printed next.
+    /// Erases the bar before other output.
     pub(crate) fn clear(&mut self) {
         if self.shown.take().is_some() {
             let _ = write!(io::stderr(), "\r{:WIDTH$}\r", "", WIDTH = CELLS + 60);

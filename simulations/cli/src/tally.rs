@@ -1,4 +1,4 @@
-//! What many worlds came to together.
+//! The aggregated results of many worlds.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use simulations::{checkers::Violation, coverage::Coverage};
 
 use crate::{case::Case, farm::Done};
 
-/// What many worlds came to together.
+/// The aggregated results of many worlds.
 #[derive(Default)]
 pub(crate) struct Tally {
-    /// Every world, by its place.
+    /// Every world, in the order of the cases.
     pub(crate) worlds: Vec<World>,
     pub(crate) coverage: Coverage,
     pub(crate) took: Duration,
 }
 
-/// What one world came to.
+/// The result of one world.
 pub(crate) struct World {
     pub(crate) place: usize,
     pub(crate) case: Case,
@@ -23,13 +23,13 @@ pub(crate) struct World {
     pub(crate) simulated: Duration,
     pub(crate) happenings: u64,
     pub(crate) failovers: u64,
-    /// Kinds of fault that it knew.
+    /// The number of kinds of fault that occurred.
     pub(crate) faults: u64,
     pub(crate) hash: u64,
     pub(crate) took: Duration,
 }
 
-/// What the world in the middle knew.
+/// The medians over all worlds.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Median {
     pub(crate) happenings: u64,
@@ -37,11 +37,11 @@ pub(crate) struct Median {
     pub(crate) faults: u64,
 }
 
-/// How fast it went.
+/// The throughput of the run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     pub(crate) seeds_per_minute: f64,
-    /// Simulated time in a second of one thread.
+    /// Simulated seconds per second of one thread.
     pub(crate) simulated_per_core_second: f64,
 }
 
@@ -62,13 +62,13 @@ impl Tally {
         });
     }
 
-    /// It is over: `took` is what the whole took, threads side by side.
+    /// Finishes the tally. `took` is the wall-clock time of the whole run.
     pub(crate) fn close(&mut self, took: Duration) {
         self.took = took;
         self.worlds.sort_by_key(|world| world.place);
     }
 
-    /// Worlds in which a promise was broken, in order.
+    /// The worlds that violated an invariant, in order.
     pub(crate) fn broken(&self) -> impl Iterator<Item = (&World, &Violation)> {
         self.worlds.iter().filter_map(|world| world.violation.as_ref().map(|violation| (world, violation)))
     }
@@ -78,7 +78,7 @@ impl Tally {
         self.coverage.table().filter(|(_, count)| *count == 0).map(|(what, _)| what).collect()
     }
 
-    /// Stands for everything that happened in all of them.
+    /// A combined hash of the traces of all worlds.
     pub(crate) fn hash(&self) -> u64 {
         self.worlds.iter().fold(0, |hash, world| hash.rotate_left(7).wrapping_mul(ODD) ^ world.hash)
     }
@@ -110,5 +110,5 @@ impl Tally {
     }
 }
 
-/// Any odd number with bits all over.
+/// Any odd number with well-mixed bits.
 const ODD: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,4 +1,4 @@
-//! The program as people and CI pipelines use it.
+//! The binary as people and CI pipelines use it.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! Whole servers, as people run them.
+//! `simulate servers`, as people run it.
 
 use std::process::{Command, Output};
 

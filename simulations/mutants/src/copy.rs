@@ -1,4 +1,4 @@
-//! A copy of the sources, and what git says of them.
+//! Copies the sources, and queries git about them.
 
 use std::{
     collections::BTreeSet,
@@ -23,7 +23,7 @@ pub(crate) fn update(root: &Path, copy: &Path) -> anyhow::Result<()> {
     for file in &files {
         match fs::read(root.join(file)) {
             Ok(bytes) => write(&copy.join(file), &bytes)?,
-            // It was deleted, and git does not know that yet.
+            // The file was deleted, but git still tracks it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
         }
@@ -31,7 +31,7 @@ pub(crate) fn update(root: &Path, copy: &Path) -> anyhow::Result<()> {
     remove_others(copy, Path::new(""), &files)
 }
 
-/// Write a file, unless it says the same already: then nothing has to be compiled again.
+/// Writes a file unless its content is unchanged, which avoids a recompilation.
 pub(crate) fn write(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     if fs::read(file).is_ok_and(|there| there == bytes) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Finds the places in a file where a small mistake can be made.
+//! Finds the mutation sites in a file.
 
 use std::ops::Range;
 
@@ -8,33 +8,33 @@ use syn::{
     visit::{self, Visit},
 };
 
-/// One small mistake that could be in a file.
+/// One possible mutation of a file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Mutant {
     /// Its first line, from 1.
     pub line: usize,
-    /// What it takes the place of, in bytes.
+    /// The byte range that it replaces.
     pub range: Range<usize>,
-    /// What stands there instead.
+    /// The replacement.
     pub instead: Instead,
-    /// The mistake, in a few words.
+    /// A short description of the mutation.
     pub what: String,
 }
 
-/// What stands in the place of the right code.
+/// What replaces the original code.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Instead {
     /// Another expression.
     Expression(String),
-    /// Nothing: a statement is left out.
+    /// Nothing: a statement is deleted.
     Nothing,
 }
 
-/// All places in the text of a file, in their order. Tests, constants, and what is written for people are left alone.
+/// All mutants of a file, in source order. Tests, constants and formatting code are not mutated.
 ///
 /// # Errors
 ///
-/// When the text is no Rust.
+/// When the text is not valid Rust.
 pub fn find(text: &str) -> syn::Result<Vec<Mutant>> {
     let file = syn::parse_file(text)?;
     let mut finder = Finder { text, found: Vec::new() };
@@ -58,7 +58,7 @@ impl Finder<'_> {
         self.found.push(Mutant { line: span.start().line, range: span.byte_range(), instead, what });
     }
 
-    /// Something else in the place of a part of a node.
+    /// Adds a mutant that replaces a part of a node.
     fn swap(&mut self, node: &impl Spanned, part: Range<usize>, with: &str) {
         let whole = node.span().byte_range();
         let instead = format!("{}{with}{}", &self.text[whole.start..part.start], &self.text[part.end..whole.end]);
@@ -85,7 +85,7 @@ impl Finder<'_> {
                     _ => return,
                 };
                 self.operand(&binary.right, counts_as);
-                // Of a chain, the operands are looked at one by one.
+                // The operands of a chain are mutated one by one.
                 let is_chain = matches!(&*binary.left, Expr::Binary(left) if self.of(&left.op) == self.of(&binary.op));
                 if !is_chain {
                     self.operand(&binary.left, counts_as);
@@ -187,13 +187,13 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         visit::visit_expr(self, expr);
     }
 
-    // What is compared with is part of a pattern, and types have numbers, too.
+    // Literals in patterns and types are not mutated.
     fn visit_pat(&mut self, _: &'ast syn::Pat) {}
 
     fn visit_type(&mut self, _: &'ast syn::Type) {}
 }
 
-/// Whether it asks for a known defect, which no ordinary build has.
+/// Whether the expression tests for a planted defect, which no ordinary build has.
 fn is_planted(expr: &Expr) -> bool {
     match expr {
         Expr::Unary(unary) => is_planted(&unary.expr),
@@ -201,7 +201,7 @@ fn is_planted(expr: &Expr) -> bool {
     }
 }
 
-/// Whether it is false in every ordinary build.
+/// Whether the expression is false in every ordinary build.
 fn is_never(expr: &Expr) -> bool {
     match expr {
         Expr::Call(call) => matches!(&*call.func, Expr::Path(path) if path.path.is_ident("planted")),
@@ -224,10 +224,10 @@ fn quoted(code: &str) -> String {
     }
 }
 
-/// Comparisons, each with what it is mistaken for.
+/// Comparison operators, each with its replacement.
 const COMPARISONS: &[(&str, &str)] = &[("<", "<="), ("<=", "<"), (">", ">="), (">=", ">"), ("==", "!="), ("!=", "==")];
 
-/// Methods that are mistaken for each other.
+/// Methods that are swapped for each other.
 const PAIRS: &[(&str, &str)] = &[
     ("min", "max"),
     ("first", "last"),
@@ -243,10 +243,10 @@ const PAIRS: &[(&str, &str)] = &[
     ("min_by_key", "max_by_key"),
 ];
 
-/// Traits that show things to people.
+/// Formatting traits, whose implementations are not mutated.
 const SHOWS: &[&str] = &["Debug", "Display"];
 
-/// Characters of code that a report shows.
+/// The maximum number of characters of code in a report.
 const LONGEST: usize = 90;
 
 #[cfg(test)]

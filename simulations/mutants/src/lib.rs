@@ -1,7 +1,7 @@
-//! A mutant is the core with one small mistake: a comparison turned round, a condition dropped, a call left out. Whoever
-//! wrote the known defects also wrote the checkers. Nobody wrote the mutants.
+//! A mutant is the core with one small change: a comparison altered, a condition dropped, a call deleted. The planted
+//! defects have the same authors as the checkers; mutants are generated, so they do not share that bias.
 //!
-//! They are all in one build of a copy of the sources, and a variable of the environment chooses one of them. Nothing here
+//! All mutants are in one build of a copy of the sources, and an environment variable selects one of them. Nothing here
 //! changes the sources themselves.
 //!
 //! The modules are in reading order.
@@ -21,8 +21,8 @@ pub use crate::{
     workshop::{Site, Workshop, sites},
 };
 
-/// The variable of the environment that chooses a mutant by its number.
+/// The environment variable that selects a mutant by its number.
 pub const CHOSEN: &str = "MERIDIAN_MUTANT";
 
-/// The variable that names a file. It is there afterwards if the place of the mistake was reached.
+/// The environment variable that names a file, to which the numbers of the mutants whose code was reached are appended.
 pub(crate) const REACHED: &str = "MERIDIAN_MUTANT_REACHED";

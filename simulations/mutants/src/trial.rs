@@ -1,4 +1,4 @@
-//! Runs a program with one mutant on, and sees whether it notices.
+//! Runs a binary with one mutant enabled, and checks whether it detects the mutant.
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::Context;
 
-/// A program that may notice mutants.
+/// A command that may detect mutants.
 #[derive(Clone, Debug)]
 pub struct Trials {
     program: PathBuf,
@@ -20,42 +20,42 @@ pub struct Trials {
     patience: Duration,
 }
 
-/// What came of one run.
+/// The result of one run.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Trial {
     /// How it ended.
     pub end: End,
-    /// The mutants whose places were reached, whether or not they were on.
+    /// The mutants whose code was reached, whether or not they were enabled.
     pub reached: BTreeSet<u32>,
-    /// What the program printed.
+    /// The standard output.
     pub printed: String,
 }
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum End {
-    /// It noticed nothing.
+    /// It detected nothing.
     Well,
-    /// It says that something is wrong.
+    /// It reported a failure.
     Complains,
-    /// It broke down.
+    /// It crashed.
     Crashes,
-    /// It was stopped, because it did not end.
+    /// It was killed after the timeout.
     NeverEnds,
 }
 
 impl Trials {
-    /// A program with its arguments. Its files are in `folder`. It is stopped after `patience`.
+    /// A binary with its arguments. Its files are in `folder`. It is killed after `patience`.
     ///
     /// # Errors
     ///
-    /// When the folder cannot be made.
+    /// When the folder cannot be created.
     pub fn new(program: &Path, arguments: Vec<String>, folder: &Path, patience: Duration) -> anyhow::Result<Self> {
         fs::create_dir_all(folder)?;
         Ok(Self { program: program.to_owned(), arguments, folder: folder.to_owned(), patience })
     }
 
-    /// Run it with a mutant; 0: with none.
+    /// Runs the binary with a mutant; 0 means none.
     ///
     /// # Errors
     ///
@@ -64,11 +64,11 @@ impl Trials {
         let [reached, printed] = ["reached", "out"].map(|name| self.folder.join(format!("{mutant}.{name}")));
         let _ = fs::remove_file(&reached);
         let mut child = Command::new("sh")
-            // A mistake may fill all the memory that there is.
+            // A mutant may exhaust the machine's memory.
             .args(["-c", &format!("ulimit -v {MOST_KIB}; exec \"$0\" \"$@\"")])
             .arg(&self.program)
             .args(&self.arguments)
-            // Tests note what failed in files beside the sources. Those of the repository are to stay as they are.
+            // Tests record their failures in files beside the sources. Those of the repository must not change.
             .current_dir(&self.folder)
             .env(crate::CHOSEN, mutant.to_string())
             .env(crate::REACHED, &reached)
@@ -103,10 +103,10 @@ fn end(status: ExitStatus) -> End {
     }
 }
 
-/// Memory of one run, in KiB.
+/// Memory limit of one run, in KiB.
 const MOST_KIB: u64 = 8 << 20;
 
-/// How often it is looked whether a run has ended.
+/// How often to poll whether a run has ended.
 const EVERY: Duration = Duration::from_millis(20);
 
 #[cfg(test)]

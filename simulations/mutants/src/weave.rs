@@ -1,4 +1,4 @@
-//! Puts mutants into the text of a file, so that one build has them all.
+//! Inserts mutants into the text of a file, so that one build has them all.
 
 use std::{cmp::Reverse, ops::Range};
 
@@ -9,11 +9,11 @@ use crate::find::{Instead, Mutant};
 pub struct Woven {
     /// Its text.
     pub text: String,
-    /// Where each mutant is in it, by its number.
+    /// The byte range of each mutant in the text, with its number.
     pub places: Vec<(u32, Range<usize>)>,
 }
 
-/// Put mutants into a text. Each is on only if its number is chosen when the program runs.
+/// Inserts mutants into a text. Each is enabled only if its number is selected at run time.
 #[must_use]
 pub fn weave(text: &str, mutants: &[(u32, &Mutant)]) -> Woven {
     let mut mutants = mutants.to_vec();
@@ -50,7 +50,7 @@ impl Woven {
         self.text.push_str(&text[from..part.end]);
     }
 
-    /// The smallest mutant around a place in the text.
+    /// The innermost mutant around a byte offset.
     #[must_use]
     pub fn at(&self, place: usize) -> Option<u32> {
         let around = self.places.iter().filter(|(_, range)| range.contains(&place));
@@ -58,7 +58,8 @@ impl Woven {
     }
 }
 
-/// The module that a copy of the core needs for them. It says which one is chosen, and notes those that are reached.
+/// The support module for the copy of the core. It reports which mutant is selected, and records those that are
+/// reached.
 pub(crate) fn module(count: usize) -> String {
     let (chosen, reached) = (crate::CHOSEN, crate::REACHED);
     format!(

@@ -19,13 +19,13 @@ use crate::{
 /// A mutant, and the file that it is in.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Site {
-    /// From the root of the repository.
+    /// Relative to the root of the repository.
     pub file: PathBuf,
-    /// The mistake.
+    /// The mutation.
     pub mutant: Mutant,
 }
 
-/// All mistakes that can be made in folders of the core. `since`: only in lines that differ from this commit.
+/// All mutation sites in folders of the core. `since`: only in lines that differ from this commit.
 ///
 /// # Errors
 ///
@@ -47,7 +47,7 @@ pub fn sites(root: &Path, folders: &[PathBuf], since: Option<&str>) -> anyhow::R
     Ok(all)
 }
 
-/// Files of Rust, without those of tests, in the order of their names.
+/// Lists the Rust files, except tests, ordered by name.
 fn list(root: &Path, folder: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     let here = root.join(folder);
     let entries = fs::read_dir(&here).with_context(|| format!("cannot read {}", here.display()))?;
@@ -87,7 +87,7 @@ impl Workshop {
         Ok(Self { root: root.to_owned(), copy, target })
     }
 
-    /// Put mutants into the copy, and give them numbers. Those that do not compile are left out.
+    /// Inserts mutants into the copy, and numbers them. Those that do not compile are dropped.
     ///
     /// # Errors
     ///
@@ -133,13 +133,13 @@ impl Workshop {
         program(&built, "simulate")
     }
 
-    /// Build the core's own tests from the copy, a program for each of its packages.
+    /// Builds the core's unit tests from the copy, one binary per package.
     ///
     /// # Errors
     ///
     /// When that fails.
     pub fn unit_tests(&self) -> anyhow::Result<Vec<PathBuf>> {
-        // They run for seconds each, so they are built quickly.
+        // They run for only seconds each, so a fast build matters more than optimisation.
         let quickly = ["profile.release.package.replicator.opt-level=1"];
         let built = self.cargo(&["test", "--release", "-p", CORE[0], "-p", CORE[1], "--lib", "--no-run"], &quickly)?;
         CORE.iter().map(|package| program(&built, &package.replace('-', "_"))).collect()
@@ -155,7 +155,7 @@ impl Workshop {
         }
     }
 
-    /// Run cargo in the copy, and read what it says.
+    /// Runs cargo in the copy, and parses its messages.
     fn cargo(&self, arguments: &[&str], settings: &[&str]) -> anyhow::Result<Vec<Value>> {
         let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let mut command = Command::new(cargo);
@@ -174,7 +174,7 @@ impl Workshop {
     }
 }
 
-/// Code that does not compile.
+/// A build that failed with compile errors.
 #[derive(Debug)]
 struct Refused(Vec<CompileError>);
 
@@ -189,7 +189,7 @@ impl std::fmt::Display for Refused {
 
 #[derive(Debug)]
 struct CompileError {
-    /// Files and places in them, in bytes. What is to blame comes first.
+    /// The files and byte offsets of the error's spans. The primary span comes first.
     places: Vec<(PathBuf, usize)>,
     text: String,
 }
@@ -210,8 +210,8 @@ impl CompileError {
         Some(Self { places: spans.into_iter().filter_map(place).collect(), text })
     }
 
-    /// The mutant that causes it. The compiler may blame other code: a mutant moves a value that is used later, or keeps one
-    /// that should be gone by then. So a mutant between the places of the error counts, too.
+    /// The mutant that causes the error. The compiler may blame other code: a mutant moves a value that is used later,
+    /// or keeps one that should have been dropped. So a mutant between the spans of the error counts, too.
     fn mutant(&self, woven: &BTreeMap<&Path, Woven>) -> Option<u32> {
         let named = self.places.iter().find_map(|(file, at)| woven.get(file.as_path())?.at(*at));
         let (file, _) = self.places.first()?;
@@ -222,7 +222,7 @@ impl CompileError {
     }
 }
 
-/// The program of a target that cargo has built.
+/// The executable of a target that cargo has built.
 fn program(messages: &[Value], target: &str) -> anyhow::Result<PathBuf> {
     let built = messages.iter().filter(|message| message["target"]["name"] == target);
     let program = built.filter_map(|message| message["executable"].as_str()).next_back();
@@ -232,7 +232,7 @@ fn program(messages: &[Value], target: &str) -> anyhow::Result<PathBuf> {
 /// The packages of the core.
 const CORE: [&str; 2] = ["replicator", "replicator-types"];
 
-/// How each of them gets the module that says which mutant is on.
+/// The line by which each of them gets the mutant support module.
 const SWITCH: [(&str, &str); 2] = [
     ("replicator/types/src/lib.rs", "pub mod mutants;"),
     ("replicator/src/lib.rs", "pub use replicator_types::mutants;"),

@@ -1,4 +1,4 @@
-//! A client: it starts a workflow, signals it, asks how it goes.
+//! A client: it starts a workflow, and signals and queries it.
 
 use proto::temporal::api::{
     common::v1::{WorkflowExecution, WorkflowType},
@@ -21,7 +21,7 @@ use crate::{
     worker::QUERY,
 };
 
-/// Want something, until all of it is acknowledged.
+/// Makes the calls of one client plan, retrying until all are acknowledged.
 pub(crate) async fn want(people: People, namespace: NamespaceId, number: usize, order: Order) {
     let workflow = workflow_id(number);
     let key = WorkflowKey { namespace, workflow: workflow.as_str().into() };
@@ -90,7 +90,7 @@ async fn signal(people: &People, region: usize, workflow: &WorkflowKey, run: Run
     people.ledger.acknowledged(&Fact::Signaled { workflow: workflow.clone(), request_id, run });
 }
 
-/// Ask how many signals a workflow has had.
+/// Queries how many signals a workflow has received.
 pub(crate) async fn query(people: &People, region: usize, workflow: &str) -> String {
     let request = QueryWorkflowRequest {
         namespace: NAMESPACE.into(),
@@ -108,7 +108,7 @@ pub(crate) async fn query(people: &People, region: usize, workflow: &str) -> Str
     String::from_utf8_lossy(&data.unwrap_or_default()).into_owned()
 }
 
-/// The workflow of an order.
+/// The workflow id of a client plan.
 pub(crate) fn workflow_id(number: usize) -> String {
     format!("order-{number}")
 }
@@ -118,5 +118,5 @@ pub(crate) fn execution(workflow: &str) -> WorkflowExecution {
     WorkflowExecution { workflow_id: workflow.into(), run_id: String::new() }
 }
 
-/// Where everything happens.
+/// The namespace of all simulated workflows.
 pub(crate) const NAMESPACE: &str = "errands";

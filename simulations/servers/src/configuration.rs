@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 use config::{Config, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog};
 
-/// Where people and peers reach a cluster, whichever of its hosts answers.
+/// The address at which callers and peers reach a cluster, whichever of its hosts serves them.
 pub(crate) fn address(name: &str) -> String {
     format!("{name}.simulated:7233")
 }
 
-/// That of a cluster of one process, which is the one with this number, counted from 0.
+/// The configuration of a single-process cluster. `number` is its index, from 0.
 pub(crate) fn of(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> Config {
     Config {
         log: Log { level: Level::Error, format: Format::Text, stdout: false },

@@ -1,4 +1,4 @@
-//! Gossip between the hosts of a cluster: datagrams, which come late, in any order, or not at all.
+//! Gossip between the hosts of a cluster: datagrams, which may be delayed, reordered or lost.
 
 use std::{io, net::SocketAddr, sync::Arc};
 
@@ -14,20 +14,21 @@ use crate::{
     network::{Network, Site},
 };
 
-/// Where a host sends and hears them.
+/// A host's datagram socket.
 pub(crate) struct Datagrams {
     network: Network,
     site: Site,
-    /// Carries those that are on their way from here. They end with the host, which is as good as lost.
+    /// Delivers the datagrams in flight from this host. They are dropped when the host dies, which is equivalent to
+    /// loss.
     background: Background,
     heard: Mutex<mpsc::UnboundedReceiver<Bytes>>,
 }
 
 impl Datagrams {
-    /// From now on those for this address come here.
+    /// Binds the socket to an address.
     pub(crate) fn open(network: &Network, site: Site, address: SocketAddr, background: &Background) -> Self {
         let (inbox, heard) = mpsc::unbounded_channel();
-        // A host that is gone hears nothing.
+        // A dead host receives nothing.
         network.take_datagrams(site, address, Arc::new(move |datagram| _ = inbox.send(datagram)));
         Self { network: network.clone(), site, background: background.clone(), heard: Mutex::new(heard) }
     }

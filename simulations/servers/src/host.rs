@@ -1,5 +1,5 @@
-//! A process of a cluster: it starts, dies or is stopped, and starts again on what the disk kept. It is the whole cluster, or
-//! one of several hosts.
+//! A process of a cluster: it starts, crashes or is stopped, and restarts from what is on the disk. It is the whole
+//! cluster, or one of several hosts.
 
 use std::{
     any::Any,
@@ -43,7 +43,7 @@ use crate::{
     wire::Stream,
 };
 
-/// Runs what goes on in one life of a process, and ends all of it at once. Clones are the same.
+/// Runs the tasks of one process incarnation, and can abort them all together. Clones share state.
 #[derive(Clone)]
 pub(crate) struct Background {
     tasks: Arc<Mutex<Vec<AbortHandle>>>,
@@ -55,7 +55,7 @@ impl Background {
         Self { tasks: Arc::default(), ledger: ledger.clone() }
     }
 
-    /// Run something. That it panics breaks a promise.
+    /// Spawns a task. A panic in it violates an invariant.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let ledger = self.ledger.clone();
         let task = tokio::spawn(async move {
@@ -70,7 +70,7 @@ impl Background {
         tasks.push(task.abort_handle());
     }
 
-    /// Everything ends where it is.
+    /// Aborts all tasks.
     fn kill(&self) {
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.iter().for_each(AbortHandle::abort);
@@ -91,18 +91,18 @@ fn text(panic: &(dyn Any + Send)) -> String {
 /// A machine of a cluster.
 pub(crate) struct Host {
     pub(crate) site: Site,
-    /// What operators call it.
+    /// The host's name for operators.
     name: String,
-    /// What the hosts of a cluster share.
+    /// The storage that the hosts of a cluster share.
     hardware: Arc<Hardware>,
     config: Config,
-    /// It runs a witness, with the name and the address of the configuration's cluster.
+    /// Whether the host runs a witness, with the name and the address of the configuration's cluster.
     is_witness: bool,
     network: Network,
     ledger: Ledger,
     clock: Arc<Clock>,
     seed: u64,
-    /// What runs, while anything does.
+    /// The running process, if any.
     life: Mutex<Option<Life>>,
     lives: AtomicU64,
 }
@@ -113,12 +113,11 @@ struct Life {
     background: Background,
     /// Set when it has started.
     cluster: Arc<OnceLock<Arc<Cluster>>>,
-    /// Whether connections are to end when what is asked on them is answered.
+    /// Signals connections to close once their requests in flight are complete.
     closing: Arc<Closing>,
 }
 
-/// Tells connections to end, in the order in which they began: those who wait at a `watch` are woken in an order that chance
-/// decides.
+/// Signals connections to close, in the order in which they were opened. A `watch` would wake them in random order.
 #[derive(Default)]
 struct Closing {
     is_told: AtomicBool,
@@ -139,10 +138,10 @@ impl Closing {
     }
 }
 
-/// A clock that is wrong.
+/// A skewed clock.
 pub(crate) struct Clock {
     begin: Instant,
-    /// By so many nanoseconds.
+    /// The skew, in nanoseconds.
     offset: AtomicI64,
 }
 
@@ -156,13 +155,13 @@ impl Clock {
         Timestamp(BEGIN + passed + self.offset.load(Ordering::Relaxed))
     }
 
-    /// It goes wrong by so much more.
+    /// Adds to the skew.
     pub(crate) fn jump(&self, by: i64) {
         self.offset.fetch_add(by, Ordering::Relaxed);
     }
 }
 
-/// What clocks say at the beginning: some day of 2026.
+/// The initial time of all clocks: a day in 2026.
 const BEGIN: i64 = 1_780_000_000 * 1_000_000_000;
 
 impl Host {
@@ -203,7 +202,7 @@ impl Host {
         self.life().is_some()
     }
 
-    /// Start the process, if it does not run.
+    /// Starts the process, unless it is running.
     pub(crate) fn start(&self) {
         let mut life = self.life();
         if life.is_some() {
@@ -216,7 +215,7 @@ impl Host {
         *life = Some(begun);
     }
 
-    /// The process is gone, and with it everything that was not on the disk.
+    /// Kills the process. Everything that was not on the disk is lost.
     pub(crate) fn crash(&self) {
         let life = self.life().take();
         if let Some(life) = life {
@@ -225,7 +224,7 @@ impl Host {
         }
     }
 
-    /// The process is asked to stop, and does as the real one.
+    /// Shuts the process down gracefully, as the real server does.
     pub(crate) async fn stop(&self) {
         let life = self.life().clone();
         let Some(life) = life else { return };
@@ -235,7 +234,7 @@ impl Host {
             sleep(GRACE).await;
             cluster.stop().await;
         }
-        // It may have died meanwhile, and live again.
+        // The process may have crashed and restarted meanwhile.
         let is_same = self.life().as_ref().is_some_and(|now| Arc::ptr_eq(&now.cluster, &life.cluster));
         if is_same {
             self.crash();
@@ -246,7 +245,7 @@ impl Host {
         self.life.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the process does.
+    /// The main task of the process.
     fn run(&self, life: Life, mut random: Random) -> impl Future<Output = ()> + Send + use<> {
         let (network, site, name) = (self.network.clone(), self.site, self.name.clone());
         let (config, hardware, clock) = (self.config.clone(), self.hardware.clone(), self.clock.clone());
@@ -275,7 +274,7 @@ impl Host {
                     let _ = life.cluster.set(Arc::new(cluster));
                     break sockets;
                 }
-                // Whoever looks after it starts it again.
+                // A supervisor would restart it.
                 sleep(AGAIN).await;
             };
             for (address, routes) in sockets.into_iter().flatten() {
@@ -312,15 +311,15 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
     }
 }
 
-/// Answer gRPC on a connection, as the real server does on its sockets.
+/// Serves gRPC on a connection, as the real server does on its sockets.
 async fn serve(stream: Stream, routes: Routes, background: Background, closing: Arc<Closing>) {
     let mut server = http2::Builder::new(background);
     server.timer(TokioTimer::new()).adaptive_window(true).keep_alive_interval(Some(KEEP_ALIVE));
     server.max_header_list_size(LARGEST_HEADERS);
-    // The only thing that a wall clock would say.
+    // The date header would be the only use of the wall clock.
     server.auto_date_header(false);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes)));
-    // A caller that breaks off is its own affair.
+    // Errors from a caller that disconnects are ignored.
     tokio::select! {
         biased;
         _broken = connection.as_mut() => return,
@@ -332,8 +331,8 @@ async fn serve(stream: Stream, routes: Routes, background: Background, closing: 
 
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// What is being answered when a process is asked to stop has so long.
+/// The grace period for requests in flight when a process is asked to stop.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// After a start that failed.
+/// The delay after a failed start.
 const AGAIN: Duration = Duration::from_secs(1);

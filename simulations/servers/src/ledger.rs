@@ -1,4 +1,4 @@
-//! What those who stand outside have seen: promises that were broken, what was exercised, and the story.
+//! What is observed from outside the servers: violations, coverage counts and the event log.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::store::Tables;
 
-/// It. Clones are the same.
+/// The observations of one world. Clones share state.
 #[derive(Clone)]
 pub struct Ledger(Arc<Inner>);
 
@@ -29,7 +29,7 @@ struct Inner {
 }
 
 impl Ledger {
-    /// An empty one. Whether both sides of a failover may write decides what is promised.
+    /// An empty ledger. Which invariants apply depends on whether both sides of a failover may write.
     #[must_use]
     pub fn new(may_conflict: bool) -> Self {
         Self(Arc::new(Inner {
@@ -42,29 +42,29 @@ impl Ledger {
         }))
     }
 
-    /// Since the beginning.
+    /// Simulated time since the start.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.0.begin.elapsed()
     }
 
-    /// A promise is broken. The first one counts.
+    /// Reports a violation. Only the first one is kept.
     pub fn broken(&self, promise: &'static str, text: impl Into<String>) {
         self.find(promise, Finding::of_all(text.into()));
     }
 
-    /// Returns when a promise is broken.
+    /// Returns when an invariant is violated.
     pub async fn until_broken(&self) {
         self.0.is_broken.notified().await;
     }
 
-    /// The promise that was broken, if any.
+    /// The first violation, if any.
     #[must_use]
     pub fn violation(&self) -> Option<Violation> {
         lock(&self.0.violation).clone()
     }
 
-    /// A transaction is durable in a cluster.
+    /// Checks a transaction that has become durable in a cluster.
     pub fn committed(&self, cluster: usize, transaction: &Transaction, tables: &Tables) {
         let mut runs = Vec::new();
         for write in transaction.runs.iter().filter(|write| matches!(write.change, RunChange::Put { .. })) {
@@ -76,12 +76,12 @@ impl Ledger {
         self.see(&Seen::Committed { cluster, transaction, runs: &runs, store: &tables.rows });
     }
 
-    /// Somebody was told that something is true.
+    /// Records a fact that was acknowledged to a caller.
     pub fn acknowledged(&self, fact: &Fact) {
         self.see(&Seen::Acknowledged { fact });
     }
 
-    /// Everything is at rest.
+    /// Runs the final checks once the world is quiescent.
     pub fn at_rest(&self, tables: &[&Tables]) {
         let world = AtRest { stores: tables.iter().map(|tables| &tables.rows).collect(), records: Vec::new() };
         let rested = lock(&self.0.checkers).rest(&world);
@@ -90,7 +90,7 @@ impl Ledger {
         }
     }
 
-    /// Something was exercised.
+    /// Counts something that was exercised.
     pub fn count(&self, what: &'static str) {
         *lock(&self.0.counts).entry(what).or_default() += 1;
     }
@@ -101,13 +101,13 @@ impl Ledger {
         lock(&self.0.counts).clone()
     }
 
-    /// Something that whoever reads the story wants to know.
+    /// Adds an entry to the event log.
     pub fn note(&self, text: String) {
         let at = self.elapsed();
         lock(&self.0.story).push((at, text));
     }
 
-    /// The story so far.
+    /// The event log so far.
     #[must_use]
     pub fn story(&self) -> Vec<(Duration, String)> {
         lock(&self.0.story).clone()

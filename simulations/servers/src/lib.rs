@@ -1,8 +1,8 @@
 //! This crate opens no socket, starts no thread, and reads no clock but that of a paused runtime.
 //!
-//! It runs the real code of whole clusters (`cluster`) in a world that a seed draws: a network of byte streams in memory,
-//! disks that are slow, fail and forget what was not synced, clocks that are wrong, processes that die. Clients, workers
-//! and operators speak the public API. Checkers stand outside, most of them those of `simulations`.
+//! It runs the real code of whole clusters (`cluster`) in a world generated from a seed: a network of in-memory byte
+//! streams, disks that are slow, fail and lose what was not synced, skewed clocks, and processes that crash. Clients,
+//! workers and operators use the public API. Checkers observe from outside; most of them are those of `simulations`.
 //!
 //! Modules in reading order.
 

@@ -1,4 +1,4 @@
-//! What goes wrong with the machines of all clusters and with what lies between them.
+//! Injects faults into the machines of all clusters and the network between them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
     store::Hardware,
 };
 
-/// They.
+/// The machines of all clusters, and their network.
 pub(crate) struct Machines {
     /// By cluster.
     pub(crate) hosts: Arc<Vec<Vec<Host>>>,
@@ -23,7 +23,7 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    /// Something goes wrong. Whatever is down starts again at the end of faults at the latest.
+    /// Injects a fault. A host that is down restarts at `end` at the latest.
     pub(crate) async fn happen(&self, fault: Fault, end: Instant) {
         self.ledger.note(format!("{fault:?}"));
         match fault {
@@ -96,7 +96,7 @@ impl Machines {
         self.hosts[cluster].iter().map(|host| host.site)
     }
 
-    /// Nothing goes from these to those.
+    /// Cuts the links from each site of `from` to each site of `to`.
     fn cut(&self, from: &[Site], to: &[Site], time: Duration) {
         for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))) {
             if from != to {
@@ -105,7 +105,7 @@ impl Machines {
         }
     }
 
-    /// Something happens between every two hosts of different clusters.
+    /// Applies a function to every pair of hosts in different clusters.
     fn between(&self, happens: impl Fn(&Network, Site, Site)) {
         for one in self.sites(0) {
             for other in self.sites(1) {

@@ -1,8 +1,8 @@
-//! The network: sites that dial each other, and what happens on the way.
+//! The simulated network: sites that dial each other, with latency and faults.
 //!
-//! A connection is two streams of bytes, as TCP gives them: in order, late, never twice. While a link is cut its bytes wait,
-//! as they would be sent again, and arrive after it is mended, unless an end gives the connection up before. Datagrams are lost
-//! instead.
+//! A connection is two byte streams with the guarantees of TCP: in order, delayed, never duplicated. While a link is
+//! cut its bytes wait, as if retransmitted, and arrive after it is repaired, unless an end closes the connection first.
+//! Datagrams are lost instead.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +28,7 @@ use crate::{
     wire::{Stream, Way, Wire},
 };
 
-/// A place from where and to where bytes go.
+/// A network endpoint.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Site {
     /// A host of a cluster.
@@ -37,30 +37,30 @@ pub enum Site {
     People(usize),
 }
 
-/// The network. Clones are the same.
+/// The network. Clones share state.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<State>>);
 
-/// Takes what is dialled.
+/// Accepts incoming connections.
 type Accept = Arc<dyn Fn(Stream) + Send + Sync>;
 
-/// Takes datagrams.
+/// Receives datagrams.
 pub(crate) type Inbox = Arc<dyn Fn(Bytes) + Send + Sync>;
 
 struct State {
     random: Random,
     begin: Instant,
-    /// How long a byte takes within a region, and between regions.
+    /// The latency within a region, and between regions.
     near: Range,
     far: Range,
-    /// Who answers at an address. Of several hosts each dial reaches one.
+    /// The listeners at each address. With several hosts, each dial reaches one of them.
     listening: BTreeMap<(String, Site), Accept>,
     inboxes: BTreeMap<SocketAddr, (Site, Inbox)>,
-    /// Until when nothing goes from one site to another.
+    /// Until when the link from one site to another is cut.
     cut: BTreeMap<(Site, Site), Instant>,
-    /// Until when everything between two sites is late, and by how much.
+    /// Until when the link between two sites is slow, and its extra latency.
     slow: BTreeMap<(Site, Site), (Instant, Duration)>,
-    /// Connections that are not known to be gone.
+    /// Connections that are not known to be closed.
     open: Vec<Open>,
     trace: Trace,
 }
@@ -75,7 +75,7 @@ struct Open {
 /// What went over the network.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Trace {
-    /// Of every byte, with its time and its way, in order.
+    /// A hash of every byte, with its time and route, in order.
     pub hash: u64,
     /// Bytes.
     pub bytes: u64,
@@ -84,7 +84,7 @@ pub struct Trace {
 }
 
 impl Network {
-    /// A network without anybody.
+    /// An empty network.
     #[must_use]
     pub fn new(random: Random, near: Range, far: Range) -> Self {
         let (listening, inboxes, cut, slow, open) = Default::default();
@@ -93,23 +93,23 @@ impl Network {
         Self(Arc::new(Mutex::new(State { random, begin, near, far, listening, inboxes, cut, slow, open, trace })))
     }
 
-    /// What went over it so far.
+    /// The traffic so far.
     #[must_use]
     pub fn trace(&self) -> Trace {
         self.lock().trace
     }
 
-    /// Answer at an address, beside the other sites that do.
+    /// Listens at an address, alongside other sites that do.
     pub(crate) fn listen(&self, site: Site, address: &str, accept: Accept) {
         self.lock().listening.insert((address.to_owned(), site), accept);
     }
 
-    /// Take the datagrams for an address, instead of whoever did.
+    /// Binds a datagram address, replacing any earlier receiver.
     pub(crate) fn take_datagrams(&self, site: Site, address: SocketAddr, inbox: Inbox) {
         self.lock().inboxes.insert(address, (site, inbox));
     }
 
-    /// A datagram leaves a site: where it goes and when it arrives, unless it is lost.
+    /// Sends a datagram from a site. Returns its receiver and arrival time, unless it is lost.
     pub(crate) fn send(&self, from: Site, to: SocketAddr, datagram: &[u8]) -> Option<(Inbox, Instant)> {
         let mut state = self.lock();
         let (site, inbox) = state.inboxes.get(&to).cloned()?;
@@ -123,38 +123,38 @@ impl Network {
         Some((inbox, arrives))
     }
 
-    /// Nobody answers at a site any more, and its connections are gone.
+    /// Removes a site's listeners and breaks its connections.
     pub(crate) fn go(&self, site: Site) {
         let mut state = self.lock();
         let silent: Vec<_> = state.listening.extract_if(.., |(_, at), _| *at == site).collect();
         let deaf: Vec<_> = state.inboxes.extract_if(.., |_, (at, _)| *at == site).collect();
         let gone: Vec<Open> = state.open.extract_if(.., |open| open.from == site || open.to == site).collect();
-        // What goes may have an end of a connection in its hands, which says so to the network.
+        // Unlock first: a dropped value may own an end of a connection, whose drop calls into the network.
         drop(state);
         drop((silent, deaf));
         gone.iter().for_each(Open::cut);
     }
 
-    /// Nothing goes from one site to another for so long.
+    /// Cuts the link from one site to another for `time`.
     pub fn cut(&self, from: Site, to: Site, time: Duration) {
         let end = Instant::now() + time;
         self.lock().cut.insert((from, to), end);
     }
 
-    /// Everything from one site to another takes longer for so long.
+    /// Adds latency to the link from one site to another for `time`.
     pub fn slow(&self, from: Site, to: Site, time: Duration, by: Duration) {
         let end = Instant::now() + time;
         self.lock().slow.insert((from, to), (end, by));
     }
 
-    /// The connections between two sites are gone.
+    /// Resets the connections between two sites.
     pub fn reset(&self, one: Site, other: Site) {
         let is_between = |open: &Open| (open.from, open.to) == (one, other) || (open.from, open.to) == (other, one);
         let gone: Vec<Open> = self.lock().open.extract_if(.., |open| is_between(open)).collect();
         gone.iter().for_each(Open::cut);
     }
 
-    /// Everything is mended. What waits arrives as it was to.
+    /// Repairs all links. Bytes in flight keep their arrival times.
     pub fn heal(&self) {
         let mut state = self.lock();
         state.cut.clear();
@@ -179,7 +179,7 @@ impl Network {
             };
             let arrives = self.lock().arrival(from, to);
             sleep_until(arrives).await;
-            // Whoever answered may be gone by now.
+            // The listener may be gone by now.
             let Some(accept) = self.lock().listening.get(&(address, to)).cloned() else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
@@ -219,7 +219,7 @@ impl Network {
 }
 
 impl State {
-    /// One of those that answer at an address.
+    /// Picks one of the sites that listen at an address.
     fn any_at(&mut self, address: &str) -> Option<Site> {
         let here = self.listening.keys().filter(|(at, _)| at == address).map(|(_, site)| *site);
         let here: Vec<Site> = here.collect();
@@ -230,7 +230,7 @@ impl State {
         }
     }
 
-    /// When bytes arrive that are sent now.
+    /// The arrival time of bytes that are sent now.
     fn arrival(&mut self, from: Site, to: Site) -> Instant {
         let now = Instant::now();
         let region = |site| match site {
@@ -270,7 +270,7 @@ impl Trace {
     }
 }
 
-/// Of a million datagrams, so many are lost.
+/// Datagrams lost per million.
 const LOST_DATAGRAMS: u32 = 10_000;
 
 const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;

@@ -1,4 +1,5 @@
-//! An operator: he joins the clusters, makes the namespace, and moves it, by the calls that `meridian failover` makes.
+//! An operator: connects the clusters, registers the namespace, and fails it over with the calls that
+//! `meridian failover` makes.
 
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ pub(crate) fn name(cluster: usize) -> &'static str {
     ["a", "b"][cluster]
 }
 
-/// Join the clusters and make the namespace, active in the first. Answers its id when every cluster knows it.
+/// Connects the clusters and registers the namespace, active in the first. Returns its id once every cluster knows it.
 pub(crate) async fn prepare(people: &People, addresses: &[String]) -> NamespaceId {
     for here in 0..CLUSTERS {
         let there = addresses.iter().enumerate().filter(|(there, _)| *there != here);
@@ -77,7 +78,7 @@ pub(crate) async fn prepare(people: &People, addresses: &[String]) -> NamespaceI
     id.unwrap_or(NamespaceId::from_bytes([0; 16]))
 }
 
-/// Call until it is answered.
+/// Retries a call until it succeeds.
 async fn again<T, A>(what: &'static str, people: &People, mut call: impl FnMut() -> A) -> T
 where
     A: Future<Output = Result<tonic::Response<T>, Status>>,
@@ -90,7 +91,7 @@ where
     }
 }
 
-/// Move the namespace. What operators are told they accept: they look, and try again another time.
+/// Fails the namespace over. A refusal is accepted and not retried: a real operator would check and try again later.
 pub(crate) async fn fail_over(people: People, failover: Move) {
     let Move { to, is_forced, asks, .. } = failover;
     if is_forced { force(&people, to).await } else { hand_over(&people, asks, to).await }
@@ -145,7 +146,8 @@ async fn hand_over(people: &People, asks: usize, to: usize) {
     }
 }
 
-/// A failover is refused when the namespace is where it is to be, or moving, or the other side cannot be reached.
+/// Records a refusal. One is expected when the namespace is already active in the target or failing over, or the other
+/// side is unreachable.
 fn told(people: &People, what: &'static str, status: &Status) {
     people.ledger.count("operator: refused");
     people.ledger.note(format!("{what} is refused: {}", status.message()));

@@ -1,4 +1,4 @@
-//! Whoever speaks to clusters from outside, and how: as an SDK does, which tries again what may pass.
+//! The external callers of the clusters. Like an SDK, they retry transient errors.
 
 use std::{fmt::Debug, future::Future, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
     plan::CLUSTERS,
 };
 
-/// People of all regions. Clones share their connections.
+/// The callers of all regions. Clones share their connections.
 #[derive(Clone)]
 pub(crate) struct People {
     pub(crate) ledger: Ledger,
@@ -21,24 +21,24 @@ pub(crate) struct People {
     channels: Vec<Vec<Channel>>,
 }
 
-/// What a caller may be told beside an answer, and beside what every SDK tries again.
+/// The errors that a call tolerates besides those that every SDK retries.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Patience {
-    /// Nothing.
+    /// None.
     Sdk,
-    /// That there is no such thing: what was acknowledged elsewhere may not have been heard of yet.
+    /// `NotFound`: what was acknowledged in another cluster may not be replicated yet.
     UntilHeard,
-    /// The same, or that a workflow has not begun.
+    /// `NotFound`, or that the workflow has not started.
     UntilBegun,
-    /// That there is one already: that was an earlier try, which nobody answered, and its run has gone on as another.
+    /// `AlreadyExists`: an earlier attempt succeeded without a response, and its run has continued as new.
     ToStart,
-    /// That there is no such thing yet; or not any more, because an earlier try, which nobody answered, was the last that
-    /// was waited for.
+    /// `NotFound`: the workflow does not exist yet, or has completed because an earlier attempt, which got no response,
+    /// delivered the last signal that it waited for.
     ToSignal,
 }
 
 impl Patience {
-    /// Whether a call is made again.
+    /// Whether the error is expected, and the call is retried.
     fn is_unshaken(self, status: &Status) -> bool {
         let awaits = match self {
             Self::Sdk | Self::ToStart => false,
@@ -48,7 +48,7 @@ impl Patience {
         awaits || is_retried(status.code())
     }
 
-    /// Whether a call need not be made again.
+    /// Whether the error shows that an earlier attempt succeeded.
     fn is_content(self, status: &Status) -> bool {
         match self {
             Self::ToStart => status.code() == Code::AlreadyExists,
@@ -58,12 +58,12 @@ impl Patience {
     }
 }
 
-/// What comes of one call.
+/// The result of one attempt.
 enum Told<T> {
     Answer(T),
-    /// It may be made again.
+    /// The call may be retried.
     Again,
-    /// It need not be.
+    /// An earlier attempt succeeded.
     Enough,
 }
 
@@ -77,7 +77,7 @@ impl People {
         Self { ledger: ledger.clone(), channels: (0..CLUSTERS).map(channels).collect() }
     }
 
-    /// The way from a region to a cluster.
+    /// The channel from a region to a cluster.
     pub(crate) fn channel(&self, region: usize, cluster: usize) -> Channel {
         self.channels[region][cluster].clone()
     }
@@ -87,7 +87,8 @@ impl People {
         WorkflowServiceClient::new(self.channel(region, cluster)).max_decoding_message_size(LARGEST)
     }
 
-    /// Call one cluster after another, from a region and beginning with its own, until one answers. `None`: it need not.
+    /// Calls the clusters in turn from a region, beginning with its own, until one responds. `None`: an earlier attempt
+    /// succeeded.
     pub(crate) async fn ask<T, F, A>(
         &self,
         region: usize,
@@ -112,7 +113,7 @@ impl People {
         }
     }
 
-    /// Make a call. `None`: it may be made again.
+    /// Makes one attempt. `None`: the call may be retried.
     pub(crate) async fn once<T>(
         &self,
         what: &'static str,
@@ -145,23 +146,23 @@ impl People {
         Told::Again
     }
 
-    /// Somebody was told something that no SDK tries again.
+    /// Reports a violation: a caller got an error that no SDK retries.
     pub(crate) fn refused(&self, what: &'static str, told: &dyn Debug) {
         self.ledger.broken("nobody is told what an SDK does not try again", format!("{what}: {told:?}"));
     }
 }
 
-/// Whether an SDK makes a call again that was answered so.
+/// Whether an SDK retries a call that failed with this code.
 pub(crate) fn is_retried(code: Code) -> bool {
     use Code::{Aborted, Cancelled, DataLoss, DeadlineExceeded, Internal, OutOfRange, ResourceExhausted, Unavailable};
     let codes = [Aborted, Cancelled, DataLoss, DeadlineExceeded, Internal, OutOfRange, ResourceExhausted, Unavailable];
     code == Code::Unknown || codes.contains(&code)
 }
 
-/// How long a call may take; polls take longer.
+/// Timeout of a call; polls take longer.
 const CALL: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
-/// What a client takes in one message.
+/// The largest message that a client accepts.
 const LARGEST: usize = 64 << 20;

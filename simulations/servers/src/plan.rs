@@ -1,4 +1,4 @@
-//! What a seed draws: what the world is like, what people want, and what goes wrong.
+//! The plan generated from a seed: the deployment, the workload and the faults.
 
 use std::time::Duration;
 
@@ -9,47 +9,47 @@ use simulations::{
 
 use crate::store::Weather;
 
-/// A world.
+/// The plan of a world.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Feeds what the plan leaves to chance.
+    /// Seeds the random choices that the plan leaves open.
     pub seed: u64,
     /// Shards of each cluster.
     pub shards: [u32; CLUSTERS],
-    /// Hosts of each cluster: one is the whole of it, or several run every service each.
+    /// Hosts of each cluster: a single process, or several that each run every service.
     pub hosts: [usize; CLUSTERS],
-    /// How wrong the clock of each host is, in nanoseconds.
+    /// The clock skew of each host, in nanoseconds.
     pub offsets: [[i64; MOST_HOSTS]; CLUSTERS],
-    /// How long a byte takes within a region, and between them.
+    /// The latency within a region.
     pub near: Range,
-    /// Between them.
+    /// The latency between regions.
     pub far: Range,
-    /// How disks behave while anything goes wrong.
+    /// How disks behave while faults are injected.
     pub weather: Weather,
-    /// Of a million tasks so many vanish with the worker that took them, or fail.
+    /// Tasks per million that a worker drops or fails.
     pub careless: u32,
-    /// What clients want.
+    /// The clients' workload.
     pub orders: Vec<Order>,
     /// Failovers.
     pub moves: Vec<Move>,
-    /// What goes wrong, and when.
+    /// The faults, and when each begins.
     pub faults: Vec<(Duration, Fault)>,
-    /// When it all ends. Everything is mended then, and must come to rest.
+    /// When faults end. Everything is then repaired, and must become quiescent.
     pub duration: Duration,
 }
 
-/// A workflow that a client wants.
+/// The calls that a client makes for one workflow.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// When it is started.
+    /// When the workflow is started.
     pub at: Duration,
-    /// Where the client asks first.
+    /// The region that the client calls first.
     pub region: usize,
-    /// What it does.
+    /// What the workflow does.
     pub program: Program,
     /// How long after the start each signal is sent, and where.
     pub signals: Vec<(Duration, usize)>,
-    /// How long after the start somebody asks how it goes.
+    /// How long after the start the workflow is queried.
     pub query: Option<Duration>,
 }
 
@@ -60,37 +60,37 @@ pub struct Move {
     pub at: Duration,
     /// The cluster that is to be active.
     pub to: usize,
-    /// At once, or losing nothing.
+    /// Whether it is forced, rather than a handover.
     pub is_forced: bool,
-    /// Which cluster is asked, if it is not forced.
+    /// The cluster that gets the request, if it is not forced.
     pub asks: usize,
 }
 
-/// Something that goes wrong.
+/// An injected fault.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
-    /// The process of a host dies, and starts again after so long.
+    /// The process of a host crashes, and restarts after this time.
     Crash(usize, usize, Duration),
-    /// It is asked to stop, and starts again so long after it has.
+    /// The process is asked to stop, and restarts this long after it has stopped.
     Restart(usize, usize, Duration),
-    /// Nothing goes between the hosts of a cluster for so long; all reach its database.
+    /// The hosts of a cluster are partitioned from each other for this time; all reach its database.
     Part(usize, Duration),
-    /// Nothing goes from one cluster to the other for so long; in one direction or both.
+    /// The link from one cluster to the other is cut for this time, in one direction or both.
     Cut(usize, bool, Duration),
-    /// Everything between the clusters is late.
+    /// The link between the clusters has extra latency.
     Slow(Duration, Duration),
     /// The connections between the clusters break.
     Reset,
-    /// Clients do not reach a cluster.
+    /// Clients cannot reach a cluster.
     Unreached(usize, Duration),
-    /// A disk writes nothing for so long.
+    /// A disk stalls for this time.
     Stall(usize, Duration),
-    /// The clock of a host jumps by so many nanoseconds.
+    /// The clock of a host jumps by this many nanoseconds.
     Jump(usize, usize, i64),
 }
 
 impl Plan {
-    /// What a seed draws.
+    /// Generates the plan of a seed.
     #[must_use]
     pub fn of(seed: u64) -> Self {
         let mut random = Random::of(seed, "plan of servers", 0);
@@ -149,7 +149,8 @@ fn orders(random: &mut Random, duration: Duration) -> Vec<Order> {
         .collect()
 }
 
-/// Some steps, and then the signals. A run that is continued takes none of them along, so it is done before.
+/// Some steps, and then the signals. Continue-as-new does not carry signals over, so it is used only in programs
+/// without any.
 fn program(random: &mut Random, signals: u32) -> Program {
     let mut steps: Vec<Do> = (0..random.below(4))
         .map(|_| match random.below(6) {
@@ -167,7 +168,7 @@ fn program(random: &mut Random, signals: u32) -> Program {
 }
 
 fn moves(random: &mut Random, duration: Duration) -> Vec<Move> {
-    // By force, or without loss, or both.
+    // All handovers, all forced, or a mix.
     let forced = *random.pick(&[0, 1_000_000, 500_000]);
     let count = *random.pick(&[1, 4, 8]);
     let mut moves: Vec<Move> = (0..random.below(count + 1))
@@ -216,5 +217,5 @@ fn millis(count: u64) -> i64 {
 /// Clusters of a world.
 pub const CLUSTERS: usize = 2;
 
-/// Hosts that a cluster has at most.
+/// The maximum number of hosts in a cluster.
 pub const MOST_HOSTS: usize = 2;

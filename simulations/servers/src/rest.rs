@@ -1,4 +1,4 @@
-//! After the faults: whether everything is at rest, and what clients see then.
+//! After the faults: whether the world is quiescent, and what clients see then.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ use crate::{
     store::{Hardware, Tables},
 };
 
-/// What is not at rest.
+/// Why the world is not quiescent yet, if it is not.
 pub(crate) async fn unrest(people: &People, disks: &[Arc<Hardware>], plan: &Plan) -> Option<String> {
     let active = active(people).await;
     if active.iter().any(|name| *name != active[0]) {
@@ -36,7 +36,7 @@ pub(crate) async fn unrest(people: &People, disks: &[Arc<Hardware>], plan: &Plan
     unrest_of_stores(disks, plan, &active[0])
 }
 
-/// Which cluster each takes for the active one.
+/// The active cluster according to each cluster.
 async fn active(people: &People) -> Vec<String> {
     let mut active = Vec::new();
     for cluster in 0..CLUSTERS {
@@ -61,8 +61,8 @@ fn unrest_of_stores(disks: &[Arc<Hardware>], plan: &Plan, active: &str) -> Optio
             for category in [Category::Transfer, Category::Replication] {
                 let load = Load::Tasks { category, after: None, limit: usize::MAX };
                 let Loaded::Tasks(mut tasks) = tables.rows.read(shard, &load, 1) else { continue };
-                // What a branch that lost owes is looked after by the cluster that is active. Another one only learns that
-                // it is paid when it becomes active itself.
+                // The active cluster performs the pending reapplications of a losing branch. A standby only learns that
+                // they are done when it becomes active itself.
                 let is_owed = |task: &HistoryTask| task.kind == TaskKind::Transfer(TransferTask::Reapply);
                 tasks.retain(|task| name(cluster) == active || !is_owed(task));
                 if let Some(task) = tasks.first() {
@@ -76,7 +76,7 @@ fn unrest_of_stores(disks: &[Arc<Hardware>], plan: &Plan, active: &str) -> Optio
     Some(format!("{} is not the same everywhere (run {})", differing.workflow.workflow, differing.run))
 }
 
-/// How every run stands; or one that is open.
+/// The branches of every run and whether it is current. An error names a run that is not closed.
 fn picture(tables: &Tables) -> Result<BTreeMap<RunKey, (String, bool)>, String> {
     let stand = |run: &RunKey| {
         let state = tables.rows.run(run).map(MutableState::decode);
@@ -94,7 +94,7 @@ fn picture(tables: &Tables) -> Result<BTreeMap<RunKey, (String, bool)>, String> 
     tables.rows.runs().map(stand).collect()
 }
 
-/// A planned switchover loses nothing: nowhere do two branches of a run exist.
+/// A run with more than one branch, if there is one. A handover loses nothing, so it must leave none.
 pub(crate) fn has_conflict(tables: &Tables) -> Option<RunKey> {
     let is_branched = |run: &&RunKey| match tables.rows.run(run).map(MutableState::decode) {
         Some(Ok(state)) => state.histories.all().len() > 1,
@@ -103,8 +103,8 @@ pub(crate) fn has_conflict(tables: &Tables) -> Option<RunKey> {
     tables.rows.runs().find(is_branched).cloned()
 }
 
-/// What clients see of every workflow, in each cluster: it completed with the right result, and its history is the same byte
-/// for byte.
+/// Checks what clients see of every workflow in each cluster: it completed with the right result, and its history is
+/// identical byte for byte.
 pub(crate) async fn look(people: &People, plan: &Plan) {
     for (number, order) in plan.orders.iter().enumerate() {
         let workflow = workflow_id(number);
@@ -149,7 +149,7 @@ async fn status(people: &People, cluster: usize, workflow: &str) -> WorkflowExec
     }
 }
 
-/// The history of the current run, as it comes.
+/// The encoded history of the current run.
 async fn history(people: &People, cluster: usize, workflow: &str) -> Vec<u8> {
     let mut whole = History::default();
     let mut request = GetWorkflowExecutionHistoryRequest {
@@ -172,7 +172,7 @@ async fn history(people: &People, cluster: usize, workflow: &str) -> Vec<u8> {
     }
 }
 
-/// What a workflow completed with.
+/// The result of a workflow.
 fn result(history: &[u8]) -> String {
     let events = History::decode(history).unwrap_or_default().events;
     let Some(Attributes::WorkflowExecutionCompletedEventAttributes(completed)) =
@@ -184,7 +184,7 @@ fn result(history: &[u8]) -> String {
     String::from_utf8_lossy(&data.unwrap_or_default()).into_owned()
 }
 
-/// A request that the cluster itself answers, though the namespace may be active elsewhere.
+/// A request that the cluster serves itself, even if the namespace is active elsewhere.
 fn here<T>(request: T) -> Request<T> {
     let mut request = Request::new(request);
     request.metadata_mut().insert("xdc-redirection", MetadataValue::from_static("false"));
@@ -193,5 +193,5 @@ fn here<T>(request: T) -> Request<T> {
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// One of so many workflows is asked, too.
+/// Every nth workflow is also queried.
 const QUERIED: usize = 8;

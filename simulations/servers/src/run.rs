@@ -1,4 +1,4 @@
-//! One seed, from its beginning to its end.
+//! Runs one seed to completion.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,19 +12,19 @@ use crate::{
     world::World,
 };
 
-/// What a world is about.
+/// The kind of world.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
-    /// Workflows in two clusters, between which an operator moves their namespace.
+    /// Workflows in two clusters, between which an operator fails their namespace over.
     Workflows,
-    /// A quorum, with restored backups and members that come and go.
+    /// A quorum, with restored backups and membership changes.
     Quorum,
 }
 
-/// What came of a world.
+/// The result of a world.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The promise that was broken, if any.
+    /// The first violation, if any.
     pub violation: Option<Violation>,
     /// What went over the network.
     pub trace: Trace,
@@ -32,7 +32,7 @@ pub struct Outcome {
     pub elapsed: Duration,
     /// What was exercised, and how often.
     pub counts: BTreeMap<&'static str, u64>,
-    /// What happened, and when.
+    /// The event log, with times.
     pub story: Vec<(Duration, String)>,
 }
 
@@ -43,10 +43,10 @@ impl Outcome {
     }
 }
 
-/// Play the world of a seed.
+/// Runs the world of a seed.
 ///
-/// A process plays one, on a thread of its own: tokio numbers and seeds things for as long as the process lives, and the
-/// standard library keeps what it drew for as long as the thread does.
+/// Run only one world per process, on a new thread: tokio keeps its counters and seeds for the life of the process, and
+/// the standard library keeps its random keys for the life of the thread.
 ///
 /// # Panics
 ///
@@ -70,7 +70,7 @@ pub fn run(seed: u64, kind: Kind) -> Outcome {
             }
         }
     });
-    // Whatever still goes on is of no interest, and ends with the process.
+    // Tasks that are still running are irrelevant, and end with the process.
     std::mem::forget(runtime);
     outcome
 }

@@ -15,26 +15,26 @@ use tokio::{
     time::{Instant, Sleep, sleep_until},
 };
 
-/// Says when bytes that are written now arrive.
+/// Returns the arrival time of bytes that are written now.
 pub(crate) type Way = Arc<dyn Fn(&[u8]) -> Instant + Send + Sync>;
 
-/// One direction. Clones are the same.
+/// One direction. Clones share state.
 #[derive(Clone, Default)]
 pub(crate) struct Wire(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// What is on its way, and when it is there; nothing is the end.
+    /// The bytes in flight, with their arrival times. An empty chunk marks the end of the stream.
     underway: VecDeque<(Instant, Bytes)>,
-    /// The connection is gone, and everything on its way with it.
+    /// The connection was reset, and the bytes in flight are lost.
     is_cut: bool,
-    /// Nobody reads any more.
+    /// The reading end was dropped.
     is_deaf: bool,
     reader: Option<Waker>,
 }
 
 impl Wire {
-    /// The connection is gone: both ends are told.
+    /// Resets the connection. Both ends get an error.
     pub(crate) fn cut(&self) {
         let mut state = self.lock();
         state.is_cut = true;
@@ -42,7 +42,7 @@ impl Wire {
         state.wake();
     }
 
-    /// Put bytes on their way; none is the end.
+    /// Sends bytes; an empty chunk ends the stream.
     fn send(&self, bytes: Bytes, arrives: Instant) -> io::Result<()> {
         let mut state = self.lock();
         if state.is_cut || state.is_deaf {
@@ -73,7 +73,7 @@ pub(crate) struct Stream {
     incoming: Wire,
     outgoing: Wire,
     way: Way,
-    /// Until what is on its way arrives.
+    /// The timer for the next bytes in flight.
     arrival: Option<Pin<Box<Sleep>>>,
 }
 
@@ -94,7 +94,7 @@ impl AsyncRead for Stream {
                 }
                 match state.underway.front_mut() {
                     Some((arrives, bytes)) if *arrives <= Instant::now() => {
-                        // The end stays where it is, however often it is read.
+                        // The end marker stays in the queue, however often it is read.
                         if !bytes.is_empty() {
                             let part = bytes.split_to(bytes.len().min(into.remaining()));
                             into.put_slice(&part);
@@ -139,7 +139,7 @@ impl AsyncWrite for Stream {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         let arrives = (self.way)(&[]);
-        // Whoever is gone already need not be told.
+        // A reader that is already gone needs no end marker.
         let _ = self.outgoing.send(Bytes::new(), arrives);
         Poll::Ready(Ok(()))
     }

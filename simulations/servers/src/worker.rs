@@ -1,4 +1,5 @@
-//! A worker: it polls, replays a workflow's program or does an activity, and says so. Some are careless.
+//! A worker: it polls, replays a workflow's program or runs an activity, and responds. It randomly drops or fails
+//! tasks.
 
 use std::{
     collections::BTreeMap,
@@ -40,25 +41,25 @@ use crate::{
     people::{Patience, People, is_retried},
 };
 
-/// The query that workflows answer: how many signals they have had.
+/// The query that workflows support: how many signals they have received.
 pub(crate) const QUERY: &str = "signals";
 
-/// One worker of a region. Clones are other hands of the same.
+/// One worker of a region. Clones are further pollers of the same worker.
 #[derive(Clone)]
 pub(crate) struct Worker {
     pub(crate) people: People,
     pub(crate) namespace: NamespaceId,
     pub(crate) region: usize,
-    /// Tells it from others of its region.
+    /// Distinguishes it from the other workers of its region.
     pub(crate) number: usize,
     pub(crate) random: Random,
-    /// Of a million tasks so many are taken and forgotten, or fail.
+    /// Tasks per million that are dropped or failed.
     pub(crate) careless: Arc<AtomicU32>,
     pub(crate) cache: Cache,
 }
 
 impl Worker {
-    /// Take workflow tasks for ever: those that anybody may do, or those of runs that this worker remembers.
+    /// Polls for workflow tasks forever, on the normal queue or on this worker's sticky queue.
     pub(crate) async fn run_workflows(mut self, is_sticky: bool) {
         loop {
             let request = PollWorkflowTaskQueueRequest {
@@ -77,7 +78,7 @@ impl Worker {
         }
     }
 
-    /// Take activity tasks for ever.
+    /// Polls for activity tasks forever.
     pub(crate) async fn run_activities(mut self) {
         loop {
             let request = PollActivityTaskQueueRequest {
@@ -100,13 +101,13 @@ impl Worker {
         format!("worker {} of {}", self.number, self.region)
     }
 
-    /// The queue of the runs that this worker remembers.
+    /// The sticky queue, for the runs in this worker's cache.
     fn sticky_queue(&self) -> TaskQueue {
         let name = format!("{QUEUE} of {}", self.identity());
         TaskQueue { name, kind: TaskQueueKind::Sticky.into(), normal_name: QUEUE.into() }
     }
 
-    /// What a poll brought. Whoever was refused waits a little.
+    /// The task of a poll. After an error, waits briefly and returns `None`.
     async fn polled<T>(
         &self,
         what: &'static str,
@@ -176,7 +177,7 @@ impl Worker {
         }
     }
 
-    /// A completion was acknowledged: it stays in its run.
+    /// Records an acknowledged completion, which must stay in its run's history.
     fn acknowledge(&self, execution: &WorkflowExecution, events: &[HistoryEvent]) {
         let started = events.iter().rev().find_map(|event| match &event.attributes {
             Some(Attributes::WorkflowTaskStartedEventAttributes(started)) => Some(started.scheduled_event_id),
@@ -188,7 +189,7 @@ impl Worker {
         self.people.ledger.acknowledged(&fact);
     }
 
-    /// The whole history of a task: what came with it, behind what is remembered; or all of it is fetched.
+    /// The full history of a task: the cached events followed by those of the task, or else fetched from the server.
     async fn history(&self, task: &PollWorkflowTaskQueueResponse) -> Option<Vec<HistoryEvent>> {
         let came = task.history.clone().unwrap_or_default().events;
         let first = came.first().map_or(0, |event| event.event_id);
@@ -205,14 +206,14 @@ impl Worker {
         }
         self.people.ledger.count("worker: history fetched anew");
         let mut events = self.fetch(task, Vec::new(), Bytes::new()).await?;
-        // What came after the task began is of the next.
+        // Events after the task's start belong to the next task.
         if !came.is_empty() {
             events.retain(|event| event.event_id <= task.started_event_id);
         }
         Some(events)
     }
 
-    /// Events, and what follows them on further pages.
+    /// Appends the remaining pages to `events`.
     async fn pages(
         &self,
         task: &PollWorkflowTaskQueueResponse,
@@ -296,7 +297,7 @@ impl Worker {
         }
     }
 
-    /// Say something until it is acknowledged, or nobody wants to know it any more. Whether it is acknowledged.
+    /// Retries a response until it is acknowledged or obsolete. Returns whether it was acknowledged.
     async fn respond<T, A>(&self, what: &'static str, mut call: impl FnMut() -> A) -> bool
     where
         A: Future<Output = Result<Response<T>, Status>>,
@@ -304,7 +305,7 @@ impl Worker {
         for _ in 0..TRIES {
             match timeout(RESPOND, call()).await {
                 Ok(Ok(_)) => return true,
-                // The task is over, or its run has heard of more since.
+                // The task no longer exists, or its run has received new events since.
                 Ok(Err(status)) if status.code() == Code::NotFound || is_overtaken(&status) => return false,
                 Ok(Err(status)) if !is_retried(status.code()) => self.people.refused(what, &status),
                 _ => {}
@@ -319,7 +320,7 @@ impl Worker {
     }
 }
 
-/// Histories of runs that a worker remembers. Clones are the same.
+/// A worker's cache of run histories. Clones share state.
 #[derive(Clone, Default)]
 pub(crate) struct Cache(Arc<Mutex<BTreeMap<String, Vec<HistoryEvent>>>>);
 
@@ -330,7 +331,7 @@ impl Cache {
 
     fn keep(&self, run: String, events: Vec<HistoryEvent>) {
         let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Whatever was there longest goes; by their ids that is as good as any.
+        // Evict the run with the lowest id, which is as good as any other.
         if runs.len() == REMEMBERED {
             runs.pop_first();
         }
@@ -338,12 +339,12 @@ impl Cache {
     }
 }
 
-/// Whether something happened that the worker could not know of; it is given another task.
+/// Whether new events arrived that the worker could not know of; it then gets another task.
 fn is_overtaken(status: &Status) -> bool {
     status.code() == Code::InvalidArgument && status.message().contains("UnhandledCommand")
 }
 
-/// A request that waits at the server for as long as polls do.
+/// A request with the timeout of a long poll.
 fn long<T>(request: T) -> Request<T> {
     let mut request = Request::new(request);
     request.set_timeout(POLL);
@@ -358,15 +359,15 @@ fn signals(events: &[HistoryEvent]) -> Payloads {
     payloads(events.iter().filter(is_signal).count().to_string().into_bytes())
 }
 
-/// How long a task waits for the one worker that remembers its run.
+/// The schedule-to-start timeout of the sticky queue.
 const STICKY_TIME: Duration = Duration::from_secs(1);
 
-/// Runs that a worker remembers; fewer than there are.
+/// The number of runs in a worker's cache; fewer than there are.
 const REMEMBERED: usize = 12;
 
 const POLL: Duration = Duration::from_secs(20);
 const RESPOND: Duration = Duration::from_secs(5);
 const AFTER_REFUSAL: Duration = Duration::from_millis(100);
 
-/// How often a worker says the same.
+/// Maximum attempts of a response.
 const TRIES: u32 = 10;

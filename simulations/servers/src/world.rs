@@ -1,4 +1,4 @@
-//! A world, from its beginning to its end.
+//! Sets up and runs a world.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -28,7 +28,7 @@ use crate::{
     worker::{Cache, Worker},
 };
 
-/// Everything that there is.
+/// A simulated deployment, with its callers.
 pub(crate) struct World {
     plan: Plan,
     pub(crate) ledger: Ledger,
@@ -58,7 +58,7 @@ impl World {
         Self { plan, ledger, network, hosts, disks, people, background, careless }
     }
 
-    /// Play it.
+    /// Runs the world until it ends or violates an invariant.
     pub(crate) async fn play(&self) {
         let ledger = self.ledger.clone();
         tokio::select! {
@@ -101,7 +101,7 @@ impl World {
         rest::look(&self.people, &self.plan).await;
     }
 
-    /// Workers begin to poll.
+    /// Starts the workers.
     fn begin_work(&self, namespace: NamespaceId) {
         for region in 0..CLUSTERS {
             for number in 0..WORKERS {
@@ -138,7 +138,7 @@ impl World {
         orders.map(begin_client).collect()
     }
 
-    /// Operators and faults, each at its time.
+    /// Schedules the failovers and faults.
     fn begin_trouble(&self, begin: Instant) {
         for failover in self.plan.moves.iter().copied() {
             let people = self.people.clone();
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// Faults end here.
+    /// Ends all faults.
     fn heal(&self) {
         self.ledger.note("everything is mended".into());
         self.network.heal();
@@ -202,7 +202,7 @@ fn host(plan: &Plan, cluster: usize, number: usize, disk: &Arc<Hardware>, networ
     Host::new((cluster, number), config, disk.clone(), network, ledger, clock, plan.seed)
 }
 
-/// Where people and peers reach each cluster, whichever of its hosts answers.
+/// The address at which callers and peers reach each cluster, whichever of its hosts serves them.
 fn addresses() -> Vec<String> {
     (0..CLUSTERS).map(|cluster| configuration::address(name(cluster))).collect()
 }
@@ -224,10 +224,10 @@ fn config(plan: &Plan, cluster: usize, number: usize) -> Config {
 
 const REST: &str = "everything comes to rest when faults end";
 
-/// Clusters know each other and the namespace within this. It takes them moments.
+/// Timeout for the clusters to learn of each other and of the namespace. That normally takes moments.
 const PREPARED_WITHIN: Duration = Duration::from_secs(30);
 
-/// After the last fault everything is at rest within this.
+/// The world must be quiescent within this time after the last fault.
 const REST_WITHIN: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 

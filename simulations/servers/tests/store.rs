@@ -1,4 +1,4 @@
-//! The contract of a store, held by the simulated disk.
+//! Runs the store conformance suite on the simulated disk.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Nexus endpoints. All connected clusters have the same, and each may change them.
+//! Nexus endpoints. All connected clusters have the same endpoints, and each may change them.
 //!
-//! They are one document in the store. A cluster sends it to its peers after a change, and compares it with theirs every
-//! few seconds. A cluster that never had an endpoint sends nothing.
+//! They are one document in the store. A cluster sends it to its peers after a change, and compares it with theirs
+//! every few seconds. A cluster that never had an endpoint sends nothing.
 
 mod table;
 
@@ -41,24 +41,24 @@ struct Shared {
     ports: Ports,
     clusters: Clusters,
     table: Mutex<Arc<Table>>,
-    /// Held by whoever writes. It draws ids.
+    /// The write lock, which also guards the id generator.
     writer: tokio::sync::Mutex<Entropy>,
 }
 
 impl NexusEndpoints {
-    /// There are none until they are read.
+    /// Empty until the endpoints are read from the store.
     pub(crate) fn new(ports: Ports, clusters: Clusters) -> Self {
         let writer = Entropy::new(!ports.seed).into();
         Self(Arc::new(Shared { ports, clusters, table: Mutex::default(), writer }))
     }
 
-    /// As they are now.
+    /// The current endpoints.
     #[must_use]
     pub fn table(&self) -> Arc<Table> {
         self.0.table.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Read what the store has.
+    /// Reads the endpoints from the store.
     pub(crate) async fn read(&self) -> Result<Arc<Table>, Unavailable> {
         let (stored, version) = documents::read(&self.0.ports, DOCUMENT).await?;
         Ok(self.keep(Table::new(stored, version)))
@@ -112,7 +112,7 @@ impl NexusEndpoints {
         Ok(written.get(&id))
     }
 
-    /// Write what `decide` makes of the table, and tell the other hosts.
+    /// Applies `decide` to the table, writes it and notifies the other hosts.
     async fn change(
         &self,
         decide: impl Fn(&Table, &mut wire::Endpoints) -> Result<(), Status> + Send + 'static,
@@ -127,11 +127,11 @@ impl NexusEndpoints {
         detached(&self.0.ports.spawn, work).await
     }
 
-    /// A peer says what it has.
+    /// Merges the endpoints that a peer sent, if any. Returns this cluster's endpoints if the digests differ.
     ///
     /// # Errors
     ///
-    /// When the store does not answer.
+    /// When the store is unavailable.
     pub async fn hear(&self, told: TellEndpointsRequest) -> Result<TellEndpointsResponse, Status> {
         let table = match told.endpoints {
             Some(theirs) => self.merge(theirs).await?,
@@ -148,7 +148,7 @@ impl NexusEndpoints {
         .await
     }
 
-    /// Compare them with those of the peers, for ever.
+    /// Syncs the endpoints with the peers periodically. Never returns.
     pub(crate) async fn keep_in_step(self) {
         loop {
             if self.table().version.is_some() {
@@ -176,12 +176,12 @@ impl NexusEndpoints {
     }
 }
 
-/// There is no endpoint of this id.
+/// The error for an unknown endpoint id.
 pub(crate) fn not_found(id: &str) -> Status {
     status(Code::NotFound, format!("could not find Nexus endpoint with ID: {id}"), NotFoundFailure::default())
 }
 
 const DOCUMENT: &str = "nexus-endpoints";
 
-/// Bytes of all endpoints.
+/// Maximum size of all endpoints together, in bytes.
 const LARGEST: usize = 4 << 20;

@@ -1,4 +1,4 @@
-//! All Nexus endpoints, and how those of two clusters become one table.
+//! The table of Nexus endpoints, and how the tables of two clusters are merged.
 
 use std::sync::Arc;
 
@@ -9,20 +9,21 @@ use proto::{
 };
 use replicator_types::{nexus, time::Timestamp};
 
-/// The endpoints at one moment. Those that were deleted stay without their specification, so no peer brings them back.
+/// A snapshot of the endpoints. Deleted ones remain as tombstones without a specification, so that no peer brings them
+/// back.
 #[derive(Debug, Default)]
 pub struct Table {
     pub(super) stored: wire::Endpoints,
-    /// Of the document in the store.
+    /// The version of the document in the store.
     pub(super) version: Option<i64>,
-    /// Stands for all of it.
+    /// The digest of the whole table.
     pub(super) digest: u64,
     names: Arc<nexus::Endpoints>,
 }
 
 impl Table {
     pub(super) fn new(stored: wire::Endpoints, version: Option<i64>) -> Self {
-        // Clusters that did not hear each other may each have given a name. It means the older endpoint.
+        // Partitioned clusters may each have assigned the same name. It resolves to the older endpoint.
         let mut named: Vec<_> =
             stored.all.iter().filter_map(|(id, one)| Some((time(one.created), id, &one.spec.as_ref()?.name))).collect();
         named.sort_unstable();
@@ -34,7 +35,7 @@ impl Table {
         Self { stored, version, digest, names: Arc::new(names) }
     }
 
-    /// Their ids by name.
+    /// Endpoint ids by name.
     #[must_use]
     pub fn names(&self) -> &Arc<nexus::Endpoints> {
         &self.names
@@ -46,7 +47,7 @@ impl Table {
         self.stored.all.get(id)?.spec.as_ref()
     }
 
-    /// Whether there was an endpoint of this id. Otherwise this cluster may still hear of one.
+    /// Whether the endpoint with this id was deleted. An id that is merely unknown may still arrive from a peer.
     #[must_use]
     pub fn was_deleted(&self, id: &str) -> bool {
         self.stored.all.get(id).is_some_and(|one| one.spec.is_none())
@@ -66,13 +67,13 @@ impl Table {
         })
     }
 
-    /// Those from an id on, in the order of their ids.
+    /// The endpoints from an id on, ordered by id.
     pub fn from(&self, first: &str) -> impl Iterator<Item = Endpoint> {
         self.stored.all.range(first.to_owned()..).filter_map(|(id, _)| self.get(id))
     }
 }
 
-/// Take over what is newer in `theirs`. A deletion wins, then the higher version, then the later change.
+/// Merges in what is newer in `theirs`. A deletion wins, then the higher version, then the later change.
 pub(super) fn merge(ours: &mut wire::Endpoints, theirs: &wire::Endpoints) {
     let rank = |one: &wire::Endpoint| (one.spec.is_none(), one.version, time(one.changed), one.encode_to_vec());
     for (id, their) in &theirs.all {
@@ -90,7 +91,7 @@ fn time(time: Option<impl Into<Timestamp>>) -> Option<Timestamp> {
 mod tests {
     use super::*;
 
-    /// Each is an id, a version, a name that is empty if it was deleted, and when it was created.
+    /// Each tuple is an id, a version, a name (empty if deleted) and a creation time.
     fn endpoints(all: &[(&str, i64, &str, i64)]) -> wire::Endpoints {
         let one = |&(id, version, name, created): &(&str, i64, &str, i64)| {
             let spec = (!name.is_empty()).then(|| EndpointSpec { name: name.into(), ..EndpointSpec::default() });

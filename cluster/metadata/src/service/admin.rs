@@ -1,4 +1,4 @@
-//! AdminService: the calls between clusters. Its other calls are not built.
+//! AdminService: the calls between clusters. Its other calls are not implemented.
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
@@ -34,7 +34,7 @@ use crate::{
     status::namespace_not_found,
 };
 
-/// Answers peers, and operators who use the same calls.
+/// Serves peers, and operators who use the same calls.
 #[derive(Clone)]
 pub struct Admin {
     metadata: Metadata,
@@ -42,10 +42,10 @@ pub struct Admin {
     runs: Arc<dyn ReplicationEndpoint>,
 }
 
-/// What a cluster says about itself besides its record.
+/// What a cluster reports about itself besides its record.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct About {
-    /// The version of Temporal's server whose protocol this is.
+    /// The version of Temporal's server whose protocol is implemented.
     pub server_version: String,
     /// Clients that are known to work, with their versions.
     pub supported_clients: BTreeMap<String, String>,
@@ -58,13 +58,13 @@ pub struct About {
 }
 
 impl Admin {
-    /// Answers about `metadata`. Calls about runs go to `runs`.
+    /// A service for `metadata`. Calls about runs are delegated to `runs`.
     #[must_use]
     pub fn new(metadata: Metadata, about: About, runs: Arc<dyn ReplicationEndpoint>) -> Self {
         Self { metadata, about, runs }
     }
 
-    /// Only a known cluster has a place in the queue, and it may only use its own.
+    /// Only a known cluster has a position in the queue, and it may only use its own.
     fn check_reader(&self, metadata: &MetadataMap, extensions: &Extensions, reader: &str) -> Result<(), Status> {
         Certificate::check(extensions, reader)?;
         let view = self.metadata.clusters().view();

@@ -1,4 +1,4 @@
-//! What operators may say of Nexus endpoints.
+//! Validation of operators' requests about Nexus endpoints.
 
 use prost::Message;
 use proto::temporal::api::{
@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::{Namespaces, nexus_endpoints::Table};
 
-/// A specification that makes sense.
+/// Validates an endpoint specification.
 pub(super) fn checked(spec: Option<EndpointSpec>, namespaces: &Namespaces) -> Result<EndpointSpec, Status> {
     let spec = spec.unwrap_or_default();
     let invalid = |text: &str| Err(Status::invalid_argument(text));
@@ -52,7 +52,7 @@ fn is_url(url: &str) -> bool {
     url.len() <= 4096 && !url.contains(['?', '#']) && url.parse().is_ok_and(is_web)
 }
 
-/// An id as it is stored.
+/// Parses an endpoint id into its stored form.
 pub(super) fn id(given: &str) -> Result<String, Status> {
     Uuid::parse_str(given)
         .map(|id| id.to_string())
@@ -88,7 +88,7 @@ pub(super) fn page(table: &Table, request: &ListNexusEndpointsRequest) -> Result
     })
 }
 
-/// Refuse to delete a namespace to which an endpoint leads.
+/// Refuses to delete a namespace that is the target of an endpoint.
 pub(super) fn check_unused(table: &Table, namespace: &str) -> Result<(), Status> {
     let leads_there = |spec: &EndpointSpec| {
         let target = spec.target.as_ref().and_then(|target| target.variant.as_ref());

@@ -1,4 +1,4 @@
-//! The calls that this crate answers.
+//! The RPCs that this crate serves.
 
 mod admin;
 mod attributes;

@@ -23,7 +23,7 @@ use tonic::Status;
 
 use crate::{namespaces::Namespaces, status::namespace_not_found};
 
-/// Answers the calls about namespaces. The frontend's WorkflowService forwards them here.
+/// Serves the calls about namespaces. The frontend's WorkflowService forwards them here.
 #[derive(Clone)]
 pub struct NamespaceCalls {
     namespaces: Namespaces,
@@ -31,8 +31,8 @@ pub struct NamespaceCalls {
     mover: Option<Mover>,
 }
 
-/// Moves a namespace to a cluster, if somebody else decides where it is. Answers the failover version that it has then;
-/// `None`: nobody does. It also gets the name of the caller, if that is known.
+/// Fails a namespace over to a cluster, if the quorum governs it. Returns the new failover version, or `None` if the
+/// namespace is not governed. Also gets the name of the caller, if known.
 pub type Mover = Arc<
     dyn Fn(Arc<Namespace>, ClusterName, Option<String>) -> BoxFuture<Result<Option<FailoverVersion>, Status>>
         + Send
@@ -41,30 +41,30 @@ pub type Mover = Arc<
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// The server's capabilities for a namespace. SDKs rely on them, so they must be true; the default is none. Whoever
-/// enforces limits also announces them.
+/// The server's capabilities for a namespace. SDKs rely on them, so they must be accurate; the default is none. Limits
+/// are announced by the code that enforces them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Offer {
     /// Announced features.
     pub capabilities: namespace_info::Capabilities,
-    /// Whether there are schedules.
+    /// Whether schedules are supported.
     pub schedules: bool,
 }
 
 impl NamespaceCalls {
-    /// Answers about `namespaces`, announcing `offer`.
+    /// A service for `namespaces` that announces `offer`.
     #[must_use]
     pub fn new(namespaces: Namespaces, offer: Offer) -> Self {
         Self { namespaces, offer, mover: None }
     }
 
-    /// The same, but this one is asked first when a namespace is to be moved.
+    /// Sets the handler that is tried first for a failover.
     #[must_use]
     pub fn moved_by(self, mover: Mover) -> Self {
         Self { mover: Some(mover), ..self }
     }
 
-    /// RegisterNamespace. The namespace is there for every other call when this answers.
+    /// RegisterNamespace. When this returns, the namespace is visible to every other call.
     ///
     /// # Errors
     ///
@@ -136,7 +136,7 @@ impl NamespaceCalls {
         Ok(response)
     }
 
-    /// UpdateNamespace: settings, failover, promotion, or a pause of writes. When this answers, every shard knows of a
+    /// UpdateNamespace: settings, failover, promotion, or a pause of writes. When this returns, every shard knows of a
     /// failover.
     ///
     /// # Errors
@@ -146,7 +146,7 @@ impl NamespaceCalls {
         self.update_by(request, None).await
     }
 
-    /// The same for a caller whose name may be known.
+    /// Like [`Self::update`], with the caller's name if it is known.
     ///
     /// # Errors
     ///
@@ -186,7 +186,7 @@ impl NamespaceCalls {
         })
     }
 
-    /// Have the namespace moved by whoever decides where it is, if the request is a failover and somebody does.
+    /// Delegates the request to the quorum, if it is a failover of a namespace that the quorum governs.
     async fn move_elsewhere(
         &self,
         request: &UpdateNamespaceRequest,

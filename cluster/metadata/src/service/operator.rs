@@ -28,24 +28,24 @@ use crate::{
     status::namespace_not_found,
 };
 
-/// Answers operators.
+/// Serves operators.
 #[derive(Clone)]
 pub struct Operator {
     metadata: Metadata,
     is_governed: Governed,
 }
 
-/// Says whether somebody else decides where a namespace is.
+/// Returns whether the quorum governs a namespace.
 pub type Governed = Arc<dyn Fn(NamespaceId) -> bool + Send + Sync>;
 
 impl Operator {
-    /// Answers about `metadata`.
+    /// A service for `metadata`.
     #[must_use]
     pub fn new(metadata: Metadata) -> Self {
         Self { metadata, is_governed: Arc::new(|_| false) }
     }
 
-    /// The same, but namespaces stay for which somebody else decides.
+    /// Refuses to delete the namespaces for which `is_governed` holds.
     #[must_use]
     pub fn but_for(self, is_governed: Governed) -> Self {
         Self { is_governed, ..self }
@@ -233,5 +233,5 @@ impl OperatorService for Operator {
     }
 }
 
-/// Where Temporal keeps work of its own. There is none of that name here, and permissions for it are those for the cluster.
+/// Temporal's system namespace. It does not exist here, and permissions for it apply to the whole cluster.
 const SYSTEM: &str = "temporal-system";

@@ -1,4 +1,4 @@
-//! Clusters come to know each other, and part.
+//! Adding and removing remote clusters.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ async fn clusters_know_each_other_both_ways() {
         assert_eq!(names, ["a", "b"]);
         assert!(listed.clusters.iter().all(|cluster| cluster.is_connection_enabled));
     }
-    // And still do after a restart.
+    // They still know each other after a restart.
     let a = a.restart().await;
     assert_eq!(a.metadata.clusters().view().peers.len(), 1);
 }
@@ -114,7 +114,7 @@ async fn a_cluster_in_use_is_not_removed() {
     check(remove(&a, "b").await, Code::FailedPrecondition, text);
     b.wait("n", |_| true).await;
     a.move_to("n", &["a"]).await.unwrap();
-    // The one that lost it learns it, and may part as well.
+    // The cluster that was removed from the namespace learns of it, and may remove its peer as well.
     b.wait("n", |namespace| namespace.clusters.len() == 1).await;
     remove(&a, "b").await.unwrap();
     remove(&b, "a").await.unwrap();
@@ -236,7 +236,7 @@ async fn what_is_about_runs_is_handed_on() {
     assert_eq!((status.code(), status.message()), (Code::Aborted, "no runs for shard Some(\"3\")"));
 }
 
-/// Answer as a cluster that is so, on an address of its own.
+/// Serves a cluster with this configuration on a new address.
 async fn serve(own: Own) -> String {
     let metadata = Metadata::open(ports(Arc::default(), 9), own).await.unwrap();
     world::serve(metadata).await.to_string()
@@ -253,7 +253,7 @@ fn check<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, message: &st
     assert_eq!((status.code(), status.message()), (code, message));
 }
 
-/// Whoever is not who he says is refused by name, whatever he asks.
+/// A caller with a false introduction is rejected with the reason, on every method.
 #[tokio::test]
 async fn a_caller_that_is_not_who_it_says_is_refused_on_every_call() {
     let (a, b) = pair().await;
@@ -298,7 +298,7 @@ async fn a_caller_that_is_not_who_it_says_is_refused_on_every_call() {
     let as_another = admin::GetNamespaceReplicationMessagesRequest { cluster_name: "a".into(), ..Default::default() };
     let refusal = peer.get_namespace_replication_messages(as_another).await.map(|_| ());
     check(refusal, Code::FailedPrecondition, "cluster b asks as cluster a");
-    // Nobody takes the messages of a cluster that is not known.
+    // Messages cannot be read in the name of an unknown cluster.
     let unknown = admin::GetNamespaceReplicationMessagesRequest { cluster_name: "x".into(), ..Default::default() };
     let refusal = a.peer_view().get_namespace_replication_messages(unknown).await.map(|_| ());
     check(refusal, Code::FailedPrecondition, "cluster x is not known here");

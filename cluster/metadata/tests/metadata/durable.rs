@@ -1,4 +1,4 @@
-//! Over the store that a cluster really has: what was answered is there after a restart, and so is what peers are told.
+//! On the real store: acknowledged changes survive a restart, and so do the messages for peers.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ async fn two_clusters_on_files_survive_a_restart() {
         b_store.close().await;
     }
 
-    // While `b` is away.
+    // While `b` is down.
     calls.register(registration("beta", &["b", "a"])).await.unwrap();
     let mut request = UpdateNamespaceRequest { namespace: "alpha".into(), ..Default::default() };
     request.replication_config.get_or_insert_default().active_cluster_name = "b".into();
@@ -66,7 +66,7 @@ async fn open(folder: &Path, name: &str, id: i64) -> (Metadata, Arc<dyn Store>) 
         if store.is_ok() {
             break;
         }
-        // The one before lets go of the file in its own time.
+        // The previous store releases the file asynchronously.
         tokio::time::sleep(Duration::from_millis(20)).await;
         store = sqlite::open(&location, &spawn).await;
     }

@@ -1,4 +1,4 @@
-//! One name that stands for two namespaces: refused where it would come about, and named where it has.
+//! Name collisions between two namespaces: rejected where they would arise, and reported where they have.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ async fn a_namespace_is_not_given_to_a_cluster_that_has_another_one_of_its_name(
     let kept = a.metadata.namespaces().get("default").unwrap();
     assert_eq!(kept.clusters, ["a".into()], "nothing was changed");
 
-    // What the refusal says to do.
+    // Follow the advice of the error.
     a.register("shared", &["a", "b"]).await.unwrap();
     b.wait("shared", |_| true).await;
     assert!(a.metadata.collisions().is_empty() && b.metadata.collisions().is_empty());
@@ -61,7 +61,7 @@ async fn a_cluster_that_is_away_stops_no_call_and_the_collision_is_named_when_it
     let namespace = a.metadata.namespaces().get("default").unwrap();
     assert_eq!(a.metadata.check_name(&namespace, &"b".into()).await.unwrap_err().code(), Code::FailedPrecondition);
 
-    // The way out.
+    // Resolve the collision.
     a.move_to("default", &["a"]).await.unwrap();
     for node in [&a, &b] {
         until(node, <[_]>::is_empty).await;
@@ -98,7 +98,7 @@ async fn a_cluster_is_not_connected_while_a_name_stands_for_two_namespaces() {
     b.metadata.join(join).await.unwrap();
 }
 
-/// Wait until a cluster does not answer another one any more: connections that it had outlive its port for a moment.
+/// Waits until a cluster is unreachable from another one: open connections outlive its listener for a moment.
 async fn unreached(by: &Node, name: &str) {
     let peer = by.metadata.clusters().view().peers[&ClusterName::from(name)].clone();
     while peer.admin().describe_cluster(DescribeClusterRequest::default()).await.is_ok() {
@@ -106,7 +106,7 @@ async fn unreached(by: &Node, name: &str) {
     }
 }
 
-/// What a cluster has found, as soon as that is as wanted.
+/// Waits until the collisions that a cluster has found satisfy the predicate, and returns them.
 async fn until(node: &Node, is_wanted: impl Fn(&[Collision]) -> bool) -> Vec<Collision> {
     loop {
         let found = node.metadata.collisions();

@@ -1,4 +1,4 @@
-//! Two clusters tell each other of namespaces.
+//! Namespace replication between two clusters.
 
 use std::time::Duration;
 
@@ -68,16 +68,16 @@ async fn writes_are_held_back_in_one_cluster_alone() {
     let stop = move |old: &Namespace, _, all: &_| change::stop(old, &"b".into(), FailoverVersion(1), until, all);
     let stopped = a.metadata.namespaces().change("alpha".into(), stop).await.unwrap();
     assert!(stopped.replication_state.pause().is_some());
-    // An edit meanwhile is told, and the pause is not.
+    // An edit during the pause is replicated; the pause is not.
     a.describe("alpha", "meanwhile").await.unwrap();
     let there = b.wait("alpha", |namespace| namespace.config_version == 1).await;
     assert!(there.replication_state.pause().is_none());
     assert!(a.metadata.namespaces().get("alpha").unwrap().replication_state.pause().is_some());
-    // Nor does an edit on the other side end it.
+    // An edit on the other side does not end the pause either.
     b.describe("alpha", "there").await.unwrap();
     let here = a.wait("alpha", |namespace| namespace.config_version == 2).await;
     assert!(here.replication_state.pause().is_some());
-    // A failover does, wherever it comes from.
+    // A failover ends it, wherever it comes from.
     b.fail_over("alpha", "b").await.unwrap();
     let moved = a.wait("alpha", |namespace| namespace.failover_version.0 == 2).await;
     assert!(moved.replication_state.pause().is_none());
@@ -114,7 +114,7 @@ async fn concurrent_changes_on_both_sides_converge() {
     for answer in [one, two, three, four] {
         answer.unwrap();
     }
-    // Each tells the other something more; what was said before is heard by then.
+    // Each sends one more message; once that has arrived, so have the earlier ones.
     a.register("end-of-a", &["a", "b"]).await.unwrap();
     b.register("end-of-b", &["a", "b"]).await.unwrap();
     b.wait("end-of-a", |_| true).await;
@@ -142,7 +142,7 @@ async fn whoever_restarts_goes_on_where_it_was() {
     b.wait("two", |_| true).await;
     b.wait("one", |namespace| namespace.failover_version.0 == 2).await;
 
-    // The source restarts: it is found again, and what was never read is still there.
+    // The source restarts: the peer reconnects, and unread messages are still there.
     let a = a.restart().await;
     a.register("three", &["a", "b"]).await.unwrap();
     b.wait("three", |_| true).await;
@@ -235,10 +235,10 @@ async fn a_temporal_cluster_is_answered_at_once() {
     assert_eq!((messages.replication_tasks.len(), messages.last_retrieved_message_id), (1, 0));
     let messages = peer.get_namespace_replication_messages(ask(0, 0)).await.unwrap().into_inner().messages.unwrap();
     assert_eq!((messages.replication_tasks.len(), messages.last_retrieved_message_id), (0, 0));
-    // It restarts, and is known.
+    // The reader restarts, and its position is known.
     let messages = peer.get_namespace_replication_messages(ask(-1, -1)).await.unwrap().into_inner().messages.unwrap();
     assert_eq!((messages.replication_tasks.len(), messages.last_retrieved_message_id), (0, 0));
-    // It knows a queue that was longer.
+    // The reader's position is in a queue that was longer.
     let messages = peer.get_namespace_replication_messages(ask(7, 7)).await.unwrap().into_inner().messages.unwrap();
     assert_eq!((messages.replication_tasks.len(), messages.last_retrieved_message_id), (1, 0));
     let nameless = GetNamespaceReplicationMessagesRequest::default();
@@ -246,7 +246,7 @@ async fn a_temporal_cluster_is_answered_at_once() {
     assert_eq!(refusal.code(), Code::InvalidArgument);
 }
 
-/// The queue has the message before the table has the namespace: whoever is told everything then is told that too.
+/// The queue has the message before the table has the namespace: a snapshot taken in between must include it.
 #[tokio::test]
 async fn a_peer_that_comes_while_a_namespace_is_written_hears_of_it() {
     let ((a, b), x) = (pair().await, Node::start("x", 7).await);
@@ -269,7 +269,8 @@ async fn a_peer_that_comes_while_a_namespace_is_written_hears_of_it() {
     registering.await.unwrap().unwrap();
 }
 
-/// Another host of the cluster has written a namespace, and this one was not told. Whoever is told everything by it, is told that.
+/// Another host of the cluster has written a namespace without notifying this one. This host's snapshot must include
+/// it.
 #[tokio::test]
 async fn a_peer_hears_everything_from_a_host_that_did_not_write_it() {
     let (a, x) = (Node::start("a", 1).await, Node::start("x", 7).await);

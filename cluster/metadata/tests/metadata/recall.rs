@@ -1,5 +1,5 @@
-//! A cluster whose store was brought back from a backup asks the others what they know of namespaces, and waits for nobody who
-//! is gone for good.
+//! A cluster whose store was restored from a backup fetches the namespaces of its peers, and does not wait for peers
+//! that are permanently gone.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use replicator_types::{namespace::Namespace, version::FailoverVersion};
 
 use crate::world::{Node, memory::MemoryStore, pair};
 
-/// `b` has no news, and holds back the answers to questions for some.
+/// `b` has no updates, so it holds long polls open.
 #[tokio::test]
 async fn a_peer_without_news_is_not_waited_for() {
     let (a, b) = shared().await;
@@ -18,7 +18,7 @@ async fn a_peer_without_news_is_not_waited_for() {
     b.wait("alpha", |namespace| namespace.failover_version == LEAPT).await;
 }
 
-/// The backup is older than the namespace, of which `b` has told long ago.
+/// The backup is older than the namespace, which `b` replicated long ago.
 #[tokio::test]
 async fn what_was_told_after_the_backup_is_told_again() {
     let (a, b) = shared().await;
@@ -88,7 +88,7 @@ async fn a_cluster_goes_on_when_its_only_peer_is_disconnected() {
     assert_eq!(alpha.clusters.len(), 2);
 }
 
-/// Two clusters that have told each other of `alpha`.
+/// Two clusters that share `alpha`, with its replication acknowledged.
 async fn shared() -> (Node, Node) {
     let (a, b) = pair().await;
     b.register("alpha", &["a", "b"]).await.unwrap();
@@ -104,7 +104,7 @@ fn has_gone_on(namespace: &Namespace) -> bool {
 }
 
 impl Node {
-    /// What rests, and who is still to be asked.
+    /// The namespaces that await recovery, each with the clusters that have yet to respond.
     fn resting(&self) -> Vec<(String, Vec<String>)> {
         let names = self.metadata.resting().into_iter();
         names.map(|(name, others)| (name, others.iter().map(ToString::to_string).collect())).collect()

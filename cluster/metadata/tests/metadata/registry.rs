@@ -1,4 +1,4 @@
-//! Namespaces are kept, whatever the store does, and whoever waits for them is told.
+//! Namespaces are durable under store faults, and their watchers are notified.
 
 use std::{
     sync::{Arc, Mutex},
@@ -79,7 +79,7 @@ async fn a_caller_who_hangs_up_does_not_stop_the_write_halfway() {
     let a = Node::start("a", 1).await;
     let calls = a.calls.clone();
     let mut call = Box::pin(calls.register(registration("n", &[])));
-    // It is begun, and the answer never awaited.
+    // Start the call, and never await its result.
     assert!(std::future::poll_fn(|context| std::task::Poll::Ready(call.as_mut().poll(context))).await.is_pending());
     drop(call);
     a.wait("n", |_| true).await;
@@ -207,7 +207,7 @@ async fn a_damaged_row_is_named_at_the_start() {
     );
 }
 
-/// What a process would find that started now.
+/// The metadata as a newly started process would find it.
 async fn open(store: &Arc<MemoryStore>) -> Metadata {
     Metadata::open(ports(store.clone(), 77), own("a", 1, "a:1")).await.unwrap()
 }

@@ -1,4 +1,4 @@
-//! `simulate conversations`: plays or records conversations, without the other worlds of their seeds.
+//! `simulate conversations`: runs or records conversations, without the other worlds of their seeds.
 
 use std::{collections::BTreeSet, fs, io::Write, path::Path};
 
@@ -20,7 +20,7 @@ pub(crate) fn conversations(args: &Conversations, out: &mut impl Write) -> anyho
     Ok(if wrong == 0 { Verdict::Kept } else { Verdict::Broken })
 }
 
-/// Answers how many conversations went otherwise than they are written.
+/// Returns how many conversations differed from their recording.
 fn play(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
     let named = args.files.iter().map(|file| read(file)).collect::<anyhow::Result<Vec<_>>>()?.concat();
     let all = if args.files.is_empty() { &*script::ALL } else { &named };
@@ -40,7 +40,7 @@ fn play(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
     Ok(wrong.len())
 }
 
-/// Answers how many drawn conversations broke a promise.
+/// Returns how many generated conversations violated an invariant.
 fn play_drawn(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
     let (mut wrong, mut played) = (0, 0);
     for seed in (args.from..args.from.saturating_add(args.seeds)).filter(|seed| !args.except.contains(seed)) {
@@ -56,7 +56,7 @@ fn play_drawn(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usiz
     Ok(wrong)
 }
 
-/// Answers how many costs differ from those in a table. It is one, too, if they cannot be counted.
+/// Returns how many costs differ from those in a table, or 1 if they cannot be counted.
 fn count_costs(file: &Path, records: bool, out: &mut impl Write) -> anyhow::Result<usize> {
     let now = match costs::table(&script::ALL) {
         Ok(now) => now,
@@ -72,7 +72,7 @@ fn count_costs(file: &Path, records: bool, out: &mut impl Write) -> anyhow::Resu
     Ok(changes.len())
 }
 
-/// Answers how many conversations could not be played to their end.
+/// Returns how many conversations could not be run to completion.
 fn record(file: &Path, out: &mut impl Write) -> anyhow::Result<usize> {
     let mut all = read(file)?;
     let mistakes: Vec<_> = all.iter_mut().filter_map(|one| conversations::record(one).err()).collect();

@@ -8,7 +8,7 @@ use simulations::{plans::Plans, written};
 use super::replay::{which, write};
 use crate::{Verdict, args::Keep, corpus};
 
-/// Write its plans into a file of their own.
+/// Writes the world's plans to a new file.
 pub(crate) fn keep(args: &Keep, out: &mut impl Write) -> anyhow::Result<Verdict> {
     ensure!(!args.note.trim().is_empty(), "--note is empty: say what the world showed");
     let plans = Plans { note: Some(args.note.clone()), ..which(&args.which)?.plans() };

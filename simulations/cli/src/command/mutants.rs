@@ -1,4 +1,4 @@
-//! `simulate mutants`: small mistakes in the core that no person chose. Who finds them?
+//! `simulate mutants`: mutation testing of the core. Reports which checks detect each mutant.
 
 use std::{
     collections::BTreeMap,
@@ -20,35 +20,36 @@ use simulations::random::Random;
 
 use crate::{Verdict, args::Mutants, farm};
 
-/// Who found a mutant.
+/// What detected a mutant.
 #[derive(Clone, Debug, Eq, PartialEq)]
 enum Finder {
-    /// Worlds broke this promise, or could not go on.
+    /// A world violated this invariant, or could not continue.
     Worlds(String),
-    /// A drawn conversation broke a promise.
+    /// A generated conversation violated an invariant.
     DrawnConversations,
-    /// A written conversation went otherwise.
+    /// A written conversation differed from its recording.
     Conversations,
-    /// Written conversations had their answers, at other costs.
+    /// Written conversations had the recorded responses, but different costs.
     Costs,
     /// Unit tests failed.
     Tests,
-    /// Nobody.
+    /// Nothing: the mutant survived.
     Nobody(Effect),
 }
 
-/// What a mutant that broke no promise did to the worlds.
+/// The effect of a surviving mutant on the worlds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Effect {
-    /// No world came to its place.
+    /// No world reached the mutated code.
     Unreached,
-    /// Everything happened as without it. Only the contents of messages may differ.
+    /// The trace is the same as without the mutant. Only the contents of messages may differ.
     SameCourse,
-    /// Something else happened.
+    /// The trace differs.
     OtherCourse,
 }
 
-/// Draw mistakes, put them into a copy of the core, and look for them with worlds, conversations and unit tests.
+/// Samples mutants, builds them into a copy of the core, and tries to detect them with worlds, conversations and unit
+/// tests.
 pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let root = env::current_dir()?;
     ensure!(root.join("replicator/src/lib.rs").exists(), "run it in the root folder of the repository");
@@ -75,12 +76,12 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     let (trials, sound) = worlds.sound(jobs, seed, out)?;
     out.flush()?;
     let mut found: BTreeMap<_, _> = mutants.keys().map(|number| (*number, Finder::Nobody(Effect::Unreached))).collect();
-    // Drawn conversations go first: they find most mutants, and each one that they find needs no worlds.
+    // Generated conversations go first: they detect most mutants, and those need no worlds.
     try_survivors(&mut found, &worlds.drawn(seed, out)?, jobs, &Finder::DrawnConversations)?;
     for (number, trial) in all_at_once(&survivors(&found, &sound), &trials, jobs)? {
         found.insert(number, of_worlds(&trial, &sound));
     }
-    // Each written one once without faults, and once with.
+    // Each written conversation runs once without faults, and once with.
     let talks = ["conversations".into(), format!("--seeds={}", 2 * conversations::script::ALL.len())];
     let talks = Trials::new(&worlds.program, talks.into(), &folder.join("conversations"), worlds.patience())?;
     try_survivors(&mut found, &talks, jobs, &Finder::Conversations)?;
@@ -100,7 +101,7 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     Ok(Verdict::Kept)
 }
 
-/// Let another finder look for those that nobody has found yet.
+/// Runs another detector on the mutants that have survived so far.
 fn try_survivors(
     found: &mut BTreeMap<u32, Finder>,
     trials: &Trials,
@@ -114,12 +115,12 @@ fn try_survivors(
     Ok(())
 }
 
-/// The mutants that nobody has found yet, and whose places a finder has reached without them.
+/// The mutants that have survived so far, and whose code a detector reached in its baseline run.
 fn survivors(found: &BTreeMap<u32, Finder>, sound: &Trial) -> Vec<u32> {
     sound.reached.iter().copied().filter(|number| matches!(found.get(number), Some(Finder::Nobody(_)))).collect()
 }
 
-/// A sample that the seed draws, with some more for those that do not compile.
+/// A seeded random sample, with spares for the mutants that do not compile.
 fn draw(mut all: Vec<Site>, seed: u64, sample: usize) -> Vec<Site> {
     let mut random = Random::of(seed, "mutants", 0);
     let wanted = (sample + sample / 2 + 1).min(all.len());
@@ -131,7 +132,7 @@ fn draw(mut all: Vec<Site>, seed: u64, sample: usize) -> Vec<Site> {
     all
 }
 
-/// The simulator with mutants in it.
+/// The simulator built with mutants.
 struct Worlds {
     program: PathBuf,
     folder: PathBuf,
@@ -148,7 +149,8 @@ impl Worlds {
         Trials::new(&self.program, arguments.split(' ').map(str::to_owned).collect(), &self.folder, self.patience())
     }
 
-    /// How a mutant plays the drawn conversations from a seed on, without those that break a promise anyway.
+    /// Trials that run the generated conversations from a seed on, except those that violate an invariant without a
+    /// mutant.
     fn drawn(&self, first: u64, out: &mut impl Write) -> anyhow::Result<Trials> {
         let trials = |more: &str| {
             let arguments = format!("conversations --drawn --from={first} --seeds={} {more}", self.seeds);
@@ -164,8 +166,8 @@ impl Worlds {
         trials(&except)
     }
 
-    /// Choose the seeds: those from `first` on that break no promise without a mutant. Answers how a mutant plays them, and
-    /// what came of them without one.
+    /// Chooses the seeds: those from `first` on that violate no invariant without a mutant. Returns the trials that run
+    /// them, and their baseline result.
     fn sound(&self, jobs: usize, first: u64, out: &mut impl Write) -> anyhow::Result<(Trials, Trial)> {
         let mut seeds: Vec<String> = (first..first.saturating_add(self.seeds)).map(|seed| seed.to_string()).collect();
         writeln!(out, "each plays {} seeds from {first}", self.seeds)?;
@@ -186,7 +188,7 @@ impl Worlds {
     }
 }
 
-/// Try mutants, several at a time.
+/// Runs mutants in parallel.
 fn all_at_once(numbers: &[u32], trials: &Trials, jobs: usize) -> anyhow::Result<Vec<(u32, Trial)>> {
     let (next, ended) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || -> anyhow::Result<()> {
@@ -213,12 +215,12 @@ fn of_worlds(trial: &Trial, sound: &Trial) -> Finder {
     }
 }
 
-/// What the simulator printed.
+/// The simulator's JSON output.
 fn document(trial: &Trial) -> Value {
     serde_json::from_str(&trial.printed).unwrap_or_default()
 }
 
-/// The first promise that broke.
+/// The first violated invariant.
 fn promise(trial: &Trial) -> String {
     document(trial)["broken"][0]["promise"].as_str().unwrap_or("something that it does not say").into()
 }
@@ -271,17 +273,17 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
     Ok(())
 }
 
-/// Folders of the core that decide something.
+/// The folders of the core that contain decision logic.
 const FOLDERS: &[&str] =
     &["types/src/history", "types/src/namespace", "src/ndc", "src/shard", "src/stream", "src/workflow"];
 
-/// What written conversations cost without a mutant.
+/// The costs of written conversations without a mutant.
 const COSTS: &str = "simulations/conversations/costs.txt";
 
-/// The file with the seeds that every mutant plays.
+/// The file with the seeds that every mutant runs.
 const SEEDS: &str = "seeds.txt";
 
-/// How long the core's tests may take.
+/// Timeout for the core's unit tests.
 const TESTS: Duration = Duration::from_secs(120);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `simulate power`: known defects, planted one at a time. One that is not found is a hole in the checkers, or in the worlds.
+//! `simulate power`: known defects, planted one at a time. One that is not found reveals a gap in the checkers or in
+//! the worlds.
 
 use std::{io::Write, sync::OnceLock};
 
@@ -15,12 +16,12 @@ use crate::{
 
 /// How a defect was found.
 struct Found {
-    /// Seeds that it took.
+    /// The number of seeds that it took.
     seeds: u64,
     promise: &'static str,
 }
 
-/// Plant each, look for it, and say how long that took.
+/// Plants each defect, searches for it, and reports how many seeds that took.
 pub(crate) fn power(args: &Power, defect: Option<Defect>, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let all: Vec<Defect> = defect.map_or_else(|| Defect::ALL.to_vec(), |defect| vec![defect]);
     writeln!(out, "| Defect | Found after | By |\n| --- | ---: | --- |")?;
@@ -51,7 +52,7 @@ pub(crate) fn power(args: &Power, defect: Option<Defect>, out: &mut impl Write) 
     Ok(Verdict::Broken)
 }
 
-/// Plant the defect of a name, and remember it for what is said of replaying.
+/// Plants the named defect, and remembers it for the replay commands that are printed.
 pub(crate) fn plant(name: Option<&str>) -> anyhow::Result<Option<Defect>> {
     let Some(name) = name else { return Ok(None) };
     let defect = Defect::ALL.iter().find(|defect| format!("{defect:?}") == name).copied();
@@ -61,14 +62,14 @@ pub(crate) fn plant(name: Option<&str>) -> anyhow::Result<Option<Defect>> {
     Ok(defect)
 }
 
-/// What a command needs besides, so that the planted defect is there again.
+/// The extra argument that a replay command needs to plant the same defect.
 pub(crate) fn planted() -> &'static str {
     PLANTED.get().map_or("", String::as_str)
 }
 
 static PLANTED: OnceLock<String> = OnceLock::new();
 
-/// Run seeds with a defect until a promise breaks that the same seed keeps without it.
+/// Runs seeds with a defect until one violates an invariant that it does not violate without the defect.
 fn look(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
     let mut next = 0;
     while let Some((place, promise)) = first_broken(args, defect, next)? {
@@ -82,11 +83,12 @@ fn look(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
     Ok(None)
 }
 
-/// The first of the seeds from the one at `next` on that breaks a promise. Nothing runs while a defect is planted.
+/// The first seed, from index `next` on, that violates an invariant. No world is running at the moment the defect is
+/// planted.
 fn first_broken(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Option<(u64, &'static str)>> {
     defects::plant(Some(defect));
     let from = args.from;
-    // A conversation would hide a hole in the checkers.
+    // A conversation would hide a gap in the checkers.
     let cases = (next..args.most).map(move |number| Case::World(from + number));
     let mut first: Option<(u64, &'static str)> = None;
     let mut progress = Progress::new(Goal::Worlds(args.most));

@@ -1,4 +1,4 @@
-//! `simulate replay`: one world again, told.
+//! `simulate replay`: runs one world again and prints what happens.
 
 use std::{fs, io::Write, path::Path};
 
@@ -13,7 +13,7 @@ use crate::{
     report::{command, text},
 };
 
-/// Run it again, and tell all of it or the story of the broken promise.
+/// Runs the world again, and prints its full log or the events that led to the violation.
 pub(crate) fn replay(args: &Replay, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let case = which(&args.which)?;
     let (name, plan) = (case.name(), case.plan());
@@ -44,7 +44,7 @@ pub(crate) fn replay(args: &Replay, out: &mut impl Write) -> anyhow::Result<Verd
     Ok(Verdict::Broken)
 }
 
-/// The world that was named.
+/// The case that the arguments select.
 pub(crate) fn which(which: &Which) -> anyhow::Result<Case> {
     if let Some(file) = &which.plan {
         let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
@@ -59,7 +59,7 @@ pub(crate) fn which(which: &Which) -> anyhow::Result<Case> {
     Ok(Case::Seed(which.seed.context("a seed, a plan or a scenario must be named")?))
 }
 
-/// The scenario of a name.
+/// The scenario with this name.
 pub(crate) fn named(name: &str) -> anyhow::Result<Case> {
     let scenario = scenario::named(name);
     Ok(Case::Scenario(

@@ -1,4 +1,4 @@
-//! `simulate run`: many worlds, and what they came to.
+//! `simulate run`: runs many worlds and reports the results.
 
 use std::{
     fs,
@@ -20,7 +20,7 @@ use crate::{
     tally::Tally,
 };
 
-/// Run what was asked for, and report.
+/// Runs the requested cases, and reports.
 pub(crate) fn run(args: &Run, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let order = Order::of(args)?;
     if args.format == Format::Text {
@@ -68,7 +68,7 @@ fn report(args: &Run, tally: &Tally, out: &mut impl Write) -> anyhow::Result<()>
     Ok(())
 }
 
-/// The first broken promise, told; the others by name.
+/// Prints the first violation in full, and the others by name.
 fn first_broken(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     let mut broken = tally.broken();
     let Some((first, violation)) = broken.next() else { return Ok(()) };
@@ -89,9 +89,9 @@ fn world_line(case: &Case, promise: &str) -> String {
     format!("{} {promise}", case.name())
 }
 
-/// What is to be run.
+/// The cases to run.
 struct Order {
-    /// What is run first.
+    /// The cases that run first.
     before: Vec<Case>,
     /// The first of the seeds that follow, and how many.
     first: u64,
@@ -141,7 +141,7 @@ impl Order {
     }
 }
 
-/// A seed that was not there before.
+/// A fresh seed, derived from the clock.
 pub(super) fn seed_of_now() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(0)

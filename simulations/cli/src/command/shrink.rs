@@ -1,4 +1,4 @@
-//! `simulate shrink`: what is left of a failing world when all goes that can go.
+//! `simulate shrink`: minimises a failing world.
 
 use std::{
     io::Write,
@@ -17,7 +17,7 @@ use crate::{
     report::text,
 };
 
-/// Make it small, tell what is left, and write it down.
+/// Shrinks the plan, prints the result, and writes it to a file.
 pub(crate) fn shrink(args: &Shrink, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let case = which(&args.which)?;
     let (name, plan) = (case.name(), case.plan());
@@ -70,5 +70,5 @@ fn file_of(case: &Case) -> PathBuf {
     format!("shrunk-{name}.json").into()
 }
 
-/// Nobody waits longer for a smaller plan.
+/// Default time limit for shrinking.
 const TIME: Duration = Duration::from_secs(120);

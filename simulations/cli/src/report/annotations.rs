@@ -1,11 +1,11 @@
-//! Broken promises as the workflow commands that GitHub shows beside a change.
+//! Violations as GitHub workflow commands, which GitHub shows as annotations on a change.
 
 use std::io::{self, Write};
 
 use super::replays;
 use crate::tally::Tally;
 
-/// Write a line for each broken promise.
+/// Writes a line for each violation.
 pub(crate) fn write(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     for (world, violation) in tally.broken() {
         let title = property(&format!("seed {}: {}", world.case.name(), violation.promise));
@@ -15,12 +15,12 @@ pub(crate) fn write(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// What stands after the colons.
+/// Escapes the message, which follows the double colon.
 fn data(text: &str) -> String {
     text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
 }
 
-/// What stands before them: a comma or a colon would end it.
+/// Escapes a property, which precedes it: a comma or a colon would end the property.
 fn property(text: &str) -> String {
     data(text).replace(':', "%3A").replace(',', "%2C")
 }

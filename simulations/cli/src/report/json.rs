@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::replays;
 use crate::tally::Tally;
 
-/// The document.
+/// Builds the document.
 pub(crate) fn document(tally: &Tally) -> Value {
     let (median, pace) = (tally.median(), tally.pace());
     let broken = tally.broken().map(|(world, violation)| {

@@ -29,7 +29,7 @@ pub(crate) fn write(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "  </testsuite>\n</testsuites>")
 }
 
-/// Text as it may stand in XML, between quotes too. XML cannot hold other control characters at all.
+/// Escapes text for XML content or attributes. Other control characters are replaced, because XML cannot hold them.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,4 +1,4 @@
-//! What a run of many seeds came to, in the languages of those who read it.
+//! The result of a run of many seeds, in each output format.
 
 pub(crate) mod annotations;
 pub(crate) mod json;
@@ -7,17 +7,17 @@ pub(crate) mod text;
 
 use crate::tally::World;
 
-/// The command that shows a world again.
+/// The command that replays a world.
 pub(crate) fn replays(world: &World) -> String {
     command(&world.case.name())
 }
 
-/// The command that shows the world of a name again.
+/// The command that replays the world with this name.
 pub(crate) fn command(name: &str) -> String {
     format!("simulate replay{} {name}", planted())
 }
 
-/// What a command needs besides, so that a defect that was planted is there again.
+/// The extra argument that a replay command needs to plant the same defect.
 pub(crate) fn planted() -> &'static str {
     #[cfg(feature = "defects")]
     return crate::command::power::planted();
@@ -63,7 +63,7 @@ mod tests {
         assert!(text.contains("never happened, and must\n  fault: clock drifts\n"), "{text}");
     }
 
-    /// A corpus seed that kept its promises and a fresh one that did not.
+    /// A corpus seed that passed and a fresh one that violated an invariant.
     fn broken(found: &str) -> Tally {
         let world = |place, case, violation| World {
             place,

@@ -1,4 +1,4 @@
-//! The result for people.
+//! The human-readable report.
 
 use std::io::{self, Write};
 
@@ -7,7 +7,7 @@ use simulations::{checkers::Violation, report::story::Story, world::Outcome};
 use super::command;
 use crate::tally::Tally;
 
-/// What was exercised, how fast it went, and what never happened.
+/// Prints the throughput, what was exercised, and what never happened.
 pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     let (count, broken) = (tally.worlds.len() as u64, tally.broken().count() as u64);
     let kept = match broken {
@@ -43,7 +43,7 @@ pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     writeln!(out)
 }
 
-/// A broken promise: the name of the world is the first word, and the last.
+/// Prints a violation. The name of the world is both the first and the last word.
 pub(crate) fn broken(name: &str, violation: &Violation, outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{name} broke a promise after {:.6} s", violation.at.as_secs_f64())?;
     writeln!(out, "  promise: {}", violation.promise)?;
@@ -60,7 +60,7 @@ pub(crate) fn broken(name: &str, violation: &Violation, outcome: &Outcome, out: 
     writeln!(out, "\nReplay it: {}", command(name))
 }
 
-/// A number as people read it.
+/// Formats a number with thousands separators.
 pub(crate) fn number(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

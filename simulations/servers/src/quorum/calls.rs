@@ -1,4 +1,4 @@
-//! The calls by which an operator sets a quorum up, changes it and looks at it.
+//! The calls by which an operator sets up, changes and inspects a quorum.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -26,14 +26,14 @@ use tonic::{Response, Status, transport::Channel};
 use super::plan::{CLUSTERS, NAMES, Plan};
 use crate::{client::NAMESPACE, configuration::address};
 
-/// The ways to the clusters, each from its own region.
+/// A channel to each cluster, from its own region.
 pub(super) struct Calls(pub(super) Vec<Channel>);
 
-/// An answer, or why there is none.
+/// A response, or an error message.
 pub(super) type Answer<T = ()> = Result<T, String>;
 
 impl Calls {
-    /// Make the namespace in the first cluster alone.
+    /// Registers the namespace in the first cluster only.
     pub(super) async fn register(&self) -> Answer {
         let request = RegisterNamespaceRequest {
             namespace: NAMESPACE.into(),
@@ -56,7 +56,7 @@ impl Calls {
         ask(OperatorServiceClient::new(self.0[here].clone()).add_or_update_remote_cluster(request)).await.map(drop)
     }
 
-    /// Give the namespace to all clusters.
+    /// Adds all clusters to the namespace.
     pub(super) async fn share(&self) -> Answer {
         self.update(0, NamespaceReplicationConfig { clusters: clusters(self.0.len()), ..Default::default() }).await
     }
@@ -106,7 +106,7 @@ impl Calls {
         ask(self.quorum(0).set_policy(request)).await.map(drop)
     }
 
-    /// What the first cluster knows of the quorum, if every member votes, and no restored one is still to be taken back.
+    /// The first cluster's view of the quorum, if every member is a voter and no restored one awaits readmission.
     pub(super) async fn whole_quorum(&self) -> Answer<GetQuorumResponse> {
         let first = self.whole_at(0).await?;
         for (cluster, name) in NAMES.iter().enumerate().take(self.0.len()).skip(1) {

@@ -1,7 +1,7 @@
-//! Worlds in which whole clusters and witnesses are a quorum, with one namespace in mode automatic.
+//! Worlds in which whole clusters and witnesses form a quorum, with one namespace in automatic mode.
 //!
-//! Members crash, stall and are cut off. An operator restores clusters from backups of any age, removes and adds members, and
-//! moves the namespace. Nobody pauses automation or goes without the quorum.
+//! Members crash, stall and are partitioned. An operator restores clusters from backups of any age, removes and adds
+//! members, and fails the namespace over. The operator never pauses automation or bypasses the quorum.
 
 mod calls;
 mod plan;
@@ -33,14 +33,14 @@ use crate::{
     store::{Hardware, Tables, Weather},
 };
 
-/// Everything that there is.
+/// A simulated deployment with a quorum.
 pub(crate) struct World {
     plan: Plan,
     pub(crate) ledger: Ledger,
     pub(crate) network: Network,
     /// By member.
     machines: BTreeMap<usize, (Host, Arc<Hardware>)>,
-    /// The last one of each cluster.
+    /// The latest backup of each cluster.
     backups: Mutex<BTreeMap<usize, Tables>>,
     calls: Calls,
     writers: Writers,
@@ -67,7 +67,7 @@ impl World {
         Self { plan, ledger, network, machines, backups: Mutex::default(), calls, writers, background }
     }
 
-    /// Play it.
+    /// Runs the world until it ends or violates an invariant.
     pub(crate) async fn play(&self) {
         self.ledger.note(format!("{:?}", self.plan));
         tokio::select! {
@@ -150,7 +150,8 @@ impl World {
         }
     }
 
-    /// The operator's steps. Each waits for a whole quorum: two members that forget their votes at once may leave no majority.
+    /// Runs the operator's steps. Each waits for a healthy quorum: two members that lose their votes at the same time
+    /// may leave no majority.
     async fn operate(&self) {
         for (pause, step) in &self.plan.steps {
             sleep(*pause).await;
@@ -211,7 +212,8 @@ impl World {
         }
     }
 
-    /// The quorum is whole and decides, the clusters agree with it, and the active one takes a write.
+    /// Checks that the quorum is healthy and can decide, the clusters agree with it, and the active one accepts a
+    /// write.
     async fn check_rest(&self) -> Answer {
         self.calls.whole_quorum().await?;
         self.calls.set_policy(&self.plan, 2 * MINIMUM_STAY).await?;
@@ -239,7 +241,7 @@ impl World {
     }
 }
 
-/// Every cluster names the others, so that one whose backup has no peers asks them.
+/// Every cluster's configuration names the others, so that one whose backup has no peers consults them.
 fn config(plan: &Plan, member: usize) -> Config {
     let mut config =
         configuration::of(NAMES[member], member, plan.shards, SocketAddr::from(([10, 0, member as u8, 1], 7233)));
@@ -248,7 +250,7 @@ fn config(plan: &Plan, member: usize) -> Config {
     Config { redirection: Redirection::Noop, ..config }
 }
 
-/// Try until it succeeds, or the time is over.
+/// Retries until the attempt succeeds or the time is up.
 async fn retry<T>(within: Duration, attempt: impl AsyncFn() -> Answer<T>) -> Answer<T> {
     let end = Instant::now() + within;
     loop {
@@ -263,10 +265,10 @@ const RETRY: Duration = Duration::from_millis(250);
 const BETWEEN_WRITES: Range = Range::millis(50, 450);
 const MINIMUM_STAY: Duration = Duration::from_secs(10);
 
-/// The operator waits so long for a step.
+/// Timeout for one step of the operator.
 const STEP_WITHIN: Duration = Duration::from_secs(30);
 
-/// After the last fault everything is at rest within this.
+/// The world must be quiescent within this time after the last fault.
 const REST_WITHIN: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
@@ -275,7 +277,7 @@ mod tests {
 
     use super::*;
 
-    /// The time is simulated.
+    /// Time is simulated.
     #[tokio::test(start_paused = true)]
     async fn the_plan_of_a_forced_failover_does_not_wait_for_a_silent_cluster() {
         let world = World::new(1);

@@ -1,4 +1,4 @@
-//! What a seed draws for a world with a quorum.
+//! The plan generated from a seed for a world with a quorum.
 
 use std::time::Duration;
 
@@ -7,33 +7,33 @@ use simulations::random::{Random, Range};
 
 use crate::store::Weather;
 
-/// A world. Members are numbered as in [`NAMES`].
+/// The plan of a world. Members are numbered as in [`NAMES`].
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) seed: u64,
-    /// The first so many members are clusters, and have the namespace.
+    /// The number of clusters. They are the first members, and have the namespace.
     pub(super) clusters: usize,
     /// Clusters and witnesses. All are members at first.
     pub(super) members: Vec<usize>,
     /// The cluster that founds the quorum, and so leads it at first.
     pub(super) founder: usize,
-    /// The first so many clusters are in the policy's order. The others may leave the quorum.
+    /// How many of the first clusters are in the policy's order. The others may leave the quorum.
     pub(super) ordered: usize,
     pub(super) is_fast: bool,
     pub(super) durability: Durability,
     pub(super) shards: u32,
-    /// How long a byte takes between members.
+    /// The latency between members.
     pub(super) far: Range,
     pub(super) weather: Weather,
     /// When the first backup of each cluster is made.
     pub(super) backups: [Stage; CLUSTERS],
-    /// What the operator does, one after the other, each after a pause.
+    /// The operator's steps in order, each after a pause.
     pub(super) steps: Vec<(Duration, Step)>,
-    /// What goes wrong meanwhile, when, and for how long.
+    /// The concurrent faults, each with its start and duration.
     pub(super) faults: Vec<(Duration, Fault, Duration)>,
 }
 
-/// How far the operator has come with setting everything up.
+/// The stages of the operator's setup.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Stage {
     /// The namespace is in the first cluster, which has no peers.
@@ -44,15 +44,15 @@ pub(super) enum Stage {
     Shared,
     /// There is a quorum.
     Founded,
-    /// The namespace is in mode automatic.
+    /// The namespace is in automatic mode.
     Governed,
 }
 
-/// Something that the operator does.
+/// A step of the operator.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     BackUp(usize),
-    /// Kill a cluster, put its last backup in place, and start it after so long.
+    /// Kill a cluster, restore its latest backup, and start it after this time.
     Restore(usize, Duration),
     /// Remove a member, which keeps running, or add it again.
     Toggle(usize),
@@ -60,15 +60,15 @@ pub(super) enum Step {
     Move(usize, bool),
 }
 
-/// Something that goes wrong.
+/// An injected fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
     Crash(usize),
     /// A member reaches no other one, and none reaches it.
     Isolate(usize),
-    /// Nothing goes from one member to another.
+    /// The link from one member to another is cut.
     Cut(usize, usize),
-    /// A disk writes nothing.
+    /// A disk stalls.
     Stall(usize),
 }
 
@@ -102,7 +102,7 @@ impl Plan {
         }
     }
 
-    /// Whether the operator moves the namespace.
+    /// Whether the operator fails the namespace over.
     pub(super) fn has_moves(&self) -> bool {
         self.steps.iter().any(|(_, step)| matches!(step, Step::Move(..)))
     }

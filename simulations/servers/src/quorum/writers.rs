@@ -1,4 +1,5 @@
-//! Clients that write at every cluster all the time, and the promise that only one cluster acknowledges that.
+//! Clients that continuously write to every cluster, and the invariant that only one cluster acknowledges writes at a
+//! time.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,7 @@ use tonic::transport::Channel;
 use super::plan::NAMES;
 use crate::{client::NAMESPACE, ledger::Ledger, store::Tables};
 
-/// Clones are the same.
+/// The writing clients. Clones share state.
 #[derive(Clone)]
 pub(super) struct Writers {
     ledger: Ledger,
@@ -39,7 +40,7 @@ impl Writers {
         Self { ledger: ledger.clone(), state: Arc::default() }
     }
 
-    /// A transaction is durable in some cluster.
+    /// Records a transaction that has become durable in some cluster.
     pub(super) fn committed(&self, transaction: &Transaction, tables: &Tables) {
         for write in transaction.runs.iter().filter(|write| write.expected.is_none()) {
             let Some(Ok(state)) = tables.rows.run(&write.run).map(MutableState::decode) else { continue };
@@ -47,7 +48,7 @@ impl Writers {
         }
     }
 
-    /// Start a workflow at a cluster, which forwards nothing. Answers whether that was acknowledged.
+    /// Starts a workflow at a cluster, which forwards nothing. Returns whether the start was acknowledged.
     ///
     /// Once a write is acknowledged, no write that is sent later may be acknowledged under a lower version.
     pub(super) async fn write(&self, cluster: usize, channel: Channel) -> bool {

@@ -1,4 +1,4 @@
-//! The way to the tables and back: it takes time, it fails, and a crash loses what is on it.
+//! The simulated disk in front of the tables: operations take time and fail, and a crash loses those in flight.
 
 use std::{
     collections::BTreeMap,
@@ -26,18 +26,18 @@ use uuid::Uuid;
 
 use super::{tables::Tables, trees::Room};
 
-/// How a disk behaves.
+/// The latencies and fault rates of a disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
     /// How long a write and its sync take.
     pub write: Range,
-    /// How long an answer is on its way.
+    /// How long a response takes after a write.
     pub answer: Range,
     /// How long a read takes.
     pub read: Range,
-    /// Of a million writes and reads, so many are refused.
+    /// Reads and writes per million that are refused.
     pub refused: u32,
-    /// Of a million commits, of so many nobody hears whether they were written.
+    /// Commits per million whose outcome is unknown.
     pub doubtful: u32,
 }
 
@@ -52,10 +52,10 @@ impl Weather {
     };
 }
 
-/// Shown every transaction that is durable, with what rests then.
+/// Called with every durable transaction, and the stored state after it.
 pub type Witness = Box<dyn FnMut(&Transaction, &Tables) + Send>;
 
-/// What stays when a process goes.
+/// The storage that outlives a process.
 pub struct Hardware {
     tables: Mutex<Tables>,
     state: Mutex<State>,
@@ -65,12 +65,12 @@ pub struct Hardware {
 struct State {
     weather: Weather,
     random: Random,
-    /// The sync that writes may still join begins and ends then.
+    /// The start and end of the sync that writes may still join.
     begins: Instant,
     ends: Instant,
 }
 
-/// What becomes of an operation.
+/// The timing and faults of one operation.
 struct Fate {
     /// When it takes place.
     at: Instant,
@@ -80,7 +80,7 @@ struct Fate {
 }
 
 impl Hardware {
-    /// An empty one.
+    /// Empty storage.
     #[must_use]
     pub fn new(random: Random, witness: Witness) -> Self {
         let now = Instant::now();
@@ -88,33 +88,34 @@ impl Hardware {
         Self { tables: Mutex::default(), state: Mutex::new(state), witness: Mutex::new(witness) }
     }
 
-    /// How it behaves from now on.
+    /// Sets the latencies and fault rates.
     pub fn set_weather(&self, weather: Weather) {
         lock(&self.state).weather = weather;
     }
 
-    /// Whatever wants to write now waits so long.
+    /// Stalls writes for this time.
     pub fn stall(&self, time: Duration) {
         let mut state = lock(&self.state);
         let end = Instant::now() + time;
         state.ends = state.ends.max(end);
     }
 
-    /// Replace what is durable by a backup, as `meridian schema restored` is told. No process may have the disk open.
+    /// Replaces the durable state with a backup, and marks it as `meridian schema restored` does. No process may have
+    /// the disk open.
     pub fn restore(&self, backup: &Tables) {
         let mut tables = self.tables();
         let rows = backup.rows.restored(&tables.rows);
         *tables = Tables { rows, ..backup.clone() };
     }
 
-    /// What is durable.
+    /// The durable state.
     pub fn tables(&self) -> MutexGuard<'_, Tables> {
         lock(&self.tables)
     }
 }
 
 impl State {
-    /// Writes that come while the disk is busy share its next sync.
+    /// Writes that arrive while the disk is busy share its next sync.
     fn write(&mut self) -> Fate {
         let now = Instant::now();
         if now >= self.begins {
@@ -138,20 +139,20 @@ impl State {
     }
 }
 
-/// One life of a store.
+/// The store as one process has it open.
 pub struct Disk {
     hardware: Arc<Hardware>,
     is_closed: AtomicBool,
 }
 
 impl Disk {
-    /// Open what an earlier life left.
+    /// Opens the storage that an earlier process left.
     #[must_use]
     pub fn open(hardware: Arc<Hardware>) -> Self {
         Self { hardware, is_closed: AtomicBool::new(false) }
     }
 
-    /// What becomes of an operation, unless nothing is answered any more.
+    /// Generates the timing and faults of an operation, unless the store is closed.
     fn fate(&self, of: fn(&mut State) -> Fate) -> Result<Fate, Unavailable> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(Unavailable("the store is closed".into()));
@@ -168,7 +169,7 @@ impl Disk {
         Ok(work(&mut self.hardware.tables()))
     }
 
-    /// Whoever is gone before the sync has not written; whoever is gone after it never hears that he has.
+    /// A caller that dies before the sync has not written; one that dies after it has written, but gets no response.
     async fn write<T>(&self, work: impl FnOnce(&mut Tables) -> T) -> Result<T, Unavailable> {
         let fate = self.fate(State::write)?;
         until(fate.at).await;
@@ -189,7 +190,7 @@ impl Store for Disk {
             if fate.is_refused {
                 return Err(refused());
             }
-            // Of those that nobody hears of, half are written.
+            // Half of the commits with an unknown outcome are written.
             if fate.is_doubtful && lock(&self.hardware.state).random.chance(500_000) {
                 return Ok(CommitOutcome::Unknown);
             }
@@ -384,7 +385,7 @@ async fn pass(time: Duration) {
     }
 }
 
-/// What a panic left is as whole as before: nothing is written in part.
+/// A poisoned lock is safe to use: nothing is written partially.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! What lists and counts see.
+//! The visibility store.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -14,7 +14,7 @@ use store::visibility::{
     token::{self, After},
 };
 
-/// The records of a cluster.
+/// The visibility records of a cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists(BTreeMap<(NamespaceId, RunId), VisibilityRecord>);
 
@@ -23,18 +23,18 @@ impl Lists {
     pub(super) fn put(&mut self, record: &VisibilityRecord) {
         let mut record = record.clone();
         if record.close_time.is_none() {
-            // Known once a run closed.
+            // Known only once the run has closed.
             (record.history_length, record.history_size, record.state_transitions) = (0, 0, 0);
         }
         self.0.insert((record.run.workflow.namespace, record.run.run), record);
     }
 
-    /// Forget a run.
+    /// Removes the record of a run.
     pub(super) fn remove(&mut self, namespace: NamespaceId, run: RunId) {
         self.0.remove(&(namespace, run));
     }
 
-    /// A page.
+    /// A page of the matching records.
     pub(super) fn list(
         &self,
         namespace: NamespaceId,
@@ -63,7 +63,7 @@ impl Lists {
         Ok(Page { records: found.into_iter().map(|(_, record)| record.clone()).collect(), next })
     }
 
-    /// How many.
+    /// Counts the matching records.
     pub(super) fn count(&self, namespace: NamespaceId, query: &Query) -> Result<Count, VisibilityError> {
         if !query.order_by.is_empty() {
             let text = "invalid query: operation is not supported: 'ORDER BY' clause in a count";
@@ -82,7 +82,7 @@ impl Lists {
     }
 }
 
-/// By what the query says, then open ones first, then youngest first.
+/// Orders by the query's keys, then open runs first, then newest first.
 fn order(left: &After, right: &After, query: &Query) -> Ordering {
     let keys = query.order_by.iter().zip(left.keys.iter().zip(&right.keys));
     let by_keys = keys.map(|(order, (left, right))| turned(left.cmp(right), order.descending));

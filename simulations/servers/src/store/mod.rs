@@ -1,4 +1,4 @@
-//! A cluster's memory: the contract of its store, answered from tables in memory that survive its crashes.
+//! A cluster's store: the store contract, implemented on in-memory tables that survive its crashes.
 
 mod disk;
 mod lists;

@@ -1,4 +1,4 @@
-//! What all shards of a cluster share: namespaces, the queue that tells of them, clusters, who this one is.
+//! What all shards of a cluster share: namespaces, their replication queue, clusters, and this cluster's identity.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use store::{
 };
 use uuid::Uuid;
 
-/// It.
+/// The cluster-wide tables.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shared {
     notification: i64,
     namespaces: BTreeMap<NamespaceId, NamespaceRecord>,
     messages: BTreeMap<i64, Bytes>,
-    /// Messages that there ever were.
+    /// The number of messages ever appended.
     appended: i64,
     acks: BTreeMap<String, i64>,
     clusters: BTreeMap<String, (i64, Bytes)>,

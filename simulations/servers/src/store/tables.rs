@@ -1,4 +1,4 @@
-//! What is durable in a cluster: the simulator's store, and beside it what the server's contract asks for more.
+//! The durable state of a cluster: the simulator's store, plus what the server's store contract additionally requires.
 
 use replicator::{
     ids::{NamespaceId, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
@@ -13,10 +13,10 @@ use super::{
     trees::{Room, Trees},
 };
 
-/// It.
+/// The durable state of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Tables {
-    /// Shards, pointers, runs and queues; of histories what checkers read.
+    /// Shards, current-run pointers, runs and queues, and the part of the histories that checkers read.
     pub rows: Rows,
     pub(super) trees: Trees,
     pub(super) lists: Lists,
@@ -53,7 +53,7 @@ impl Tables {
         self.rows.write(transaction)
     }
 
-    /// Whether a run is stored when a transaction is done.
+    /// Whether a run exists after a transaction.
     fn remains(&self, transaction: &Transaction, run: &RunKey) -> bool {
         match transaction.runs.iter().rev().find(|write| write.run == *run) {
             Some(write) => matches!(write.change, RunChange::Put { .. }),
@@ -61,7 +61,7 @@ impl Tables {
         }
     }
 
-    /// Answer a read, or take a shard over.
+    /// Serves a read, or acquires a shard.
     pub(super) fn load(&mut self, shard: ShardId, load: &Load) -> Loaded {
         match load {
             Load::Branch { workflow, branch, first, end } => {
@@ -79,7 +79,7 @@ impl Tables {
         }
     }
 
-    /// Runs of a namespace in the order of their names.
+    /// Runs of a namespace, ordered by workflow id and run id.
     pub(super) fn scan(
         &self,
         namespace: NamespaceId,

@@ -18,7 +18,7 @@ pub(super) struct Trees(BTreeMap<(WorkflowKey, RunId), Tree>);
 struct Tree {
     /// Batches of each branch, by their first event and the transaction that wrote them.
     branches: BTreeMap<BranchId, BTreeMap<(EventId, TaskId), Batch>>,
-    /// Branches that belong to no run any more, of which others still read a part.
+    /// Branches that no longer belong to a run, but of which other branches still read a part.
     dropped: BTreeSet<BranchId>,
 }
 
@@ -30,7 +30,7 @@ struct Batch {
     events: Bytes,
 }
 
-/// What a page may hold.
+/// The remaining capacity of a page.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
     pub(super) events: usize,
@@ -38,14 +38,14 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// As many events, and no more bytes than go into a message.
+    /// A budget of `events` events, and of no more bytes than fit in a message.
     pub(super) fn of(events: usize) -> Self {
         Self { events, bytes: PAGE_BYTES }
     }
 }
 
 impl Trees {
-    /// Keep a batch.
+    /// Stores a batch.
     pub(super) fn write(&mut self, workflow: &WorkflowKey, write: &HistoryWrite) {
         let HistoryWrite { tree, branch, node, next, transaction, previous, events } = write.clone();
         let tree = self.0.entry((workflow.clone(), tree)).or_default();
@@ -55,14 +55,14 @@ impl Trees {
             .insert((node, transaction), Batch { transaction, next, previous, events });
     }
 
-    /// A run is written that was not there: its tree is its own again.
+    /// A run is created (again): the branches of its tree no longer count as dropped.
     pub(super) fn adopt(&mut self, workflow: &WorkflowKey, run: RunId) {
         if let Some(tree) = self.0.get_mut(&(workflow.clone(), run)) {
             tree.dropped.clear();
         }
     }
 
-    /// A run is gone, and these branches with it, but for what other branches read.
+    /// Deletes these branches of a deleted run, except the parts that other branches read.
     pub(super) fn delete(&mut self, workflow: &WorkflowKey, run: RunId, branches: &[Branch]) {
         let named: BTreeSet<RunId> = branches.iter().map(|branch| branch.tree).chain([run]).collect();
         for id in named {
@@ -94,7 +94,7 @@ impl Trees {
             let mut from = (range.begin, LOWEST);
             while let Some(((node, _), _)) = batches.range(from..(range.end, LOWEST)).next() {
                 from = (EventId(node.0 + 1), LOWEST);
-                // Of what was written at one place the last counts that follows what counted before it.
+                // Of the batches written at one event id, the newest that follows the previously chosen batch counts.
                 let follows = |id: &TaskId, batch: &Batch| {
                     last.is_none_or(|last| last < *id && (batch.previous == TaskId(0) || batch.previous == last))
                 };
@@ -112,7 +112,7 @@ impl Trees {
         page.done()
     }
 
-    /// Batches that begin in `first` to before `end`, youngest first.
+    /// Batches that begin in `first` to before `end`, newest first.
     pub(super) fn read_reverse(
         &self,
         workflow: &WorkflowKey,
@@ -123,7 +123,7 @@ impl Trees {
     ) -> Result<HistoryPage, HistoryError> {
         let tree = self.0.get(&(workflow.clone(), branch.tree)).ok_or(HistoryError::NotFound)?;
         let mut page = Page::new(room);
-        // The batch that was taken last: its first event, its transaction, and the one before that.
+        // The batch that was taken last: its first event, its transaction, and the previous transaction.
         let mut after: Option<(EventId, TaskId, TaskId)> = None;
         let ranges: Vec<_> = branch.ranges(first, end).collect();
         for range in ranges.into_iter().rev() {
@@ -156,14 +156,14 @@ impl Trees {
 }
 
 impl Tree {
-    /// Let go of what nobody reads: of a dropped branch, everything from where the last branch that stays forks off.
+    /// Removes what no branch reads: of a dropped branch, everything from the last fork point of a remaining branch on.
     fn prune(&mut self) {
         let begin =
             |batches: &BTreeMap<(EventId, TaskId), Batch>| batches.first_key_value().map(|((node, _), _)| *node);
         let staying = self.branches.iter().filter(|(id, _)| !self.dropped.contains(id));
         let mut forks: Vec<EventId> = staying.filter_map(|(_, batches)| begin(batches)).collect();
         let mut kept: BTreeMap<BranchId, EventId> = BTreeMap::new();
-        // A write does not say what its branch forked from; but forks lie where batches end.
+        // A write does not name the parent of its branch, but forks are always where batches end.
         while let Some(fork) = forks.pop() {
             for id in &self.dropped {
                 let Some(batches) = self.branches.get(id) else { continue };
@@ -172,7 +172,7 @@ impl Tree {
                 }
                 let before = kept.get(id).copied();
                 kept.insert(*id, before.map_or(fork, |before| before.max(fork)));
-                // What is kept of this one may read another.
+                // The retained part of this branch may itself depend on another.
                 if before.is_none() {
                     forks.extend(begin(batches));
                 }
@@ -190,7 +190,7 @@ impl Tree {
     }
 }
 
-/// A page in the making.
+/// A page being built.
 struct Page {
     batches: Vec<StoredBatch>,
     room: Room,
@@ -201,7 +201,7 @@ impl Page {
         Self { batches: Vec::new(), room }
     }
 
-    /// Add a batch, the first in any case. Whether there was room.
+    /// Adds a batch if it fits, and returns whether it did. The first batch always fits.
     fn add(&mut self, first: EventId, batch: &Batch) -> bool {
         let events = usize::try_from(batch.next.0 - first.0).unwrap_or(usize::MAX);
         let fits = events <= self.room.events && batch.events.len() <= self.room.bytes;
@@ -237,5 +237,5 @@ fn missing(from: EventId, to: EventId) -> HistoryError {
 const LOWEST: TaskId = TaskId(i64::MIN);
 const HIGHEST: TaskId = TaskId(i64::MAX);
 
-/// Bytes of a page, unless its first batch alone has more.
+/// Maximum bytes of a page, unless its first batch alone has more.
 const PAGE_BYTES: usize = 3 << 20;

@@ -1,4 +1,4 @@
-//! A store of namespaces and clusters in memory, with faults.
+//! An in-memory store of namespaces and clusters, with fault injection.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,22 +20,22 @@ use store::{
 };
 use uuid::Uuid;
 
-/// Keeps what it is told, and fails as it is told.
+/// An in-memory store that fails on demand.
 #[derive(Default)]
 pub struct MemoryStore {
     kept: Mutex<Kept>,
 }
 
-/// What becomes of a write of namespaces.
+/// The fault injected into a write of namespaces.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
-    /// Nothing is written, and that is said.
+    /// Nothing is written, and the error is reported.
     Unavailable,
-    /// Nothing is written, and it is not known.
+    /// Nothing is written, and the outcome is unknown.
     Lost,
-    /// It is written, and it is not known.
+    /// The write succeeds, but the outcome is unknown.
     Unanswered,
-    /// It is written, and said so only after a while.
+    /// The write succeeds, and the response is delayed.
     Late,
 }
 
@@ -54,22 +54,22 @@ struct Kept {
 }
 
 impl MemoryStore {
-    /// The next writes of namespaces end so.
+    /// Injects these faults into the next writes of namespaces.
     pub fn fail(&self, faults: impl IntoIterator<Item = Fault>) {
         self.kept().faults.extend(faults);
     }
 
-    /// Nothing is read or written from now on, or it is again.
+    /// Makes the store unavailable, or available again.
     pub fn set_away(&self, is_away: bool) {
         self.kept().is_away = is_away;
     }
 
-    /// It was restored from a backup.
+    /// Simulates a restore from a backup.
     pub fn restore(&self) {
         self.kept().restored += 1;
     }
 
-    /// What another process would write.
+    /// Writes a record as another process would.
     pub fn write_behind(&self, id: NamespaceId, record: Bytes) {
         let mut kept = self.kept();
         kept.notification += 1;

@@ -51,7 +51,7 @@ impl Node {
         Self::start_on(name, id, Arc::default(), "127.0.0.1:0".parse().unwrap()).await
     }
 
-    /// A cluster with a memory.
+    /// A cluster on an existing store.
     pub async fn start_on(name: &'static str, id: i64, store: Arc<MemoryStore>, address: SocketAddr) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -68,7 +68,7 @@ impl Node {
         Self { metadata, calls, store, address, name, id, stop }
     }
 
-    /// Stop, and start again with the same memory at the same address.
+    /// Restarts with the same store at the same address.
     pub async fn restart(self) -> Self {
         self.metadata.stop();
         self.stop.cancel();
@@ -83,7 +83,7 @@ impl Node {
         Self::start_on(name, id, store, address).await
     }
 
-    /// Stop, and answer nobody any more.
+    /// Stops, and waits until the address is free.
     pub async fn stopped(self) {
         self.metadata.stop();
         self.stop.cancel();
@@ -92,7 +92,7 @@ impl Node {
         }
     }
 
-    /// As an operator does it.
+    /// Adds or updates a remote cluster, as an operator does.
     pub async fn upsert(&self, address: impl ToString) -> Result<(), Status> {
         let request = AddOrUpdateRemoteClusterRequest {
             frontend_address: address.to_string(),
@@ -127,7 +127,7 @@ impl Node {
         self.calls.update(request).await
     }
 
-    /// Give a namespace to these clusters.
+    /// Sets the cluster list of a namespace.
     pub async fn move_to(&self, name: &str, clusters: &[&str]) -> Result<UpdateNamespaceResponse, Status> {
         let mut request = UpdateNamespaceRequest { namespace: name.into(), ..Default::default() };
         request.replication_config.get_or_insert_default().clusters = registration(name, clusters).clusters;
@@ -153,13 +153,13 @@ impl Node {
     }
 }
 
-/// What peers call.
+/// The service that peers call.
 fn admin_of(metadata: &Metadata) -> InterceptedService<AdminServiceServer<Admin>, Guard> {
     let admin = Admin::new(metadata.clone(), About::default(), Arc::new(NoRuns));
     AdminServiceServer::with_interceptor(admin, Guard::new(metadata.clusters().clone()))
 }
 
-/// Answer peers at an address of its own.
+/// Serves peers on a new address.
 pub async fn serve(metadata: Metadata) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

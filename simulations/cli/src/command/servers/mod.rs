@@ -1,4 +1,4 @@
-//! `simulate servers`: whole servers, a process for each seed.
+//! `simulate servers`: simulates whole servers, with one process per seed.
 
 mod played;
 mod report;
@@ -23,7 +23,7 @@ use crate::{
     progress::{Goal, Progress},
 };
 
-/// Play what was asked for, and report.
+/// Runs the requested seeds, and reports.
 pub(crate) fn servers(args: &Servers, out: &mut impl Write) -> anyhow::Result<Verdict> {
     if let Some(seed) = args.seed {
         return one(args, seed, out);
@@ -59,7 +59,7 @@ fn verdict(broken: usize) -> Verdict {
     if broken == 0 { Verdict::Kept } else { Verdict::Broken }
 }
 
-/// Seeds from one on, side by side.
+/// Runs consecutive seeds in parallel.
 fn many(args: &Servers, first: u64) -> anyhow::Result<Vec<Played>> {
     let (mut progress, begin) = (Progress::new(args.time.map_or(Goal::Worlds(args.seeds), Goal::Time)), Instant::now());
     let is_wanted = |number: &u64| args.time.map_or(*number < args.seeds, |time| begin.elapsed() < time);
@@ -72,7 +72,7 @@ fn many(args: &Servers, first: u64) -> anyhow::Result<Vec<Played>> {
             scope.spawn(move || {
                 while !is_enough.load(Ordering::Relaxed) {
                     let Some(seed) = seeds.lock().expect("nobody panics with it").next() else { return };
-                    // Nobody listens any more when the other end has failed.
+                    // The receiver is gone if the main thread has failed.
                     if sender.send(Played::apart(seed, args.quorum)).is_err() {
                         return;
                     }

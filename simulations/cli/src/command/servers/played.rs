@@ -1,4 +1,4 @@
-//! A world of whole servers that was played: in this process, or in one of its own.
+//! Runs a world of whole servers, in this process or in a child process.
 
 use std::{
     collections::BTreeMap,
@@ -15,13 +15,13 @@ use servers::run::Kind;
 
 use crate::report::planted;
 
-/// What came of it.
+/// The result of a world.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Played {
     pub(crate) seed: u64,
     pub(crate) has_quorum: bool,
     pub(crate) broken: Option<Broken>,
-    /// Stands for every byte that went over the network, and when.
+    /// A hash of every byte that went over the network, and of its time.
     pub(crate) trace: u64,
     pub(crate) bytes: u64,
     /// Simulated time.
@@ -30,7 +30,7 @@ pub(crate) struct Played {
     pub(crate) story: Vec<(Duration, String)>,
 }
 
-/// A broken promise.
+/// An invariant violation.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Broken {
     pub(crate) at: Duration,
@@ -40,12 +40,12 @@ pub(crate) struct Broken {
 }
 
 impl Played {
-    /// Play it here. A process plays one world, and plays it once.
+    /// Runs the world in this process. A process runs only one world, once.
     pub(crate) fn here(seed: u64, has_quorum: bool) -> anyhow::Result<Self> {
         let kind = if has_quorum { Kind::Quorum } else { Kind::Workflows };
         let (done, outcome) = mpsc::channel();
         let world = thread::Builder::new().stack_size(STACK);
-        // Nobody waits for a world that takes too long.
+        // The thread is not joined, so that a world that hangs can be abandoned.
         drop(world.spawn(move || drop(done.send(servers::run::run(seed, kind)))).context("cannot start a thread")?);
         let outcome = match outcome.recv_timeout(LONGEST) {
             Ok(outcome) => outcome,
@@ -74,7 +74,7 @@ impl Played {
         })
     }
 
-    /// Play it in a process of its own.
+    /// Runs the world in a child process.
     pub(crate) fn apart(seed: u64, has_quorum: bool) -> anyhow::Result<Self> {
         let this = env::current_exe().context("cannot find this program")?;
         let mut command = Command::new(this);
@@ -108,8 +108,8 @@ impl Played {
     }
 }
 
-/// Futures of whole servers are large where nothing is optimised.
+/// The futures of whole servers are large in unoptimised builds.
 const STACK: usize = 64 << 20;
 
-/// A world that takes longer than this, and not in its own time, hangs.
+/// A world that takes longer than this in real time is considered hung.
 const LONGEST: Duration = Duration::from_secs(300);

@@ -1,4 +1,4 @@
-//! What worlds of whole servers came to, for people.
+//! The human-readable report on worlds of whole servers.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
 use super::played::Played;
 use crate::report::{planted, text::number};
 
-/// What will be played.
+/// Prints which seeds will run.
 pub(super) fn announce(first: u64, count: Option<u64>, out: &mut impl Write) -> io::Result<()> {
     match count {
         Some(count) => {
@@ -20,7 +20,7 @@ pub(super) fn announce(first: u64, count: Option<u64>, out: &mut impl Write) -> 
     out.flush()
 }
 
-/// How fast it went, and what was exercised.
+/// Prints the throughput, and what was exercised.
 pub(super) fn summary(played: &[Played], took: Duration, out: &mut impl Write) -> io::Result<()> {
     let broken = played.iter().filter(|played| played.broken.is_some()).count() as u64;
     let kept = match broken {
@@ -52,7 +52,7 @@ pub(super) fn summary(played: &[Played], took: Duration, out: &mut impl Write) -
     writeln!(out)
 }
 
-/// One world in a line.
+/// Prints a one-line result of a world.
 pub(super) fn one(played: &Played, out: &mut impl Write) -> io::Result<()> {
     let kept = if played.broken.is_none() { "kept every promise" } else { "broke a promise" };
     let Played { seed, trace, bytes, elapsed, .. } = played;
@@ -60,7 +60,7 @@ pub(super) fn one(played: &Played, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{seed} {kept}: {seconds:.3} simulated s, {bytes} bytes on the wire, trace {trace:016x}")
 }
 
-/// A broken promise. The seed is the first word, and the last.
+/// Prints a violation. The seed is both the first and the last word.
 pub(super) fn broken(played: &Played, out: &mut impl Write) -> io::Result<()> {
     let Some(broken) = &played.broken else { return Ok(()) };
     writeln!(out, "{} broke a promise after {:.3} s", played.seed, broken.at.as_secs_f64())?;
@@ -73,7 +73,7 @@ pub(super) fn broken(played: &Played, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "\nReplay it: simulate servers{kind}{} --log --seed {}\n", planted(), played.seed)
 }
 
-/// What happened.
+/// Prints the event log and the counts.
 pub(super) fn story(played: &Played, out: &mut impl Write) -> io::Result<()> {
     for (at, what) in &played.story {
         writeln!(out, "{:>11.6} {what}", at.as_secs_f64())?;
@@ -84,7 +84,7 @@ pub(super) fn story(played: &Played, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Stands for all of them.
+/// A combined hash of the traces of all worlds.
 fn trace(played: &[Played]) -> u64 {
     played.iter().fold(0, |all, played| (all ^ played.trace).rotate_left(7).wrapping_mul(0x0100_0000_01b3))
 }
