@@ -1,11 +1,12 @@
-//! This crate reads no clock, draws no random numbers, never waits, and touches neither disk nor network. It iterates
-//! nothing whose order is not defined. Time, randomness, storage and network come in as arguments and go out as values.
+//! This crate reads no clock, generates no random numbers, never blocks, and touches neither disk nor network. It never
+//! iterates in an undefined order. Time, randomness, storage and network are passed in as arguments and returned as
+//! values.
 //!
-//! It makes every decision that two clusters must agree on: which cluster may write, what an event does to a workflow,
-//! which tasks follow, what is sent to other clusters, and what their messages change here. One [`shard::Shard`] is the
-//! endpoint of the protocol; everything else is a part of it.
+//! The crate makes every decision that two clusters must agree on: which cluster may write, how an event changes a
+//! workflow, which tasks it generates, what is replicated to other clusters, and how their messages are applied here. A
+//! [`shard::Shard`] is the endpoint of the protocol; everything else is one of its components.
 //!
-//! It builds on [`replicator_types`], whose modules it exports as its own.
+//! The crate builds on [`replicator_types`] and re-exports its modules.
 //!
 //! The modules are in reading order: each depends on those above it.
 

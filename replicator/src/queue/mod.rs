@@ -1,4 +1,4 @@
-//! Tasks of the shard that wait: for a worker, for their time, or for this cluster to become active.
+//! A shard's pending tasks, which wait for a worker, for their fire time, or for this cluster to become active.
 
 pub mod queues;
 

@@ -1,10 +1,10 @@
-//! The transfer and timer queues of a shard, in memory.
+//! The in-memory transfer and timer queues of a shard.
 //!
-//! All tasks here are also in the store. The transaction that causes a task writes it, and the one that makes it
-//! pointless deletes it. So the queues need no acknowledgement levels, and a restart reads them back. A standby has
-//! exactly the tasks that it must do when it is promoted; it drops none because of its age.
+//! Every task here is also in the store. The transaction that generates a task writes it, and the one that makes it
+//! obsolete deletes it. The queues therefore need no ack levels, and are reloaded after a restart. A standby holds
+//! exactly the tasks that it must execute when it is promoted; it never drops a task because of its age.
 //!
-//! The one exception are the tasks of a speculative workflow task. They are here for as long as their run is in memory.
+//! The only exception is the tasks of a speculative workflow task, which exist only while their run is in memory.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -14,22 +14,22 @@ use crate::{
     time::Timestamp,
 };
 
-/// The waiting tasks of a shard.
+/// A shard's pending transfer and timer tasks.
 #[derive(Debug, Default)]
 pub struct Queues {
-    /// Tasks for matching. They stay until a worker has started them.
+    /// Tasks for matching. Each stays until a worker has started it.
     transfer: BTreeMap<TaskKey, HistoryTask>,
-    /// Timers that are not due, or were not handed out yet.
+    /// Timers that are not due, or have not been popped yet.
     timers: BTreeMap<TaskKey, HistoryTask>,
-    /// Timers that were handed out and are not completed.
+    /// Timers that have been popped and are not completed.
     fired: BTreeMap<TaskKey, HistoryTask>,
-    /// Those of all three that are not in the store.
+    /// The tasks in the three maps above that are not persisted.
     unwritten: BTreeMap<WorkflowKey, Vec<HistoryTask>>,
 }
 
 impl Queues {
-    /// A task that a transaction wrote, or that was read back. Other modules have the rest: `stream` replication tasks,
-    /// `quarantine` those of peers. Runs that diverged are looked up in the store.
+    /// Adds a task that a transaction wrote or that was loaded from the store. Other kinds are ignored: `stream` holds
+    /// replication tasks, `quarantine` holds peers' tasks, and diverged runs are looked up in the store.
     pub fn add(&mut self, task: HistoryTask) {
         match task.kind {
             TaskKind::Transfer(_) => self.transfer.insert(task.key, task),
@@ -42,7 +42,7 @@ impl Queues {
         };
     }
 
-    /// A transaction made the task pointless.
+    /// Removes a task that a transaction made obsolete.
     pub fn remove(&mut self, category: Category, key: TaskKey) -> Option<HistoryTask> {
         match category {
             Category::Transfer => self.transfer.remove(&key),
@@ -55,7 +55,7 @@ impl Queues {
         }
     }
 
-    /// These tasks of a workflow are in memory alone, and no others.
+    /// Replaces the set of a workflow's tasks that exist only in memory.
     pub fn set_unwritten(&mut self, workflow: &WorkflowKey, tasks: Vec<HistoryTask>) {
         let before = self.unwritten.remove(workflow).unwrap_or_default();
         for task in before.iter().filter(|task| !tasks.contains(task)) {
@@ -75,35 +75,36 @@ impl Queues {
         self.timers.first_key_value().map(|(key, _)| key.fire_time)
     }
 
-    /// Hand out a timer that is due. It stays until it is removed, or until [`Queues::again`] makes it due once more.
+    /// Pops a timer that is due. The timer is retained until it is removed, or until [`Queues::again`] makes it due
+    /// again.
     pub fn pop_due(&mut self, now: Timestamp) -> Option<HistoryTask> {
         let (key, task) = self.timers.first_entry().filter(|due| due.key().fire_time <= now)?.remove_entry();
         self.fired.insert(key, task.clone());
         Some(task)
     }
 
-    /// A timer that is not completed, whether or not it was handed out.
+    /// Returns a timer that is not completed, whether or not it has been popped.
     #[must_use]
     pub fn timer(&self, key: TaskKey) -> Option<&HistoryTask> {
         self.fired.get(&key).or_else(|| self.timers.get(&key))
     }
 
-    /// The timer has to be handed out again: a write failed, or the namespace was not active here.
+    /// Makes a popped timer due again, because a write failed or the namespace was not active here.
     pub fn again(&mut self, key: TaskKey) {
         if let Some(task) = self.fired.remove(&key) {
             self.timers.insert(key, task);
         }
     }
 
-    /// Every waiting task of a namespace that is for matching, or was handed out and not completed: a promoted cluster
-    /// looks at these. Timers that are not due fire by themselves.
+    /// Returns the namespace's transfer tasks and its popped, uncompleted timers, which a promoted cluster reprocesses.
+    /// Timers that are not due yet fire on their own.
     #[must_use]
     pub fn of_namespace(&self, namespace: NamespaceId) -> Vec<HistoryTask> {
         let all = self.transfer.values().chain(self.fired.values());
         all.filter(|task| task.run.workflow.namespace == namespace).cloned().collect()
     }
 
-    /// Runs of a namespace whose workflow task is started: the timeouts of these tasks are here.
+    /// Returns the namespace's runs that have a started workflow task, found by its start-to-close timer.
     pub fn with_a_worker(&self, namespace: NamespaceId) -> impl Iterator<Item = &RunKey> {
         let is_timeout = move |task: &&HistoryTask| {
             task.run.workflow.namespace == namespace
@@ -112,31 +113,31 @@ impl Queues {
         self.fired.values().chain(self.timers.values()).filter(is_timeout).map(|task| &task.run)
     }
 
-    /// Every task for matching.
+    /// All transfer tasks.
     pub fn transfers(&self) -> impl Iterator<Item = &HistoryTask> {
         self.transfer.values()
     }
 
-    /// How many tasks wait.
+    /// The number of pending tasks.
     #[must_use]
     pub fn len(&self) -> usize {
         self.transfer.len() + self.timers.len() + self.fired.len()
     }
 
-    /// Whether none waits.
+    /// Whether no task is pending.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Forget what the store has, because it is about to be read again.
+    /// Drops the persisted tasks, which are about to be reloaded.
     pub fn forget_stored(&mut self) {
         for (workflow, tasks) in core::mem::take(self).unwritten {
             self.set_unwritten(&workflow, tasks);
         }
     }
 
-    /// Forget everything, because no workflow stays in memory.
+    /// Drops all tasks, because every workflow is being unloaded.
     pub fn clear(&mut self) {
         *self = Self::default();
     }

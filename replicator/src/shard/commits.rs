@@ -1,4 +1,4 @@
-//! Routes the outcome of a write to the parts that wait for it.
+//! Routes the outcome of a write to the components that wait for it.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl Shard {
-    /// The write is durable: release the outputs that waited for it.
+    /// Handles a durable write: releases the outputs that waited for it.
     pub(super) fn on_committed(&mut self, now: Timestamp, id: TransactionId, flight: InFlight) {
         self.note_proof(now);
         for (category, key) in &flight.completed {
@@ -32,7 +32,7 @@ impl Shard {
                 }
                 TaskKind::Transfer(kind) => {
                     let is_ours = matches!(kind, TransferTask::Reapply | TransferTask::Delete);
-                    // The namespace may have become active here while the write was under way.
+                    // The namespace may have become active here while the write was in flight.
                     if is_ours || flight.is_unoffered {
                         at_once.push(task.clone());
                     }
@@ -42,7 +42,7 @@ impl Shard {
             }
         }
         for row in flight.rows {
-            // A new segment is stored, so that the limit of the backlog holds across restarts.
+            // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {
                 self.timers.set_if_unset(Timer::Record, now + RECORD_AFTER);
             }
@@ -77,15 +77,15 @@ impl Shard {
         }
         self.settle();
         self.pump_soon(now);
-        // What was written can be forgotten.
+        // The committed state can be evicted.
         self.evict_some();
         if self.storage.is_exhausted() {
-            // A new range brings new ids; nothing is under way that the old one could fence.
+            // A new range provides new task ids. No write is in flight that renewing the range could fence.
             self.renew();
         }
     }
 
-    /// What is stored is not what we thought: read it again and decide again.
+    /// Handles a failed write condition: the cached state is stale, so it is reloaded and the work is decided again.
     pub(super) fn on_condition_failed(&mut self, now: Timestamp, id: TransactionId, flight: InFlight) {
         self.report(Report::ConditionFailed { workflow: flight.workflow.clone() });
         let key = flight.workflow.clone();
@@ -96,7 +96,7 @@ impl Shard {
         }
     }
 
-    /// Nothing can be written now. Callers are told to try again; the rest is tried again without them.
+    /// Handles an unavailable store. Requests fail with a retryable error; all other work is retried internally.
     pub(super) fn on_store_unavailable(&mut self, now: Timestamp, id: TransactionId, flight: InFlight) {
         let key = flight.workflow.clone();
         if key.is_none() {
@@ -112,7 +112,7 @@ impl Shard {
         }
     }
 
-    /// The write failed, or its outcome is unknown. Answer its requests so, and put the rest back.
+    /// Handles a write that failed or whose outcome is unknown: fails its requests and requeues its other work.
     pub(super) fn reject(&mut self, now: Timestamp, id: TransactionId, mut flight: InFlight) {
         for output in self.storage.on_rejected(id) {
             if planted(Defect::FailedWriteIsAcknowledged) {
@@ -152,7 +152,7 @@ impl Shard {
         }
     }
 
-    /// What is in memory of workflows is about to be dropped: tell those who wait for it.
+    /// Fails the callers that wait on in-memory workflow state, which is about to be dropped.
     pub(super) fn refuse_callers(&mut self) {
         for request in self.workflows.forget_callers() {
             self.storage.refuse(request, read_again());
@@ -160,7 +160,8 @@ impl Shard {
     }
 }
 
-/// What waited in memory is lost. Nothing came of it, or its outcome is in the history.
+/// The error for a request whose in-memory state was dropped. It either had no effect, or its outcome is in the
+/// history.
 fn read_again() -> Failure {
     Failure::Unavailable("the workflow is being read again; try again".into())
 }

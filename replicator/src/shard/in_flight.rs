@@ -1,4 +1,4 @@
-//! A write under way, and what follows from its outcome.
+//! A write in flight, and the effects that depend on its outcome.
 
 use alloc::vec::Vec;
 
@@ -10,48 +10,49 @@ use crate::{
     task::{Category, HistoryTask, TaskKey},
 };
 
-/// A write under way.
+/// A write in flight.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
-    /// The slot that waits for it, if it is about a workflow.
+    /// The slot that waits for the write, if it is a workflow's.
     pub(super) workflow: Option<WorkflowKey>,
-    /// No id that it draws is lower.
+    /// A lower bound on the task ids that the write allocates.
     pub(super) lowest: TaskId,
-    /// Tasks that are in the queues once it is durable.
+    /// Tasks that enter the queues once the write is durable.
     pub(super) tasks: Vec<HistoryTask>,
-    /// Whether the namespace was active elsewhere when it was decided, so that its tasks were not offered to workers.
+    /// Whether the namespace was active elsewhere at decision time, so that the tasks were not dispatched to matching.
     pub(super) is_unoffered: bool,
-    /// Tasks that leave the queues with it.
+    /// Tasks that the write removes from the queues.
     pub(super) completed: Vec<(Category, TaskKey)>,
-    /// Replication tasks that it adds.
+    /// Replication tasks that the write adds.
     pub(super) rows: Vec<BacklogTask>,
-    /// Peers' tasks that it applies.
+    /// Peers' tasks that the write applies.
     pub(super) applied: Vec<(StreamKey, TaskId)>,
-    /// What was decided, to be decided again if the write fails. Requests are not among it: they are answered.
+    /// The work to decide again if the write fails. Requests are not included: they get an error reply.
     pub(super) works: Vec<Work>,
-    /// Runs that it writes for a peer's full resend.
+    /// Runs for which the write adds the tasks of a peer's resync.
     pub(super) seeded: Vec<(StreamKey, RunKey)>,
-    /// With the shard's own record: watermarks of peers that have gaps. They count when the record is durable.
+    /// Set if the write includes the shard record: the watermarks of peers that announced a gap. They take effect once
+    /// the record is durable.
     pub(super) record: Option<Vec<(StreamKey, TaskId)>>,
-    /// A peer's task that it puts into quarantine.
+    /// A peer's task that the write quarantines.
     pub(super) refused: Option<Refused>,
-    /// The removed runs that it reports to a peer, up to this one.
+    /// The stream to which the write replicates removed runs, and the last of those runs.
     pub(super) removed: Option<(StreamKey, Place)>,
-    /// Namespaces of which it proves that the new side has everything, because the shard is still ours.
+    /// The pauses that the write proves drained, by proving that this host still owns the shard.
     pub(super) drained: Vec<Drain>,
 }
 
 impl InFlight {
-    /// A write that draws no ids of replication tasks, and holds none back.
+    /// A write that allocates no replication task ids, and so does not hold back the replication queue.
     pub(super) fn without_ids() -> Self {
         Self { lowest: TaskId(i64::MAX), ..Self::default() }
     }
 }
 
-/// One pause of a namespace.
+/// Identifies one pause of a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Drain {
     pub(super) namespace: NamespaceId,
-    /// The number of the pause among those of the shard.
+    /// The number of the pause within the shard.
     pub(super) pause: u64,
 }

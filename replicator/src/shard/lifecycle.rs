@@ -1,4 +1,4 @@
-//! How a shard is acquired, reads its record and its queues, becomes ready, and is lost or released.
+//! How a shard is acquired, loads its record and its queues, becomes ready, and is lost or released.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -23,39 +23,39 @@ use crate::{
 };
 
 impl Shard {
-    /// Take the shard over: fence its last owner, and read what it left.
+    /// Acquires the shard: fences its previous owner and loads its state.
     pub fn acquire(&mut self) {
         self.acquire_range(false);
     }
 
-    /// The same. If it `leaps`, the new range is far above all others.
+    /// Acquires the shard, optionally skipping ahead to a range far above all earlier ones.
     fn acquire_range(&mut self, leaps: bool) {
         self.timers.clear(Timer::Acquire);
         self.storage.acquire(leaps);
     }
 
-    /// Give the shard up: nothing more is decided. Writes under way still get their replies. When there are none
-    /// ([`Self::is_writing`]), another host may take the shard. What still waits here was not looked at.
+    /// Releases the shard: nothing more is decided. Writes in flight still get their replies. Once there are none
+    /// ([`Self::is_writing`]), another host may acquire the shard. Work that is still parked has not been processed.
     pub fn release(&mut self) {
         self.storage.leave();
         self.timers.clear(Timer::Acquire);
     }
 
-    /// Other hosts took this one for dead, so one of them may have had the shard: drop what is in memory, and take it
-    /// again.
+    /// Drops the in-memory state and reacquires the shard. Called when other hosts have considered this one dead, so
+    /// that one of them may have owned the shard meanwhile.
     pub fn doubt(&mut self, now: Timestamp) {
         if self.storage.is_kept() {
             self.lose(now, CommitOutcome::Unknown);
         }
     }
 
-    /// The shard is ours, or could not be taken.
+    /// Handles the result of acquiring the shard.
     pub(super) fn on_shard_loaded(&mut self, now: Timestamp, leaps: bool, loaded: Loaded) {
         let Loaded::Shard { range, state, life } = loaded else {
             self.timers.set(Timer::Acquire, now + RETRY);
             return;
         };
-        // An unreadable record is treated as a missing one: peers get tasks again that they may already have.
+        // An unreadable record is treated as missing: peers are sent tasks that they may already have.
         let record = ShardRecord::decode(state).unwrap_or_default();
         let written_in = life_of(&record);
         let is_restored = written_in.is_some_and(|written| written != life) && !planted(Defect::RestoredIsTrusted);
@@ -69,12 +69,12 @@ impl Shard {
         self.life = Some(life);
         self.failover.restore(&record);
         if is_restored {
-            // What is in memory is of the store's earlier life.
+            // The in-memory state belongs to the previous store incarnation.
             self.receiver.forget_stored();
             self.sender.forget_queue();
             self.is_record_read = false;
         }
-        // After the first read, what is in memory is newer than the record.
+        // After the first load, the in-memory state is newer than the record.
         let is_first = !core::mem::replace(&mut self.is_record_read, true);
         self.sender.restore(&record, self.storage.drawn_end(), is_first);
         if is_first {
@@ -90,10 +90,10 @@ impl Shard {
         self.storage.read(Wanted::Queue(category), Load::Tasks { category, after, limit: PAGE });
     }
 
-    /// A page of a queue was read.
+    /// Handles a loaded page of a queue.
     pub(super) fn on_queue_loaded(&mut self, now: Timestamp, category: Category, loaded: Loaded) {
         let Loaded::Tasks(tasks) = loaded else {
-            // Without its queues the shard would not know which tasks are waiting: take it again.
+            // Without its queues the shard does not know which tasks are pending, so acquire it again.
             self.timers.set(Timer::Acquire, now + RETRY);
             self.storage.disown();
             return;
@@ -122,7 +122,7 @@ impl Shard {
         if let Some(range) = self.storage.range() {
             self.report(Report::Ready { range, tasks: self.queues.len() });
         }
-        // Refused tasks of peers that could not be written yet go before what peers send from now on.
+        // Peers' tasks that could not be written to quarantine yet must precede the tasks that arrive from here on.
         self.retry_due(now);
         let namespaces: Vec<Namespace> = self.namespaces.values().cloned().collect();
         for namespace in namespaces {
@@ -130,13 +130,13 @@ impl Shard {
             if !namespace.is_active_in(self.topology.current()) {
                 self.leave(now, &namespace);
             } else if self.failover.is_paused(namespace.id) {
-                // A pause may have begun before the queues were read, which show the runs whose workflow task is
-                // started.
+                // A pause may have begun before the queues were loaded, and they show which runs have a started
+                // workflow task.
                 self.write_buffered(now, namespace.id);
             }
             self.offer_all(now, namespace.id);
         }
-        // A stream may have opened before the record said who had left.
+        // A stream may have opened before the record showed which clusters had left.
         self.remind_of_rejoined();
         for key in self.workflows.parked() {
             self.advance(now, &key);
@@ -146,17 +146,17 @@ impl Shard {
         self.walk_all();
     }
 
-    /// A write has proved that the shard is ours.
+    /// Postpones the next ownership check, because a write has just proved ownership.
     pub(super) fn note_proof(&mut self, now: Timestamp) {
         if self.has_rivals {
             self.timers.set(Timer::OwnershipCheck, now + PROOF);
         }
     }
 
-    /// Drop everything that depends on owning the shard, and take it again under a new range.
+    /// Drops all state that depends on owning the shard, and reacquires it under a new range.
     ///
-    /// Requests whose write has an unknown outcome are told so; their callers learn more when they try again. What is
-    /// parked waits until the shard is ours again.
+    /// Requests whose write has an unknown outcome get an error that says so; their callers learn the outcome by
+    /// retrying. Parked work waits until the shard is reacquired.
     pub(super) fn lose(&mut self, now: Timestamp, outcome: CommitOutcome) {
         self.report(Report::OwnershipLost { outcome });
         for (id, flight) in self.storage.take_writes() {
@@ -176,7 +176,7 @@ impl Shard {
         self.acquire();
     }
 
-    /// Take the shard again, under a range with new task ids.
+    /// Reacquires the shard to get a range with new task ids.
     pub(super) fn renew(&mut self) {
         self.storage.forget_reads();
         self.workflows.forget_reads();
@@ -189,8 +189,8 @@ impl Shard {
         self.acquire();
     }
 
-    /// The shard's record, and the last replication task that is no longer needed, if they are due. Only one record is
-    /// written at a time: writes may commit in any order, and the older one might stay.
+    /// If the shard record is dirty, returns it with the last replication task that can be deleted. Only one record
+    /// write is in flight at a time: writes may commit in any order, so the older record could overwrite the newer.
     pub(super) fn take_record(&mut self, now: Timestamp) -> Option<(Bytes, Option<TaskId>)> {
         if self.timers.get(Timer::Record).is_none() || self.storage.writes().any(|flight| flight.record.is_some()) {
             return None;
@@ -208,7 +208,7 @@ impl Shard {
         Some((record.encode_to_vec().into(), replicated))
     }
 
-    /// Store how far peers are in a write of its own, because no other write came.
+    /// Persists peers' progress in a write of its own, because no other write came to carry the record.
     pub(super) fn write_record(&mut self, now: Timestamp) {
         if self.storage.range().is_none() {
             return;
@@ -221,7 +221,7 @@ impl Shard {
     }
 }
 
-/// The life of the store in which a record was written, if it says.
+/// The store incarnation in which the record was written, if it names one.
 fn life_of(record: &ShardRecord) -> Option<Life> {
     record.life.as_ref().try_into().ok().map(Life::from_bytes)
 }
@@ -229,5 +229,5 @@ fn life_of(record: &ShardRecord) -> Option<Life> {
 /// Tasks per read of a queue.
 const PAGE: usize = 1000;
 
-/// A shard that wrote nothing for so long writes its record, to learn whether it is still ours.
+/// A shard that has written nothing for this long writes its record, to check that it is still the owner.
 const PROOF: Duration = Duration::from_secs(5);

@@ -1,17 +1,19 @@
-//! The shard: the protocol's endpoint, one state machine. [`crate::io`] is its whole interface to the world.
+//! The shard: a single state machine that is the endpoint of the protocol. [`crate::io`] is its entire external
+//! interface.
 //!
-//! Each folder is a part. Its fields are private to the folder, and the rest of the shard calls its methods. A part's state
-//! never names [`Shard`]; the steps that involve other parts are methods of `Shard` in files of their own.
+//! Each folder is a component. Its fields are private to the folder, and the rest of the shard calls its methods. A
+//! component's state never refers to [`Shard`]; steps that involve other components are methods of `Shard` in separate
+//! files.
 //!
-//! - `storage`: ownership, the reads and writes under way, and the outputs that wait for a write;
-//! - `workflows`: the workflow cache, and the turns in which a workflow decides;
+//! - `storage`: ownership, the reads and writes in flight, and the outputs that wait for a write;
+//! - `workflows`: the workflow cache, and the turns in which a workflow's work is decided;
 //! - `outbound`: calls to other workflows, Nexus requests and archival;
 //! - `sender` and `receiver`: replication to and from peers;
 //! - `quarantine` and `tombstones`: peers' tasks that cannot be applied, and removed runs;
 //! - `failover`: what a namespace waits for when its active cluster changes.
 //!
-//! The files here route between the parts: `shard` (inputs), `lifecycle`, `commits`, `tasks` and `timeouts`. The others
-//! define what the parts pass to each other.
+//! The files at this level route between the components: `shard` (inputs), `lifecycle`, `commits`, `tasks` and
+//! `timeouts`. The others define the types that the components exchange.
 
 mod failover;
 mod outbound;

@@ -1,4 +1,4 @@
-//! The shard's state, its configuration, and the inputs that it routes to its parts.
+//! The shard's state, its configuration, and the inputs that it routes to its components.
 
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 
@@ -35,41 +35,41 @@ use crate::{
     workflow::transaction::limits::Limits,
 };
 
-/// A fixed partition of workflows, and the endpoint of replication streams: one state machine.
+/// A fixed partition of workflows and the endpoint of their replication streams, as a single state machine.
 ///
-/// Four kinds of method, as in every sans-IO core:
+/// As in any sans-IO core, there are four kinds of method:
 ///
-/// - `handle_*` take what happened in the world: a request, the answer to a read or write, a frame, a changed
-///   namespace, the passing of time;
-/// - `acquire`, `release`, `doubt` and `offer_again` are what the shard's owner wants;
-/// - `poll_output` and `poll_timeout` are what the shard wants: after every input the owner takes all outputs, and then
-///   reads the timeout;
-/// - methods with a noun as their name only read.
+/// - `handle_*` methods take inputs: a request, the result of a read or write, a frame, a changed namespace, the
+///   passing of time;
+/// - `acquire`, `release`, `doubt` and `offer_again` are commands of the shard's driver;
+/// - `poll_output` and `poll_timeout` return what the shard needs done: after every input the driver drains all
+///   outputs, and then reads the timeout;
+/// - methods that are named with a noun only read.
 ///
-/// Every method that decides takes `now`; the shard never asks for the time.
+/// Every method that makes a decision takes `now`; the shard never reads a clock.
 #[derive(Debug)]
 pub struct Shard {
-    /// Which shard.
+    /// The shard's id.
     pub(super) id: ShardId,
-    /// The clusters.
+    /// The known clusters.
     pub(super) topology: Topology,
-    /// Source of ids.
+    /// The source of random ids.
     pub(super) entropy: Entropy,
-    /// Whether it is ours, what is being read and written, and the outputs.
+    /// Ownership, the reads and writes in flight, and the outputs.
     pub(super) storage: Storage,
-    /// The namespaces, as far as this shard has heard of them.
+    /// The namespaces that this shard knows.
     pub(super) namespaces: BTreeMap<NamespaceId, Namespace>,
-    /// How large runs may grow.
+    /// The size limits of runs.
     pub(super) limits: Arc<Limits>,
     /// The Nexus endpoints that runs may call.
     pub(super) endpoints: Arc<Endpoints>,
     /// The worker deployments of the namespaces.
     pub(super) routings: Arc<Routings>,
-    /// The workflow cache, and the work that waits at each workflow.
+    /// The workflow cache, and the work that is parked at each workflow.
     pub(super) workflows: Workflows,
     /// Transfer and timer tasks.
     pub(super) queues: Queues,
-    /// Whether the queues hold all that the store does.
+    /// Whether the queues have been fully loaded from the store.
     pub(super) queues_read: bool,
     /// Requests of runs to other workflows, to Nexus handlers and to the archives.
     pub(super) outbound: Outbound,
@@ -79,22 +79,22 @@ pub struct Shard {
     pub(super) receiver: Receiver,
     /// Peers' tasks that could not be applied.
     pub(super) quarantine: Quarantine,
-    /// Runs that were removed.
+    /// The tombstones of removed runs.
     pub(super) tombstones: Tombstones,
     /// What a namespace waits for during a failover, a handover or a recovery.
     pub(super) failover: Failover,
-    /// Deadlines that no part keeps.
+    /// The deadlines that no component keeps itself.
     pub(super) timers: Timers,
-    /// Whether the shard's record was read once.
+    /// Whether the shard record has been loaded at least once.
     pub(super) is_record_read: bool,
-    /// Which life of the store this is, if it was read.
+    /// The store incarnation, once it has been loaded.
     pub(super) life: Option<Life>,
-    /// Whether other hosts may take the shard without notice.
+    /// Whether other hosts may acquire the shard without notice.
     pub(super) has_rivals: bool,
 }
 
 impl Shard {
-    /// A shard that is not owned yet. `seed` feeds every id it will draw.
+    /// Creates a shard that is not owned yet. `seed` determines every random id that it generates.
     #[must_use]
     pub fn new(id: ShardId, topology: Topology, seed: u64) -> Self {
         Self {
@@ -122,57 +122,58 @@ impl Shard {
         }
     }
 
-    /// Keep so much of the replication queue for a disconnected peer, and no more.
+    /// Limits how much of the replication queue is retained for a disconnected peer.
     #[must_use]
     pub fn with_backlog_limit(mut self, limit: BacklogLimit) -> Self {
         self.sender.limit_backlog(limit);
         self
     }
 
-    /// Other hosts may take the shard without notice. So a shard that has nothing to write writes its record now and
-    /// then. Otherwise it would not learn that it was taken, nor hear of what the new owner schedules.
+    /// Declares that other hosts may acquire the shard without notice. An idle shard then writes its record
+    /// periodically. Otherwise it would not learn that it had lost ownership, nor of the tasks that the new owner
+    /// schedules.
     #[must_use]
     pub fn with_rivals(self) -> Self {
         Self { has_rivals: true, ..self }
     }
 
-    /// Limit how large runs may grow. The limit holds from a run's next change on, and only where this cluster decides.
+    /// Sets the size limits of runs. They apply from a run's next change, and only to this cluster's own decisions.
     pub fn limit_runs(&mut self, limits: Arc<Limits>) {
         self.limits = limits;
     }
 
-    /// Limit the bytes that workflows take in memory. Workflows at which something waits stay regardless.
+    /// Limits the workflow cache, in bytes. Workflows with pending work stay regardless.
     pub fn limit_cache(&mut self, bytes: usize) {
         self.workflows.limit(bytes);
     }
 
-    /// Limit the bytes that the newest replication tasks take in memory. Older ones are read when a peer needs them.
+    /// Limits the memory that the newest replication tasks use, in bytes. Older ones are read from the store on demand.
     pub fn limit_tail(&mut self, bytes: usize) {
         self.sender.limit_memory(bytes);
     }
 
-    /// From now on runs may call these Nexus endpoints.
+    /// Sets the Nexus endpoints that runs may call.
     pub fn know_endpoints(&mut self, endpoints: Arc<Endpoints>) {
         self.endpoints = endpoints;
     }
 
-    /// From now on these are the worker deployments of the namespaces.
+    /// Sets the worker deployments of the namespaces.
     pub fn know_routings(&mut self, routings: Arc<Routings>) {
         self.routings = routings;
     }
 
-    /// Drop workflows from memory until the limit holds. Each turn drops only some.
+    /// Evicts workflows until the cache is within its limit. A turn evicts only a few.
     pub fn trim(&mut self) {
         self.evict(usize::MAX);
     }
 
-    /// What of workflows is in memory.
+    /// The statistics of the workflow cache.
     #[must_use]
     pub fn cache(&self) -> Cache {
         Cache { workflows: self.workflows.len(), bytes: self.workflows.weight(), evicted: self.workflows.evicted() }
     }
 
-    /// Offer all tasks that wait for workers to matching again, because it has forgotten some.
+    /// Dispatches all tasks that wait for workers again, because matching has lost some of them.
     pub fn offer_again(&mut self, now: Timestamp) {
         if self.is_ready() {
             let namespaces: Vec<NamespaceId> = self.namespaces.keys().copied().collect();
@@ -180,7 +181,7 @@ impl Shard {
         }
     }
 
-    /// A caller wants something. The reply comes out when what it promises is durable.
+    /// Handles a caller's request. The reply is emitted once the write that it acknowledges is durable.
     pub fn handle_request(&mut self, now: Timestamp, id: RequestId, request: Request) {
         self.failover.note_time(now);
         let key = request.workflow.clone();
@@ -208,8 +209,8 @@ impl Shard {
         self.park(now, key, Work::Request(id, Box::new(request)));
     }
 
-    /// A caller no longer waits for its answer. A question is forgotten, and gets no reply. Any other request is still
-    /// carried out.
+    /// Handles a caller that has stopped waiting. A query or a poll for an update is dropped and gets no reply. Any
+    /// other request is still executed.
     pub fn handle_gone(&mut self, key: &WorkflowKey, id: RequestId) {
         self.failover.forget_caller(id);
         if self.workflows.forget_caller(key, id) {
@@ -217,18 +218,18 @@ impl Shard {
         }
     }
 
-    /// A read was answered.
+    /// Handles the result of a read.
     pub fn handle_loaded(&mut self, now: Timestamp, id: LoadId, loaded: Loaded) {
         self.failover.note_time(now);
         if let Some(leaps) = self.storage.was_to_acquire(id) {
             return self.on_shard_loaded(now, leaps, loaded);
         }
-        // It may be the answer to a read from before the shard was lost. That is ignored.
+        // The result of a read that was issued before the shard was lost is ignored.
         match self.storage.take_read(id) {
             None => {}
             Some(Wanted::Slot(key)) => {
                 self.on_slot_loaded(now, id, &key, loaded);
-                // A failover may only have waited for this read, if no write follows it.
+                // A failover may have been waiting only for this read, if no write follows it.
                 self.look_at_handovers();
                 if self.failover.is_settling(key.namespace) {
                     self.settle();
@@ -242,10 +243,10 @@ impl Shard {
         }
     }
 
-    /// A write has an outcome.
+    /// Handles the outcome of a write.
     pub fn handle_commit(&mut self, now: Timestamp, id: TransactionId, outcome: CommitOutcome) {
         self.failover.note_time(now);
-        // Writes that were under way when the shard was lost are answered already.
+        // Writes that were in flight when the shard was lost have already been failed.
         let Some(flight) = self.storage.take_write(id) else { return };
         match outcome {
             CommitOutcome::Unknown if planted(Defect::DoubtIsSuccess) => self.on_committed(now, id, flight),
@@ -261,7 +262,7 @@ impl Shard {
         self.look_at_handovers();
     }
 
-    /// Something happened to a stream.
+    /// Handles an event of a replication stream.
     pub fn handle_stream(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
         match key.role {
             StreamRole::Source => self.on_source_event(now, key, event),
@@ -269,7 +270,7 @@ impl Shard {
         }
     }
 
-    /// The set of clusters has changed. Nothing waits any more for a cluster that was removed.
+    /// Handles a change of the set of clusters. Nothing keeps waiting for a cluster that was removed.
     pub fn handle_topology(&mut self, now: Timestamp, topology: Topology) {
         self.note_gone(now, &topology);
         self.sender.retain(&topology);
@@ -278,7 +279,7 @@ impl Shard {
         self.want_seeds(now);
     }
 
-    /// A namespace is new or has changed.
+    /// Handles a new or changed namespace.
     pub fn handle_namespace(&mut self, now: Timestamp, namespace: Namespace) {
         let id = namespace.id;
         let before = self.namespaces.insert(id, namespace.clone());
@@ -295,7 +296,7 @@ impl Shard {
         self.walk_all();
     }
 
-    /// The next output. All are taken after every input.
+    /// Returns the next output. The driver drains all outputs after every input.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             let output = self.storage.poll()?;
@@ -305,41 +306,41 @@ impl Shard {
         }
     }
 
-    /// Which shard this is.
+    /// The shard's id.
     #[must_use]
     pub fn id(&self) -> ShardId {
         self.id
     }
 
-    /// Whether it decides: it is ours, and its queues were read.
+    /// Whether the shard can make decisions: it is owned, and its queues are loaded.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.storage.is_owned() && self.queues_read
     }
 
-    /// Whether writes are under way.
+    /// Whether any write is in flight.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         self.storage.writes().next().is_some()
     }
 
-    /// Report a happening that operators count or read.
+    /// Emits a report for operators' metrics and logs.
     pub(super) fn report(&mut self, report: Report) {
         self.storage.say(Output::Report(Box::new(report)));
     }
 
-    /// Whether this cluster is the active one of the namespace.
+    /// Whether this cluster is the namespace's active cluster.
     pub(super) fn is_active(&self, id: NamespaceId) -> bool {
         self.namespaces.get(&id).is_some_and(|namespace| namespace.is_active_in(self.topology.current()))
     }
 
-    /// Whether a cluster has a namespace now.
+    /// Whether the cluster is currently a member of the namespace.
     pub(super) fn is_member(&self, cluster: ClusterId, id: NamespaceId) -> bool {
         let name = self.topology.name_of(cluster);
         name.zip(self.namespaces.get(&id)).is_some_and(|(name, namespace)| namespace.is_on(name))
     }
 }
 
-/// How much may wait at a workflow before callers are told to come later. Workers are never refused: what they bring
-/// makes the queue shorter.
+/// The maximum number of work items parked at a workflow before callers are throttled. Workers are never throttled,
+/// because their requests shorten the queue.
 const MAX_PARKED: usize = 2_000;

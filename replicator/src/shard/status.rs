@@ -1,4 +1,4 @@
-//! What a shard shows of itself: its cache, replication lag, and synchronous replication.
+//! The status that a shard exposes: its cache, replication lag, and synchronous replication.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -16,42 +16,43 @@ use crate::{
     version::ClusterName,
 };
 
-/// What of a shard's workflows is in memory.
+/// The statistics of a shard's workflow cache.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Cache {
-    /// How many.
+    /// The number of cached workflows.
     pub workflows: usize,
-    /// About how many bytes they take.
+    /// Their estimated size in bytes.
     pub bytes: usize,
-    /// How many were dropped to make room, so far.
+    /// The total number of evictions.
     pub evicted: u64,
 }
 
-/// How far one peer is behind a shard.
+/// The status of a shard's replication to one peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Standing {
     /// The peer.
     pub peer: ClusterId,
-    /// Whether every stream to it is open.
+    /// Whether every stream to the peer is open.
     pub is_open: bool,
-    /// It has everything that concerns it, up to and including this task.
+    /// The peer has every task that is meant for it, up to and including this one.
     pub acked: TaskId,
-    /// If it is so far behind that memory does not hold all: tasks up to and including this one are not counted in
-    /// `exposures`.
+    /// Set if the peer's backlog extends beyond the in-memory tasks: tasks up to and including this one are not counted
+    /// in `exposures`.
     pub stored: Option<TaskId>,
-    /// No task has this id or a higher one; 0 while the shard has no range.
+    /// The shard's next task id; 0 while the shard has no range.
     pub next: TaskId,
-    /// What it lacks, by namespace, whether or not it has the namespace.
+    /// What the peer lacks, by namespace, whether or not it is a member of the namespace.
     pub exposures: BTreeMap<NamespaceId, Exposure>,
-    /// Whether it was disconnected for longer than tasks are kept for it. Deleted tasks are not counted in `exposures`.
+    /// Whether the peer was disconnected for longer than tasks are retained for it. Deleted tasks are not counted in
+    /// `exposures`.
     pub has_gap: bool,
-    /// Namespaces of which it is getting a full resend. What it lacks of them is not known.
+    /// The namespaces that are being resynced to the peer. How much of them it lacks is unknown.
     pub seeding: BTreeSet<NamespaceId>,
-    /// The limit that keeps more from being sent to it, and since when.
+    /// The limit that is throttling replication to the peer, and since when.
     pub held_back: Option<(Limit, Timestamp)>,
-    /// What this shard has received from it; `None`: nothing since this host took the shard.
+    /// What this shard has received from the peer; `None` if nothing since this host acquired the shard.
     pub heard: Option<Heard>,
-    /// Namespaces that decide nothing after this store was restored, until the peer has sent what the backup lacks.
+    /// The namespaces that are suspended after a restore of this store, until the peer has sent what the backup lacks.
     pub awaited: BTreeSet<NamespaceId>,
 }
 
@@ -62,30 +63,31 @@ impl Standing {
         (self.has_range() || planted(Defect::LostShardKnowsAll)) && self.stored.is_none() && !self.has_gap
     }
 
-    /// Whether the shard has a range. Without one it waits for its store, and does not know what was written there.
+    /// Whether the shard has a range. Without one it is waiting for its store, and does not know what was written
+    /// there.
     #[must_use]
     pub fn has_range(&self) -> bool {
         self.next != TaskId(0)
     }
 }
 
-/// What was acknowledged to callers and a peer does not have.
+/// Data that was acknowledged to callers and that a peer does not have.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Exposure {
-    /// Replication tasks.
+    /// The number of replication tasks.
     pub tasks: u64,
-    /// Events.
+    /// The number of events.
     pub events: u64,
-    /// Bytes of these events.
+    /// The size of these events in bytes.
     pub bytes: u64,
-    /// Workflows that they are about.
+    /// The affected workflows.
     pub workflows: BTreeSet<WorkflowKey>,
-    /// When the oldest was written.
+    /// When the oldest task was written.
     pub since: Option<Timestamp>,
 }
 
 impl Exposure {
-    /// Count a task that was not sent.
+    /// Counts an unreplicated task.
     pub fn add(&mut self, row: &BacklogTask) {
         let TaskKind::Replication(kind) = &row.task.kind else { return };
         let written = match kind {
@@ -104,7 +106,7 @@ impl Exposure {
         self.since = Some(self.since.map_or(written, |since| since.min(written)));
     }
 
-    /// Count what another shard found.
+    /// Adds the counts of another shard.
     pub fn merge(&mut self, other: &Self) {
         self.tasks += other.tasks;
         self.events += other.events;
@@ -114,15 +116,15 @@ impl Exposure {
     }
 }
 
-/// How the writes of a namespace are confirmed in a shard.
+/// The synchronous replication status of a namespace in one shard.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Confirmation {
-    /// For whom answers wait.
+    /// The cluster for which replies are held.
     pub partner: Option<ClusterName>,
-    /// Whether that has everything that callers were ever told of.
+    /// Whether that cluster has every write that was ever acknowledged to a caller.
     pub is_complete: bool,
-    /// For how long the first answer has waited.
+    /// How long the oldest held reply has been waiting.
     pub waits: Duration,
-    /// Clusters that have everything that was there at the last look.
+    /// The clusters that have everything that had been written at the previous poll.
     pub near: Vec<ClusterName>,
 }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Give due timers to their workflows. Those of namespaces that are active elsewhere wait until these are active
+    /// Routes due timers to their workflows. Timers of a namespace that is active elsewhere wait until it is active
     /// here.
     pub(super) fn fire_timers(&mut self, now: Timestamp) {
         while let Some(task) = self.queues.pop_due(now) {
@@ -23,8 +23,8 @@ impl Shard {
         }
     }
 
-    /// Look at every waiting task of a namespace again. Those for workers are offered to matching, and timers that came
-    /// due while the namespace was active elsewhere fire.
+    /// Reprocesses every pending task of a namespace. Tasks for workers are dispatched to matching, and timers fire
+    /// that became due while the namespace was active elsewhere.
     pub(super) fn offer_all(&mut self, now: Timestamp, id: NamespaceId) {
         for task in self.queues.of_namespace(id) {
             self.offer(now, task);
@@ -32,7 +32,7 @@ impl Shard {
         self.fire_timers(now);
     }
 
-    /// Look at one waiting task again.
+    /// Reprocesses one pending task.
     pub(super) fn offer(&mut self, now: Timestamp, task: HistoryTask) {
         let namespace = task.run.workflow.namespace;
         match task.kind {
@@ -54,7 +54,7 @@ impl Shard {
     }
 }
 
-/// Whether every cluster does the task by itself, active or not.
+/// Whether every cluster executes the task itself, active or not.
 fn is_local(kind: &TaskKind) -> bool {
     matches!(kind, TaskKind::Timer(TimerTask::Retention))
 }

@@ -7,18 +7,18 @@ use super::{
 use crate::time::Timestamp;
 
 impl Shard {
-    /// When [`Shard::handle_timeout`] wants to be called.
+    /// When [`Shard::handle_timeout`] must be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         if !self.storage.is_owned() {
             return self.due(Timer::Acquire);
         }
-        // The shard looks at these when it has read its queues.
+        // The shard checks these once its queues are loaded.
         let can_wait = |timer: &Timer| !self.queues_read && matches!(timer, Timer::Quarantine | Timer::Tombstones);
         Timer::ALL.iter().filter(|timer| !can_wait(timer)).filter_map(|timer| self.due(*timer)).min()
     }
 
-    /// Time has passed: do what is due.
+    /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now: Timestamp) {
         self.failover.note_time(now);
         for &timer in Timer::ALL {
@@ -31,7 +31,7 @@ impl Shard {
         }
     }
 
-    /// A part derives its deadline from its state, so the two cannot disagree.
+    /// A component's deadline is derived from its state, so the two cannot disagree.
     fn due(&self, timer: Timer) -> Option<Timestamp> {
         match timer {
             Timer::Tasks => self.queues.next_due(),
@@ -40,7 +40,7 @@ impl Shard {
             Timer::Outbound => self.outbound.next_due(),
             Timer::Tombstones => self.tombstones.next_due(),
             Timer::WorkflowRetry => self.workflows.next_due(),
-            // An acknowledgement says what is in quarantine, and its peer confirms writes by that.
+            // An acknowledgement reports what is quarantined, and the peer relies on that to confirm writes.
             Timer::Ack => self.timers.get(timer).filter(|_| self.queues_read),
             Timer::Acquire
             | Timer::Reapply
@@ -55,7 +55,7 @@ impl Shard {
     }
 
     fn fire(&mut self, now: Timestamp, timer: Timer) {
-        // That one says that the record has changed, until a write takes it.
+        // This timer doubles as the record's dirty flag, and stays set until a write includes the record.
         if timer != Timer::Record {
             self.timers.clear(timer);
         }
@@ -84,7 +84,7 @@ impl Shard {
             Timer::StoreAcks => self.timers.set_if_unset(Timer::Record, now),
             Timer::Record => {
                 self.write_record(now);
-                // Only one record is written at a time, so this one may have to wait.
+                // Only one record write is in flight at a time, so this one may have to wait.
                 self.timers.replace(timer, self.timers.get(timer).map(|due| due.max(now + RETRY)));
             }
         }

@@ -1,6 +1,6 @@
-//! The kinds of a shard's deadlines, and the table of those that no part keeps.
+//! The kinds of a shard's deadlines, and the table of those that no component keeps itself.
 //!
-//! A new kind is a variant of [`Timer`] and an arm in each of the two matches of `timeouts.rs`.
+//! A new kind needs a variant of [`Timer`] and an arm in each of the two matches in `timeouts.rs`.
 
 use core::{fmt, time::Duration};
 
@@ -24,7 +24,7 @@ timers! {
     Acquire,
     /// The next task of the timer queue.
     Tasks,
-    /// A failover, a handover or a synchronous reply has waited for long enough.
+    /// A failover gate, a handover pause or a held reply times out.
     Failover,
     /// Retry tasks in quarantine.
     Quarantine,
@@ -32,25 +32,25 @@ timers! {
     Outbound,
     /// Remove expired tombstones.
     Tombstones,
-    /// Look again at the inputs of losing branches.
+    /// Retry the pending reapplications.
     Reapply,
     /// Retry workflows whose read or write failed.
     WorkflowRetry,
-    /// Let the namespaces of a restored store go on, though some tasks are still in quarantine.
+    /// Resume the namespaces of a restored store even though some tasks are still quarantined.
     Recovery,
-    /// Retry runs that could not be read for a full resend.
+    /// Retry runs that could not be read for a resync.
     ResyncRetry,
     /// Drop peers' tasks of unknown namespaces.
     UnknownNamespaces,
     /// Send acknowledgements.
     Ack,
-    /// Send replication tasks that were written since the last time, or could not be read.
+    /// Send the replication tasks that were written since the last send, or could not be read.
     Send,
-    /// Write something, to learn whether the shard is still ours.
+    /// Issue a write to check that the shard is still owned.
     OwnershipCheck,
-    /// Store what was acknowledged to peers.
+    /// Persist the watermarks that were acknowledged to peers.
     StoreAcks,
-    /// Write the shard's record.
+    /// Write the shard record.
     Record,
 }
 
@@ -82,7 +82,7 @@ impl Timers {
         self.replace(timer, None);
     }
 
-    /// A deadline that is set already stays, whether it is earlier or later.
+    /// Keeps a deadline that is already set, whether it is earlier or later.
     pub(super) fn set_if_unset(&mut self, timer: Timer, due: Timestamp) {
         self.set(timer, self.get(timer).unwrap_or(due));
     }
@@ -92,12 +92,12 @@ impl Timers {
     }
 }
 
-/// How long to wait before a failed read is tried again.
+/// The delay before a failed read is retried.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
-/// How long inputs of losing branches wait before they are looked at again.
+/// The delay before deferred reapplications are checked again.
 pub(super) const REAPPLY_AFTER: Duration = Duration::from_secs(5);
 
-/// How far peers are is stored with the next write, or by itself after this long.
+/// Peers' progress is persisted with the next write, or in a write of its own after this delay.
 pub(super) const RECORD_AFTER: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

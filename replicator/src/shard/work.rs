@@ -1,4 +1,4 @@
-//! What waits at a slot until its workflow is ready to decide.
+//! The work that is parked at a slot until its workflow is ready to decide.
 
 use alloc::{boxed::Box, string::String, vec::Vec};
 
@@ -11,37 +11,37 @@ use crate::{
     task::{HistoryTask, TaskKey},
 };
 
-/// One thing to decide about a workflow.
+/// One item of work for a workflow.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Work {
-    /// A caller wants something.
+    /// A caller's request.
     Request(RequestId, Box<Request>),
-    /// A task is due, or is to be offered to matching once more.
+    /// A task that is due, or must be dispatched to matching again.
     Task(Box<HistoryTask>),
-    /// A peer sent something.
+    /// A task from a peer.
     Incoming(Box<Arrival>),
-    /// The namespace is active elsewhere, or is being handed over: write the events that the run has buffered.
+    /// Flush the run's buffered events, because the namespace is active elsewhere or is being handed over.
     Moved(RunKey),
-    /// Another workflow has answered a call.
+    /// The outcome of a call to another workflow.
     Called(CallId, Answer),
-    /// A request to a Nexus handler or to the receiver of a callback is over.
+    /// The result of a request to a Nexus handler or callback receiver.
     Delivered(OutboundId, Box<Delivery>),
-    /// Look again at what the run wants of other workflows.
+    /// Check the run for outbound requests to send.
     Call(RunKey),
-    /// Answers wait to learn whether the workflow has buffered events. A turn shows that.
+    /// Take a turn to find out whether the workflow has buffered events, because replies are waiting on that.
     Look,
-    /// A peer's shard needs all of the run for a full resend.
+    /// Send the whole run to a peer shard as part of a resync.
     Seed(RunKey, StreamKey),
 }
 
 impl Work {
-    /// Whether it is the question that a caller sent with this request.
+    /// Whether this is the request `id`, and a query or a poll for an update.
     pub(super) fn is_question(&self, id: RequestId) -> bool {
         let is_question = |call: &Call| matches!(call, Call::Query { .. } | Call::PollUpdate(_));
         matches!(self, Self::Request(asked, request) if *asked == id && is_question(&request.call))
     }
 
-    /// The caller of this request has gone. An update is still carried out, but nobody waits for it.
+    /// Detaches the caller of this request. An update is still executed, but nobody waits for it.
     pub(super) fn forget_caller(&mut self, id: RequestId) {
         let Self::Request(asked, request) = self else { return };
         if let Call::Update(update) | Call::UpdateWithStart(_, update) = &mut request.call
@@ -51,7 +51,7 @@ impl Work {
         }
     }
 
-    /// The runs that have to be known before it can be decided; the current one always is.
+    /// The runs that must be loaded before the work can be decided, besides the current run, which always is.
     pub(super) fn runs(&self) -> Vec<RunId> {
         match self {
             Self::Request(_, request) => request.run.into_iter().collect(),
@@ -77,53 +77,53 @@ impl Work {
     }
 }
 
-/// Something that a peer sent.
+/// A task that was received from a peer.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Arrival {
-    /// The stream on which it came.
+    /// The stream on which the task arrived.
     pub(super) stream: StreamKey,
-    /// What it contains.
+    /// The parsed task.
     pub(super) incoming: Incoming,
-    /// How it came.
+    /// How the task reached the shard.
     pub(super) how: How,
 }
 
 impl Arrival {
-    /// The task of the stream that is acknowledged when this is durable.
+    /// The stream's task to acknowledge once this one is durable.
     pub(super) fn acknowledges(&self) -> Option<(StreamKey, TaskId)> {
         matches!(self.how, How::Streamed(_)).then_some((self.stream, self.incoming.task))
     }
 }
 
-/// How something came from a peer.
+/// How a peer's task reached the shard.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum How {
-    /// As a task of the stream, which is acknowledged when it is durable.
+    /// As a task of the stream, which is acknowledged once it is durable.
     Streamed(Box<ReplicationTask>),
-    /// It was in quarantine under this key, and is tried again.
+    /// As a retry of the task that is quarantined under this key.
     Quarantined(TaskKey),
-    /// It came with a task that waits for it, and that is acknowledged later.
+    /// Attached to another task, which waits for it and is acknowledged later.
     Ahead,
-    /// It was fetched because a later task needs it, which is of this run.
+    /// Fetched because a later task, which belongs to this run, depends on it.
     Fetched(RunId),
 }
 
 /// A peer's task that cannot be applied.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Refused {
-    /// The stream on which it came.
+    /// The stream on which the task arrived.
     pub(super) stream: StreamKey,
-    /// Its id there.
+    /// The task's id at its source.
     pub(super) source: TaskId,
-    /// Its run.
+    /// The task's run.
     pub(super) run: RunKey,
     /// The task.
     pub(super) task: Box<ReplicationTask>,
-    /// Why it cannot be applied; empty when it waits behind another.
+    /// Why the task cannot be applied; empty if it is only blocked behind another.
     pub(super) reason: String,
 }
 
-/// The run of tasks that name none.
+/// The placeholder run for tasks that name none.
 pub(super) fn unknown_run() -> RunKey {
     let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([0; 16]), workflow: "".into() };
     RunKey { workflow, run: RunId::from_bytes([0; 16]) }

@@ -1,4 +1,4 @@
-//! The replies that wait for a synchronous replica, and what each waits for.
+//! The replies that are held for a synchronous replica, and what each is waiting for.
 
 use alloc::{
     boxed::Box,
@@ -14,66 +14,68 @@ use crate::{
     version::ClusterName,
 };
 
-/// Answers that wait for partners.
+/// The replies that are held for synchronous replicas.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     /// The time of the latest input.
     pub(super) now: Timestamp,
-    /// The partner of each namespace that is active here and has one.
+    /// The synchronous replica of each namespace that is active here and has one.
     pub(super) partners: BTreeMap<NamespaceId, Partner>,
-    /// Namespaces that had a partner when another cluster took over. It may lack what is answered now.
+    /// Namespaces that had a synchronous replica when another cluster took over. That cluster may lack a write that is
+    /// acknowledged from here on.
     pub(super) deposed: BTreeSet<NamespaceId>,
-    /// When somebody last looked at a namespace, no task had this id.
+    /// The shard's next task id when each namespace's confirmation status was last polled.
     pub(super) looked: BTreeMap<NamespaceId, TaskId>,
-    /// Requests whose answers promise something. A partner may be named while they are under way.
+    /// Requests whose replies acknowledge a write. A synchronous replica may be assigned while they are in flight.
     pub(super) asked: BTreeMap<RequestId, WorkflowKey>,
-    /// Answers that wait for events in a buffer.
+    /// Replies that wait for buffered events to be flushed.
     pub(super) buffered: BTreeMap<WorkflowKey, Vec<Waiting>>,
-    /// Answers that wait until the partner has everything below a mark. Marks only grow.
+    /// Replies that wait until the replica has every task below a watermark. The watermarks never decrease.
     pub(super) sent: BTreeMap<NamespaceId, VecDeque<(TaskId, Waiting)>>,
-    /// When the caller of each is told to try again.
+    /// When each held reply times out with a retryable error.
     pub(super) due: BTreeSet<(Timestamp, RequestId)>,
 }
 
 impl Confirmations {
-    /// Something happens now.
+    /// Records the time of the current input.
     pub(super) fn note_time(&mut self, now: Timestamp) {
         self.now = now;
     }
 
-    /// A request has come whose answer promises something.
+    /// Tracks a request whose reply acknowledges a write.
     pub(super) fn expect(&mut self, request: RequestId, workflow: &WorkflowKey) {
         self.asked.insert(request, workflow.clone());
     }
 
-    /// Whether somebody waits for a partner.
+    /// Whether any reply is waiting for a replica's acknowledgement.
     pub(super) fn is_urgent(&self) -> bool {
         !self.sent.is_empty()
     }
 
-    /// Whether answers wait until the buffer of a workflow is known to be empty.
+    /// Whether replies are waiting until the workflow's event buffer is known to be empty.
     pub(super) fn waits_at(&self, workflow: &WorkflowKey) -> bool {
         self.buffered.contains_key(workflow)
     }
 
-    /// Whether a workflow has to stay in memory. Otherwise its answers would wait until its workflow task ends, because
-    /// nobody would know that its buffer is empty. That would include the answer that gives the task to a worker.
+    /// Whether a workflow must stay in memory. After an eviction its buffer would not be known to be empty, so its
+    /// replies would be held until its workflow task ends. That would include the reply that delivers the task to a
+    /// worker.
     pub(super) fn needs(&self, workflow: &WorkflowKey, slot: &Slot) -> bool {
         let mut tasks = slot.runs().filter_map(|run| run.state.workflow_task.pending.as_ref());
         self.partners.contains_key(&workflow.namespace) && tasks.any(|task| task.started.is_some())
     }
 
-    /// When something is due.
+    /// The earliest deadline of a held reply.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// A caller has gone.
+    /// Stops tracking a request whose caller has gone.
     pub(super) fn forget(&mut self, request: RequestId) {
         self.asked.remove(&request);
     }
 
-    /// Take everything that waits in a namespace.
+    /// Removes and returns all held replies of a namespace.
     pub(super) fn take(&mut self, namespace: NamespaceId) -> Vec<Waiting> {
         let sent = self.sent.remove(&namespace).into_iter().flatten().map(|(_, waiting)| waiting);
         let mut taken: Vec<Waiting> = sent.collect();
@@ -86,7 +88,7 @@ impl Confirmations {
         taken
     }
 
-    /// Take those that have waited for too long.
+    /// Removes the held replies that have timed out, and returns their requests.
     pub(super) fn take_due(&mut self, now: Timestamp) -> Vec<RequestId> {
         let mut due = Vec::new();
         while let Some((_, request)) = self.due.first().copied().filter(|(until, _)| *until <= now) {
@@ -108,12 +110,12 @@ impl Confirmations {
     }
 }
 
-/// Who confirms the writes of a namespace.
+/// The cluster that confirms a namespace's writes.
 #[derive(Debug)]
 pub(super) struct Partner {
     pub(super) name: ClusterName,
-    /// What was answered before anybody waited for it: below this mark, and in the buffers of these workflows. `None`: not
-    /// known before the queues are read.
+    /// The writes that were acknowledged before this replica was assigned: the tasks below this watermark, and the
+    /// buffered events of these workflows. `None` until the queues are loaded.
     pub(super) before: Option<(TaskId, BTreeSet<WorkflowKey>)>,
 }
 

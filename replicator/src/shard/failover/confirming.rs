@@ -1,8 +1,8 @@
-//! Answers that wait until another cluster has what they promise.
+//! Synchronous replication: holds a reply until another cluster has the write that it acknowledges.
 //!
-//! A namespace may have a *partner*: a cluster that must have every write before a caller is told of it. Then an answer
-//! waits until the partner has acknowledged everything that was written before. Events that are buffered behind a started
-//! workflow task are not sent to peers yet, so an answer waits until they are written, too.
+//! A namespace may have a *synchronous replica*: a cluster that must have every write before it is acknowledged to a
+//! caller. A reply is then held until the replica has acknowledged everything that was written before it. Events that
+//! are buffered behind a started workflow task are not replicated yet, so the reply also waits until they are flushed.
 
 use alloc::{collections::BTreeSet, format, vec::Vec};
 use core::time::Duration;
@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Who confirms the writes of a namespace from now on.
+    /// Updates the namespace's synchronous replica from its record.
     pub(in crate::shard) fn note_partner(&mut self, namespace: &Namespace) {
         let id = namespace.id;
         let is_active = namespace.is_active_in(self.topology.current());
@@ -40,7 +40,7 @@ impl Shard {
                 for waiting in self.failover.confirmations.take(id) {
                     match is_active {
                         true => self.storage.say(Output::Reply(waiting.request, waiting.reply)),
-                        // The other side may not have it.
+                        // The new active cluster may not have the write.
                         false => self.refuse_unconfirmed(waiting.request, TAKEN_OVER),
                     }
                 }
@@ -48,7 +48,7 @@ impl Shard {
         }
     }
 
-    /// An output is about to leave. Answers it unless it has to wait.
+    /// Returns the output, unless it is a reply that must wait for the synchronous replica.
     pub(in crate::shard) fn hold_unconfirmed(&mut self, output: Output) -> Option<Output> {
         let Output::Reply(request, reply) = output else { return Some(output) };
         let Some(workflow) = self.failover.confirmations.asked.remove(&request) else {
@@ -66,7 +66,7 @@ impl Shard {
         let until = self.failover.confirmations.now + PATIENCE;
         self.failover.confirmations.due.insert((until, request));
         let waiting = Waiting { request, until, reply };
-        // What was buffered may just be written. Whether that succeeds is not known yet.
+        // The write in flight may be flushing the buffer, and may still fail.
         let is_writing = self.workflows.get(&workflow).is_some_and(Slot::is_writing);
         match is_writing || self.has_buffered(&workflow) {
             true => self.failover.confirmations.buffered.entry(workflow).or_default().push(waiting),
@@ -76,7 +76,8 @@ impl Shard {
         None
     }
 
-    /// A workflow was written: nothing may be left in its buffer.
+    /// Checks after a write whether the workflow's event buffer is empty. If so, its replies start waiting for the
+    /// replica's acknowledgement.
     pub(in crate::shard) fn look_at_buffer(&mut self, workflow: &WorkflowKey) {
         let partner = self.failover.confirmations.partners.get(&workflow.namespace);
         let is_older =
@@ -96,7 +97,8 @@ impl Shard {
         }
     }
 
-    /// A turn has written nothing. Answers may have waited for a write before it that failed.
+    /// Checks the buffer after a turn that wrote nothing. Replies may have been waiting for an earlier write that
+    /// failed.
     pub(in crate::shard) fn look_at_buffer_again(&mut self, now: Timestamp, workflow: &WorkflowKey) {
         if self.failover.confirmations.waits_at(workflow) {
             self.look_at_buffer(workflow);
@@ -110,7 +112,7 @@ impl Shard {
         self.failover.confirmations.sent.entry(namespace).or_default().push_back((mark, waiting));
     }
 
-    /// Whether a run of a workflow has events that are not sent to peers yet.
+    /// Whether a run of the workflow has buffered events, which are not replicated yet.
     fn has_buffered(&self, workflow: &WorkflowKey) -> bool {
         match self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some()) {
             Some(slot) => slot.runs().any(|run| !run.state.local.buffered.is_empty()),
@@ -118,7 +120,7 @@ impl Shard {
         }
     }
 
-    /// Let out the answers of which the partner has everything.
+    /// Emits the held replies whose writes the synchronous replica has applied.
     pub(super) fn look_at_confirmations(&mut self) {
         if self.failover.confirmations.sent.is_empty() {
             return;
@@ -142,7 +144,7 @@ impl Shard {
         self.failover.confirmations.sent.retain(|_, queue| !queue.is_empty());
     }
 
-    /// How the writes of a namespace are confirmed. `None`: it is not known yet.
+    /// Returns the namespace's synchronous replication status, or `None` if it is not known yet.
     pub fn confirmation(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<Confirmation> {
         if !self.queues_read {
             return None;
@@ -172,7 +174,8 @@ impl Shard {
         })
     }
 
-    /// Tell callers to try again whose answers were not confirmed in time. If they do, what they wanted counts once.
+    /// Fails the replies that were not confirmed in time with a retryable error. A retried request takes effect only
+    /// once.
     pub(in crate::shard) fn end_overdue_confirmations(&mut self, now: Timestamp) {
         for request in self.failover.confirmations.take_due(now) {
             self.refuse_unconfirmed(request, "the other cluster that has to confirm it does not answer");
@@ -185,5 +188,5 @@ impl Shard {
 }
 
 const TAKEN_OVER: &str = "another cluster took over meanwhile";
-/// How long an answer waits for a partner. Callers usually wait at least as long.
+/// How long a reply is held for a synchronous replica. Callers' deadlines are usually at least as long.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! What a failover leaves a shard to wait for, and what it leaves it to say.
+//! What a shard must wait for, and what it must announce, after a failover.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -7,23 +7,23 @@ use alloc::{
 
 use crate::{ids::NamespaceId, io::StreamKey, time::Timestamp, version::FailoverVersion};
 
-/// The namespaces of a shard that have just moved.
+/// The namespaces of a shard that have just failed over.
 #[derive(Debug, Default)]
 pub(super) struct Gates {
-    /// Namespaces that have become active here. Their decisions wait for the old active cluster.
+    /// Namespaces that have become active here and whose decisions wait for the old active cluster.
     closed: BTreeMap<NamespaceId, Gate>,
-    /// Namespaces that are active elsewhere, and of which peers are not told yet that this shard writes no more.
+    /// Namespaces that are active elsewhere and that this shard has not yet announced as quiesced.
     settling: BTreeMap<NamespaceId, FailoverVersion>,
 }
 
 impl Gates {
-    /// A namespace has become active here: hold its decisions.
+    /// Holds the decisions of a namespace that has become active here.
     pub(super) fn close(&mut self, id: NamespaceId, gate: Gate) {
         self.settling.remove(&id);
         self.closed.insert(id, gate);
     }
 
-    /// Stop holding the decisions of a namespace.
+    /// Stops holding the decisions of a namespace.
     pub(super) fn open(&mut self, id: NamespaceId) -> Option<Gate> {
         self.closed.remove(&id)
     }
@@ -33,17 +33,18 @@ impl Gates {
         self.closed.contains_key(&id)
     }
 
-    /// When to go on without the old active cluster.
+    /// The earliest time at which a gate opens without the old active cluster.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         self.closed.values().map(|gate| gate.until).min()
     }
 
-    /// Namespaces that have waited for long enough.
+    /// The namespaces whose gates have timed out.
     pub(super) fn overdue(&self, now: Timestamp) -> Vec<NamespaceId> {
         self.closed.iter().filter(|(_, gate)| gate.until <= now).map(|(id, _)| *id).collect()
     }
 
-    /// The old active cluster has said on one stream that it writes no more. Answers whether nothing is left to wait for.
+    /// Records that the old active cluster has announced the namespace as quiesced on one stream. Returns whether the
+    /// gate has no stream left to wait for.
     pub(super) fn on_settled(&mut self, stream: StreamKey, id: NamespaceId, version: FailoverVersion) -> bool {
         let gate = self.closed.get_mut(&id).filter(|gate| version >= gate.version);
         gate.is_some_and(|gate| {
@@ -52,7 +53,7 @@ impl Gates {
         })
     }
 
-    /// A stream is gone: nothing more will come on it. Answers the namespaces that have nothing left to wait for.
+    /// Stops waiting for a closed stream. Returns the namespaces whose gates have no stream left to wait for.
     pub(super) fn on_stream_gone(&mut self, stream: StreamKey) -> Vec<NamespaceId> {
         let free = self.closed.iter_mut().filter_map(|(id, gate)| {
             gate.waiting.remove(&stream);
@@ -61,22 +62,23 @@ impl Gates {
         free.collect()
     }
 
-    /// A namespace is active elsewhere: peers are to be told when this shard writes no more for it.
+    /// Marks a namespace that is active elsewhere, so that it is announced to peers once this shard has stopped writing
+    /// for it.
     pub(super) fn begin_to_settle(&mut self, id: NamespaceId, version: FailoverVersion) {
         self.settling.insert(id, version);
     }
 
-    /// Namespaces of which peers are not told yet.
+    /// The namespaces that are not announced as quiesced yet.
     pub(super) fn settling(&self) -> impl Iterator<Item = (NamespaceId, FailoverVersion)> + '_ {
         self.settling.iter().map(|(id, version)| (*id, *version))
     }
 
-    /// Whether peers are not told yet of a namespace.
+    /// Whether the namespace has yet to be announced as quiesced.
     pub(super) fn is_settling(&self, id: NamespaceId) -> bool {
         self.settling.contains_key(&id)
     }
 
-    /// This shard writes no more for a namespace.
+    /// Records that this shard has stopped writing for the namespace.
     pub(super) fn settle(&mut self, id: NamespaceId) {
         self.settling.remove(&id);
     }
@@ -85,10 +87,10 @@ impl Gates {
 /// Holds a namespace's decisions.
 #[derive(Debug)]
 pub(super) struct Gate {
-    /// Version under which the namespace became active here.
+    /// The failover version under which the namespace became active here.
     pub(super) version: FailoverVersion,
-    /// Streams on which the old active cluster has not yet said that the namespace is settled.
+    /// The streams on which the old active cluster has not yet announced the namespace as quiesced.
     pub(super) waiting: BTreeSet<StreamKey>,
-    /// When to go on without them.
+    /// When the gate opens regardless.
     pub(super) until: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! Namespaces that are being handed over, and the work that goes on meanwhile.
+//! The namespaces that are being handed over, and the work that is allowed meanwhile.
 
 use alloc::collections::BTreeMap;
 
@@ -14,31 +14,31 @@ use crate::{
 /// Namespaces that are being handed over.
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
-    /// The new side of each, until this shard has reported that it is near.
+    /// The target cluster of each handover, until this shard has reported it as nearly caught up.
     pub(super) approaching: BTreeMap<NamespaceId, ClusterName>,
-    /// Namespaces whose writes are held back.
+    /// Namespaces whose writes are paused.
     pub(super) held: BTreeMap<NamespaceId, Held>,
-    /// Pauses so far; numbers them.
+    /// The counter that numbers pauses.
     pub(super) pauses: u64,
 }
 
 impl Handovers {
-    /// Whether writes of the namespace are held back.
+    /// Whether the namespace's writes are paused.
     pub(super) fn holds(&self, namespace: NamespaceId) -> bool {
         self.held.contains_key(&namespace)
     }
 
-    /// Whether a handover waits for peers to acknowledge.
+    /// Whether a handover is waiting for peers' acknowledgements.
     pub(super) fn is_urgent(&self) -> bool {
         self.held.values().any(|held| !held.is_drained)
     }
 
-    /// When something is due.
+    /// The earliest time at which a pause or its parked requests time out.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         self.held.values().map(|held| held.pause.until.min(held.patience)).min()
     }
 
-    /// The shard was lost: the outcome of the writes under way is unknown.
+    /// Resets the watermarks after the shard was lost, because the writes in flight have unknown outcomes.
     pub(super) fn forget_marks(&mut self) {
         self.held.values_mut().for_each(|held| held.mark = None);
     }
@@ -47,20 +47,20 @@ impl Handovers {
 /// A pause of a namespace's writes.
 #[derive(Debug)]
 pub(super) struct Held {
-    /// Names this pause among those of the shard.
+    /// Identifies this pause within the shard.
     pub(super) number: u64,
-    /// For whom and until when.
+    /// The target cluster and the expiry time.
     pub(super) pause: Pause,
-    /// When waiting requests are answered with "try again", so that none waits longer than its caller.
+    /// When parked requests are failed with a retryable error, so that none outlasts its caller's deadline.
     pub(super) patience: Timestamp,
-    /// Everything that was written for the namespace has a lower id. `None` while a write is under way.
+    /// Every task written for the namespace has a lower id. `None` while a write is in flight.
     pub(super) mark: Option<TaskId>,
-    /// Whether it was reported that the new side has everything.
+    /// Whether the target cluster has been reported as fully caught up.
     pub(super) is_drained: bool,
 }
 
-/// Whether work goes on while writes of its namespace are held back: replication in both directions, buffered events,
-/// and reads.
+/// Whether the work proceeds while its namespace's writes are paused: replication in both directions, flushing of
+/// buffered events, and reads.
 pub(crate) fn goes_on(work: &Work) -> bool {
     match work {
         Work::Incoming(_) | Work::Moved(..) | Work::Seed(..) | Work::Look => true,

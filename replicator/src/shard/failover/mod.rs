@@ -1,8 +1,9 @@
 //! What a namespace waits for in a shard when its active cluster changes or may change.
 //!
-//! Each state has a file, and so have the shard's steps that change it: `gates` and `promoting` (a failover), `handovers`
-//! and `pausing` (a graceful one), `recoveries` and `recovering` (a restored store), `confirmations` and `confirming`
-//! (synchronous replication), `reapplications` and `reapplying` (the inputs of losing branches).
+//! Each concern has one file for its state and one for the shard's steps that change it: `gates` and `promoting`
+//! (failover), `handovers` and `pausing` (graceful failover), `recoveries` and `recovering` (a restored store),
+//! `confirmations` and `confirming` (synchronous replication), `reapplications` and `reapplying` (the inputs of losing
+//! branches).
 
 mod confirmations;
 mod confirming;
@@ -34,23 +35,23 @@ use crate::{
 /// The failover state of a shard's namespaces.
 #[derive(Debug, Default)]
 pub(crate) struct Failover {
-    /// Namespaces that have just moved, and what that leaves to wait for and to say.
+    /// Namespaces that have just failed over, with what remains to be awaited or announced.
     gates: Gates,
     /// Namespaces that are active here and are being handed over.
     handovers: Handovers,
     /// Namespaces that wait because the store was restored from a backup.
     recoveries: Recoveries,
-    /// Answers that wait until another cluster has what they promise.
+    /// Replies that are held until another cluster has the writes that they acknowledge.
     confirmations: Confirmations,
-    /// Until when the inputs of losing branches wait.
+    /// How long the reapplication of losing branches' inputs is deferred.
     reapplications: Reapplications,
 }
 
 impl Failover {
-    /// Which work of a namespace goes on now.
+    /// Returns a predicate for the work of the namespace that may currently proceed.
     pub(crate) fn passage(&self, namespace: NamespaceId) -> fn(&Work) -> bool {
         if self.recoveries.hold(namespace) {
-            // Two clusters that were both restored resend to each other.
+            // Two clusters that were both restored resync each other.
             |work| matches!(work, Work::Incoming(_) | Work::Seed(..))
         } else if self.gates.hold(namespace) {
             |work| matches!(work, Work::Incoming(_))
@@ -61,17 +62,17 @@ impl Failover {
         }
     }
 
-    /// Whether a namespace decides nothing because the store was restored.
+    /// Whether the namespace's decisions are suspended because the store was restored.
     pub(crate) fn is_recovering(&self, namespace: NamespaceId) -> bool {
         self.recoveries.hold(namespace)
     }
 
-    /// Whether the writes of a namespace are held back for a handover.
+    /// Whether the namespace's writes are paused for a handover.
     pub(crate) fn is_paused(&self, namespace: NamespaceId) -> bool {
         self.handovers.holds(namespace)
     }
 
-    /// Whether a namespace has moved away, and peers are not told yet that this shard writes no more for it.
+    /// Whether the namespace is active elsewhere and has yet to be announced to peers as quiesced.
     pub(crate) fn is_settling(&self, namespace: NamespaceId) -> bool {
         self.gates.is_settling(namespace)
     }
@@ -81,27 +82,27 @@ impl Failover {
         self.handovers.is_urgent() || self.confirmations.is_urgent()
     }
 
-    /// When the next wait ends.
+    /// The earliest deadline of a gate, a pause or a held reply.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         [self.gates.next_due(), self.handovers.next_due(), self.confirmations.next_due()].into_iter().flatten().min()
     }
 
-    /// The time of the shard's latest input, from which the wait of a reply counts.
+    /// Records the time of the shard's latest input, from which the timeout of a held reply is measured.
     pub(crate) fn note_time(&mut self, now: Timestamp) {
         self.confirmations.note_time(now);
     }
 
-    /// A request has come whose reply may have to wait for a peer.
+    /// Tracks a request whose reply may have to wait for a peer.
     pub(crate) fn expect_reply(&mut self, request: RequestId, workflow: &WorkflowKey) {
         self.confirmations.expect(request, workflow);
     }
 
-    /// A caller no longer waits.
+    /// Stops tracking a request whose caller has gone.
     pub(crate) fn forget_caller(&mut self, request: RequestId) {
         self.confirmations.forget(request);
     }
 
-    /// Whether replies wait until the buffer of a workflow is known to be empty.
+    /// Whether replies are waiting until the workflow's event buffer is known to be empty.
     pub(crate) fn has_replies_at(&self, workflow: &WorkflowKey) -> bool {
         self.confirmations.waits_at(workflow)
     }
@@ -111,32 +112,32 @@ impl Failover {
         self.confirmations.needs(workflow, slot)
     }
 
-    /// The shard was lost: the outcome of the writes under way is unknown.
+    /// Resets the handover watermarks after the shard was lost, because the writes in flight have unknown outcomes.
     pub(crate) fn forget_marks(&mut self) {
         self.handovers.forget_marks();
     }
 
-    /// If a namespace is recovering, it waits for these clusters, too.
+    /// If the namespace is recovering, makes it wait for these clusters as well.
     pub(crate) fn recover_from(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
         self.recoveries.ask_too(namespace, clusters);
     }
 
-    /// The full resend of a namespace has ended. Answers whether inputs of losing branches may have waited for that.
+    /// Records that the namespace's resync has ended. Returns whether reapplications may have been waiting for it.
     pub(crate) fn on_resent(&mut self, namespace: NamespaceId) -> bool {
         self.reapplications.on_resent(namespace)
     }
 
-    /// The shard's record was read.
+    /// Restores the state from the shard record.
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
         self.recoveries = Recoveries::of(record);
     }
 
-    /// Put its state into the shard's record.
+    /// Saves the state to the shard record.
     pub(crate) fn store(&self, record: &mut ShardRecord) {
         self.recoveries.store(record);
     }
 
-    /// Inputs of losing branches wait so long, and no longer.
+    /// Sets the maximum time for which reapplications are deferred.
     #[cfg(test)]
     pub(crate) fn limit_reapplications(&mut self, patience: core::time::Duration) {
         self.reapplications.patience = patience;

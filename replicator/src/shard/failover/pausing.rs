@@ -1,12 +1,13 @@
-//! A namespace is being handed over: what this shard holds back, and when it reports that the new side has everything.
+//! Handover of a namespace: what this shard pauses, and when it reports that the target cluster has caught up.
 //!
-//! While writes are held back, requests and timers wait at their workflow, in order. What peers send is still applied,
-//! and reads are answered. Events that were buffered behind started workflow tasks are written. Once no write is under
-//! way, the next task id is noted as a mark: everything of the namespace has a lower id, whatever other namespaces
-//! write meanwhile. When the new side has acknowledged every stream up to the mark, the shard reports that, once.
+//! While writes are paused, requests and timers stay parked at their workflow, in order. Peers' tasks are still
+//! applied, and reads are served. Events that were buffered behind started workflow tasks are flushed. Once no write is
+//! in flight, the next task id is recorded as a watermark: every task of the namespace has a lower id, whatever other
+//! namespaces write meanwhile. When the target cluster has acknowledged every stream up to the watermark, the shard
+//! reports the namespace as drained, once.
 //!
-//! Writes go on when the namespace's record says so, when the namespace is active elsewhere, or when the time in the
-//! record is over. So they go on even if whoever asked for the pause is gone.
+//! Writes resume when the namespace record says so, when the namespace is active elsewhere, or when the expiry time in
+//! the record has passed. So they resume even if the initiator of the pause is gone.
 
 use alloc::{format, vec::Vec};
 use core::time::Duration;
@@ -25,13 +26,13 @@ use crate::{
 };
 
 impl Shard {
-    /// A namespace is to be handed over to this cluster: report when it is near.
+    /// Starts watching a handover to the cluster `to`. The shard reports when that cluster has nearly caught up.
     pub fn watch_handover(&mut self, namespace: NamespaceId, to: ClusterName) {
         self.failover.handovers.approaching.insert(namespace, to);
         self.look_at_handovers();
     }
 
-    /// Hold writes back, or stop doing so, as the record of a namespace says. Answers whether a pause has just ended.
+    /// Pauses or resumes writes according to the namespace record. Returns whether a pause has just ended.
     pub(in crate::shard) fn note_pause(&mut self, now: Timestamp, namespace: &Namespace) -> bool {
         let id = namespace.id;
         let is_active = namespace.is_active_in(self.topology.current());
@@ -55,7 +56,7 @@ impl Shard {
         false
     }
 
-    /// End pauses whose time is over, and answer requests that have waited for too long.
+    /// Ends the pauses that have expired, and fails the requests that have been parked for too long.
     pub(in crate::shard) fn end_overdue_pauses(&mut self, now: Timestamp) {
         let over = self.failover.handovers.held.iter().filter(|(_, held)| held.pause.until <= now).map(|(id, _)| *id);
         for id in over.collect::<Vec<_>>() {
@@ -72,7 +73,7 @@ impl Shard {
         }
     }
 
-    /// Report what has changed about namespaces that are being handed over.
+    /// Reports the progress of the handovers.
     pub(in crate::shard) fn look_at_handovers(&mut self) {
         self.look_at_confirmations();
         if self.failover.handovers.approaching.is_empty() && self.failover.handovers.held.is_empty() {
@@ -87,7 +88,7 @@ impl Shard {
         if !self.is_ready() {
             return;
         }
-        // A full resend writes tasks above a mark that was noted before.
+        // A resync writes tasks above any watermark that was recorded earlier.
         let resent: Vec<NamespaceId> = (self.failover.handovers.held.iter())
             .filter(|(id, held)| held.pause.to.as_ref().is_some_and(|to| self.is_seeding(to, **id)))
             .map(|(id, _)| *id)
@@ -114,7 +115,8 @@ impl Shard {
         }
     }
 
-    /// Another host may have taken the shard and write for these namespaces. Only a write of ours proves that none has.
+    /// Another host may have taken the shard and be writing for these namespaces. Only a fenced write proves that none
+    /// has.
     fn prove_drained(&mut self, drained: Vec<Drain>) {
         if drained.is_empty() {
             return;
@@ -123,7 +125,7 @@ impl Shard {
         self.storage.write(transaction, InFlight { drained, ..InFlight::without_ids() });
     }
 
-    /// The new side has everything of these namespaces. Meanwhile the pause may have ended and another one begun.
+    /// Reports these namespaces as drained, unless their pause has ended meanwhile. Another pause may have begun since.
     pub(in crate::shard) fn on_drain_proved(&mut self, drained: &[Drain]) {
         for drain in drained {
             if self.failover.handovers.held.get(&drain.namespace).is_some_and(|held| held.number == drain.pause) {
@@ -132,7 +134,7 @@ impl Shard {
         }
     }
 
-    /// The proof failed.
+    /// Handles the failure of the write that was to prove ownership.
     pub(in crate::shard) fn on_drain_not_proved(&mut self, drained: &[Drain]) {
         for drain in drained {
             let held = self.failover.handovers.held.get_mut(&drain.namespace).filter(|held| held.number == drain.pause);
@@ -147,7 +149,7 @@ impl Shard {
         self.has_acknowledged(to, id, mark)
     }
 
-    /// Tell waiting requests to try again. Everything else waits on.
+    /// Fails the namespace's parked requests with a retryable error. All other work stays parked.
     fn send_away(&mut self, id: NamespaceId) {
         let name = self.namespaces.get(&id).map(|namespace| namespace.name.clone()).unwrap_or_default();
         for request in self.workflows.take_requests_in(id) {
@@ -157,5 +159,5 @@ impl Shard {
     }
 }
 
-/// How long a request waits for a handover. Callers usually wait at least as long.
+/// How long a request stays parked during a handover. Callers' deadlines are usually at least as long.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -1,10 +1,10 @@
-//! A namespace moves between clusters.
+//! Failover of a namespace between clusters.
 //!
-//! A forced failover does not depend on the old active cluster. But when that cluster can be reached, a short wait
-//! avoids a conflict. It learns of the failover, writes the events that were buffered behind started workflow tasks,
-//! and then says on every stream that the namespace is settled: it writes no more for it. Until then, and until a full
-//! resend of the namespace from there is complete, the new active cluster holds its decisions. It does so only for a short
-//! time, and not at all when no stream is open.
+//! A forced failover does not depend on the old active cluster. But if that cluster is reachable, a short wait avoids a
+//! conflict. The old active cluster learns of the failover, flushes the events that were buffered behind started
+//! workflow tasks, and then announces on every stream that the namespace is quiesced: it has stopped writing for it.
+//! Until then, and until any resync of the namespace from that cluster is complete, the new active cluster holds its
+//! decisions. It holds them only briefly, and not at all if no stream is open.
 
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::time::Duration;
@@ -22,7 +22,7 @@ use crate::{
 };
 
 impl Shard {
-    /// The active cluster or the version of a namespace may have changed.
+    /// Handles a possible change of the namespace's active cluster or failover version.
     pub(in crate::shard) fn note_active(&mut self, now: Timestamp, before: Option<&Namespace>, namespace: &Namespace) {
         let id = namespace.id;
         let me = self.topology.current().clone();
@@ -38,11 +38,11 @@ impl Shard {
             }
             (Some(before), false, true) => self.promote(now, namespace, &before.active),
             (Some(_), true, false) => self.demote(now, namespace),
-            // Runs whose last event had a higher version than the namespace could not be written to. Now they may be.
+            // Runs whose last event had a higher version than the namespace were not writable. They may be now.
             (Some(before), true, true) if before.failover_version < namespace.failover_version => {
                 self.offer_all(now, id);
             }
-            // The new active cluster waits to hear that this one writes no more.
+            // The new active cluster is waiting for this one to announce the namespace as quiesced.
             (Some(before), false, false) if before.failover_version < namespace.failover_version && self.is_ready() => {
                 self.leave(now, namespace);
             }
@@ -50,14 +50,14 @@ impl Shard {
         }
     }
 
-    /// Open the gates whose time is over.
+    /// Opens the gates that have timed out.
     pub(in crate::shard) fn open_overdue_gates(&mut self, now: Timestamp) {
         for id in self.failover.gates.overdue(now) {
             self.open_gate(now, id);
         }
     }
 
-    /// A peer has said on one stream that it writes no more for a namespace.
+    /// Handles a peer's announcement, on one stream, that it has stopped writing for a namespace.
     pub(in crate::shard) fn on_settled(
         &mut self,
         now: Timestamp,
@@ -65,7 +65,7 @@ impl Shard {
         id: NamespaceId,
         version: FailoverVersion,
     ) {
-        // It knows of a newer failover. The cluster that caused it may not be there to send it.
+        // The peer knows of a newer failover. The cluster that initiated it may be unable to replicate it.
         if self.namespaces.get(&id).is_some_and(|known| version > known.failover_version) {
             self.storage.say(Output::RefreshNamespace { namespace: id, from: stream.cluster });
         }
@@ -74,7 +74,7 @@ impl Shard {
         }
     }
 
-    /// A full resend of a namespace is complete on one stream.
+    /// Handles the completion of a namespace's resync on one stream.
     pub(in crate::shard) fn on_resent(&mut self, now: Timestamp, stream: StreamKey, id: NamespaceId) {
         let Some(version) = self.namespaces.get(&id).map(|namespace| namespace.failover_version) else { return };
         if self.receiver.target(stream).is_some_and(|target| target.has_settled(id, version)) {
@@ -86,22 +86,23 @@ impl Shard {
         self.receiver.seeds().wanted_of(id).any(|wanted| wanted == stream)
     }
 
-    /// A stream is gone: nothing more will come on it.
+    /// Stops waiting for a closed stream.
     pub(in crate::shard) fn on_stream_gone(&mut self, now: Timestamp, stream: StreamKey) {
         for id in self.failover.gates.on_stream_gone(stream) {
             self.open_gate(now, id);
         }
     }
 
-    /// Tell peers which namespaces are settled: they are active elsewhere, and no write for them is under way here.
+    /// Announces to peers the namespaces that have quiesced: they are active elsewhere, and have no write in flight
+    /// here.
     pub(in crate::shard) fn settle(&mut self) {
-        // Before its queues are read, a shard does not know which runs have buffered events.
+        // Until its queues are loaded, a shard does not know which runs have buffered events.
         if !self.is_ready() {
             return;
         }
         let settled: Vec<_> =
             self.failover.gates.settling().filter(|(id, _)| self.workflows.is_quiet_in(*id)).collect();
-        // Not `readable_end`: what was written for these may wait behind a lower id of another namespace.
+        // Not `readable_end`: their tasks may be held behind a lower id of another namespace.
         let end = self.storage.drawn_end();
         for (id, version) in settled {
             self.failover.gates.settle(id);
@@ -109,15 +110,15 @@ impl Shard {
         }
     }
 
-    /// The other clusters of a namespace, except the active one, that have not yet said that they write no more, or
-    /// whose last events are not here yet. Each sends only what it wrote itself.
+    /// Returns the namespace's other clusters, except the active one, that have not yet announced it as quiesced, or
+    /// whose last events have not arrived. Each cluster replicates only its own writes.
     #[must_use]
     pub fn unheard(&self, id: NamespaceId) -> BTreeSet<ClusterName> {
         let Some(namespace) = self.namespaces.get(&id) else { return BTreeSet::new() };
         let is_heard = |peer: &ClusterName| {
             let Some(cluster) = self.topology.id_of(peer) else { return false };
             let mut shards = self.topology.joined(self.id, cluster).peekable();
-            // How many shards a peer has is known as soon as it is connected.
+            // A peer's shard count is known as soon as it connects.
             shards.peek().is_some()
                 && shards.all(|shard| {
                     let target = self.receiver.target(StreamKey { cluster, shard, role: StreamRole::Target });
@@ -153,7 +154,7 @@ impl Shard {
 
     fn demote(&mut self, now: Timestamp, namespace: &Namespace) {
         let was_held = self.failover.gates.open(namespace.id).is_some();
-        // A shard that is not ready does this as soon as it is.
+        // A shard that is not ready does this when it becomes ready.
         if self.is_ready() {
             self.leave(now, namespace);
         }
@@ -162,9 +163,9 @@ impl Shard {
         }
     }
 
-    /// A namespace is active elsewhere: write the events that are buffered behind its started workflow tasks, and then
-    /// tell peers that it is settled. The failover may have come while nobody had the shard, or while a run was not in
-    /// memory. Such a run is found by the timeout of its workflow task.
+    /// Quiesces a namespace that is active elsewhere: flushes the events that are buffered behind its started workflow
+    /// tasks, and then announces it to peers as quiesced. The failover may have happened while the shard had no owner,
+    /// or while a run was not in memory. Such a run is found by the timeout timer of its workflow task.
     pub(in crate::shard) fn leave(&mut self, now: Timestamp, namespace: &Namespace) {
         self.failover.gates.begin_to_settle(namespace.id, namespace.failover_version);
         self.send_callers_on(namespace);
@@ -173,7 +174,8 @@ impl Shard {
         self.settle();
     }
 
-    /// Updates and queries are answered where the namespace is active. So those who wait for one here are told to ask there.
+    /// Updates and queries are served by the active cluster, so the callers that wait for one here are redirected to
+    /// it.
     fn send_callers_on(&mut self, namespace: &Namespace) {
         let here = self.topology.current().as_str();
         for request in self.workflows.take_callers_in(namespace.id) {
@@ -187,6 +189,6 @@ impl Shard {
     }
 }
 
-/// How long a promoted namespace waits for the old active cluster, at most. A round trip between distant regions and a
-/// group commit fit into it, and people do not notice it.
+/// The maximum time for which a promoted namespace waits for the old active cluster. It covers a round trip between
+/// distant regions plus a group commit, and is too short for users to notice.
 const SETTLE_TIME: Duration = Duration::from_millis(250);

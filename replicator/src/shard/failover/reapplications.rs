@@ -1,4 +1,4 @@
-//! Until when the inputs of losing branches wait before they are reapplied.
+//! How long the reapplication of losing branches' inputs is deferred.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -9,14 +9,14 @@ use crate::{
     time::Timestamp,
 };
 
-/// Until when they wait.
+/// The deadlines of deferred reapplications.
 #[derive(Debug)]
 pub(super) struct Reapplications {
-    /// For the full resend of a namespace.
+    /// Until when reapplications wait for the resync of each namespace.
     pub(super) until: BTreeMap<NamespaceId, Timestamp>,
-    /// For a workflow's tasks in quarantine.
+    /// The reapplications that wait for each workflow's quarantined tasks.
     pub(super) behind: BTreeMap<WorkflowKey, Behind>,
-    /// The longest wait for either.
+    /// The maximum delay in either case.
     pub(super) patience: Duration,
 }
 
@@ -27,12 +27,12 @@ impl Default for Reapplications {
 }
 
 impl Reapplications {
-    /// A full resend of the namespace is under way. Answers whether to wait for its end.
+    /// Returns whether to keep waiting for a resync of the namespace that is in progress.
     pub(super) fn wait(&mut self, now: Timestamp, namespace: NamespaceId) -> bool {
         now < *self.until.entry(namespace).or_insert(now + self.patience)
     }
 
-    /// Tasks of the workflow are in quarantine, or not any more. Answers whether to wait for them.
+    /// Returns whether the task must wait because its workflow has quarantined tasks. Ends the wait if it has none.
     pub(super) fn wait_behind(&mut self, now: Timestamp, task: &HistoryTask, holds: bool) -> bool {
         let workflow = &task.run.workflow;
         if holds {
@@ -45,26 +45,27 @@ impl Reapplications {
         false
     }
 
-    /// Forget the wait of each workflow that has none of these tasks: its run was removed with what it owed.
+    /// Ends the wait of each workflow that has none of these tasks: its run was removed with its pending
+    /// reapplications.
     pub(super) fn keep_only(&mut self, owed: &[HistoryTask]) {
         let owing: BTreeSet<&WorkflowKey> = owed.iter().map(|task| &task.run.workflow).collect();
         self.behind.retain(|workflow, _| owing.contains(workflow));
     }
 
-    /// The full resend has ended. Answers whether anything may have waited for that.
+    /// Records that the resync has ended. Returns whether a reapplication may have been waiting for it.
     pub(super) fn on_resent(&mut self, namespace: NamespaceId) -> bool {
         self.until.remove(&namespace).is_some()
     }
 }
 
-/// The tasks of one workflow that wait behind its quarantine.
+/// The reapplication tasks of one workflow that wait for its quarantined tasks.
 #[derive(Debug)]
 pub(super) struct Behind {
     pub(super) until: Timestamp,
     pub(super) tasks: BTreeMap<TaskKey, HistoryTask>,
 }
 
-/// How long inputs of losing branches wait.
+/// The maximum time for which a reapplication is deferred.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

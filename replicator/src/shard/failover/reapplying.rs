@@ -1,4 +1,4 @@
-//! Inputs of losing branches, which the winner still has to get.
+//! Schedules the reapplication of losing branches' inputs to the winner.
 
 use alloc::vec::Vec;
 
@@ -13,9 +13,9 @@ use crate::{
 };
 
 impl Shard {
-    /// Whether inputs of a losing branch have to wait. Later events may show that the winner already has them, or that a run
-    /// between the two has: during a full resend, and while tasks of the workflow are in quarantine. The wait is limited,
-    /// because a peer may not support full resends, and quarantine may last.
+    /// Returns whether the task is a reapplication that must be deferred. During a resync, and while tasks of the
+    /// workflow are quarantined, later events may show that the winner, or a run between the two, already has the
+    /// inputs. The delay is bounded, because a peer may not support resyncs and a quarantine may last indefinitely.
     pub(in crate::shard) fn is_reapplied_later(&mut self, now: Timestamp, task: &HistoryTask) -> bool {
         if task.kind != TaskKind::Transfer(TransferTask::Reapply) {
             return false;
@@ -30,7 +30,7 @@ impl Shard {
         waits
     }
 
-    /// A task of the workflow has left quarantine. If it was the last one, inputs that waited for it go on now.
+    /// Resumes the workflow's deferred reapplications if its last task has left quarantine.
     pub(in crate::shard) fn reapply_released(&mut self, now: Timestamp, workflow: &WorkflowKey) {
         if !self.quarantine.holds_of(workflow)
             && let Some(behind) = self.failover.reapplications.behind.remove(workflow)
@@ -39,7 +39,7 @@ impl Shard {
         }
     }
 
-    /// Look again at all inputs of losing branches that are still to be applied.
+    /// Reprocesses all pending reapplication tasks.
     pub(in crate::shard) fn reapply_all(&mut self, now: Timestamp) {
         let owed = self.queues.transfers().filter(|task| task.kind == TaskKind::Transfer(TransferTask::Reapply));
         let owed: Vec<HistoryTask> = owed.cloned().collect();

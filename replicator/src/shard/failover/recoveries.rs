@@ -1,4 +1,4 @@
-//! Namespaces that wait because the store was restored from a backup.
+//! The namespaces that are recovering because the store was restored from a backup.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ use crate::{
     time::Timestamp,
 };
 
-/// Namespaces that wait because the store lost their latest state.
+/// The namespaces that are suspended because the store lost their latest state.
 #[derive(Debug, Default)]
 pub(super) struct Recoveries(pub(super) BTreeMap<NamespaceId, Recovery>);
 
 impl Recoveries {
-    /// Read from the shard's record.
+    /// Reads the recoveries from the shard record.
     pub(super) fn of(record: &ShardRecord) -> Self {
         let read = |row: &stored::Recovery| {
             let id = NamespaceId::from_bytes(row.namespace.as_ref().try_into().ok()?);
@@ -24,7 +24,7 @@ impl Recoveries {
         Self(record.recovering.iter().filter_map(read).collect())
     }
 
-    /// Put them into the shard's record.
+    /// Saves the recoveries to the shard record.
     pub(super) fn store(&self, record: &mut ShardRecord) {
         let write = |(id, recovery): (&NamespaceId, &Recovery)| stored::Recovery {
             namespace: Bytes::copy_from_slice(id.as_bytes()),
@@ -33,14 +33,15 @@ impl Recoveries {
         record.recovering = self.0.iter().map(write).collect();
     }
 
-    /// These clusters got a namespace after the backup was made. They may have what no other one has.
+    /// Adds clusters that joined the namespace after the backup was taken. They may have data that no other cluster
+    /// has.
     pub(super) fn ask_too(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
         if let Some(recovery) = self.0.get_mut(&namespace) {
             recovery.unasked.extend(clusters);
         }
     }
 
-    /// Whether nothing may be decided for a namespace.
+    /// Whether the namespace's decisions are suspended.
     pub(super) fn hold(&self, namespace: NamespaceId) -> bool {
         self.0.contains_key(&namespace)
     }
@@ -48,8 +49,8 @@ impl Recoveries {
 
 #[derive(Debug)]
 pub(super) struct Recovery {
-    /// Clusters that were not asked yet, because it is not known how many shards they have.
+    /// Clusters from which no resync has been requested yet, because their shard count is not known.
     pub(super) unasked: BTreeSet<ClusterId>,
-    /// Until when it waits for tasks in quarantine.
+    /// Until when the recovery waits for quarantined tasks.
     pub(super) waits: Option<Timestamp>,
 }

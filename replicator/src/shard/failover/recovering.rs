@@ -1,21 +1,21 @@
-//! A store that was restored from a backup.
+//! Recovery after the store was restored from a backup.
 //!
-//! What was written after the backup is gone here, but peers have most of it. This brings two dangers. The shard could
-//! go on writing as if nothing had happened: its next event would have the id and the version of a lost one, and two
-//! clusters would hold different events under one name. Or it could go on as a standby that lacks the middle: peers
-//! remember what they sent, and send only what is new.
+//! Everything written after the backup is lost here, but peers have most of it. That creates two hazards. The shard
+//! could continue writing as if nothing had happened: its next event would reuse the id and version of a lost one, and
+//! two clusters would hold different events under the same identity. Or it could continue as a standby with a gap:
+//! peers remember what they have sent, and send only what is new.
 //!
-//! A shard's record names the life of the store in which it was written. When it is read in another life, the shard
+//! The shard record names the store incarnation in which it was written. When it is read in another incarnation, the
+//! shard
 //!
-//! 1. takes a range far above any that was ever given, so that no task id is used twice;
-//! 2. asks every cluster of a namespace for a full resend, as a cluster does that joins late;
-//! 3. decides nothing for a namespace until these resends are complete. If the namespace is active here, it also waits
-//!    until the cluster has resumed it in this life under a new version ([`crate::namespace::recovery`]), so that new
-//!    events never reuse a lost event's id and version;
-//! 4. then has every peer ask for a full resend, because some peers may have more than others of what this cluster
-//!    wrote.
+//! 1. acquires a range far above any that was ever assigned, so that no task id is reused;
+//! 2. requests a resync from every cluster of each namespace, like a cluster that joins late;
+//! 3. decides nothing for a namespace until these resyncs are complete. If the namespace is active here, the shard also
+//!    waits until the cluster has resumed it in this incarnation under a new version ([`crate::namespace::recovery`]),
+//!    so that new events never reuse a lost event's id and version;
+//! 4. then makes every peer request a resync, because some peers may have more of this cluster's writes than others.
 //!
-//! A cluster that is gone for good sends nothing. The shard does not wait for a cluster that an operator has removed
+//! A cluster that is permanently gone sends nothing. The shard does not wait for a cluster that an operator has removed
 //! from the namespace or disconnected.
 
 use alloc::{collections::BTreeSet, vec::Vec};
@@ -31,15 +31,15 @@ use crate::{
 };
 
 impl Shard {
-    /// The store lives another life than the one in which the shard's record was written: ask for a full resend of
-    /// every namespace that other clusters have.
+    /// Requests a resync of every namespace that other clusters have, because the shard record was written in another
+    /// store incarnation.
     pub(in crate::shard) fn recover(&mut self, now: Timestamp) {
         let known: Vec<NamespaceId> = self.namespaces.keys().copied().collect();
         known.into_iter().for_each(|id| self.recover_namespace(now, id));
         self.report(Report::Restored { namespaces: self.failover.recoveries.0.len() });
     }
 
-    /// A namespace has become known that is not in the backup.
+    /// Starts the recovery of a newly known namespace if it is not in the backup.
     pub(super) fn recover_if_unknown(&mut self, now: Timestamp, id: NamespaceId) {
         let is_resting = |known: &Namespace| self.life.is_some_and(|life| recovery::is_wanted(known, life));
         if self.namespaces.get(&id).is_some_and(is_resting) && !self.receiver.seeds().is_known(id) {
@@ -53,7 +53,7 @@ impl Shard {
             return;
         };
         let unasked: BTreeSet<ClusterId> = known.peers(&self.topology).collect();
-        // An operator may have removed the last peer before this was noted.
+        // An operator may have removed the last peer before the recovery was recorded.
         if !unasked.is_empty() || self.life.is_some_and(|life| recovery::is_wanted(known, life)) {
             self.failover.recoveries.0.insert(id, Recovery { unasked, waits: None });
             self.receiver.forget_resync(id);
@@ -61,7 +61,7 @@ impl Shard {
         }
     }
 
-    /// Ask the clusters that could not be asked before.
+    /// Requests resyncs from the clusters whose shard count was not known earlier.
     pub(in crate::shard) fn ask_to_recover(&mut self, now: Timestamp) {
         for (id, recovery) in &mut self.failover.recoveries.0 {
             let Some(namespace) = self.namespaces.get(id) else { continue };
@@ -82,7 +82,7 @@ impl Shard {
         self.end_recoveries(now);
     }
 
-    /// The clusters whose full resend a namespace still waits for.
+    /// The clusters whose resync the namespace is still waiting for.
     fn awaited(&self, id: NamespaceId, recovery: &Recovery) -> BTreeSet<ClusterId> {
         let wanted = self.receiver.seeds().wanted_of(id).map(|stream| stream.cluster);
         let is_there = |cluster: &ClusterId| {
@@ -92,19 +92,19 @@ impl Shard {
         recovery.unasked.iter().copied().chain(wanted).filter(is_there).collect()
     }
 
-    /// Namespaces that wait for a peer's full resend.
+    /// The namespaces that are waiting for a resync from the peer.
     pub(in crate::shard) fn awaiting(&self, peer: ClusterId) -> impl Iterator<Item = NamespaceId> + '_ {
         let resting = self.failover.recoveries.0.iter();
         resting.filter(move |(id, recovery)| self.awaited(**id, recovery).contains(&peer)).map(|(id, _)| *id)
     }
 
-    /// Whether a namespace still waits because the store was restored.
+    /// Whether any namespace is still recovering from a restore of the store.
     #[must_use]
     pub fn is_recovering(&self) -> bool {
         !self.failover.recoveries.0.is_empty()
     }
 
-    /// Let namespaces go on whose full resends are complete.
+    /// Resumes the namespaces whose resyncs are complete.
     pub(in crate::shard) fn end_recoveries(&mut self, now: Timestamp) {
         if self.failover.recoveries.0.is_empty() || !self.is_ready() {
             return;
@@ -113,8 +113,8 @@ impl Shard {
         let is_complete = |(id, recovery): &(&NamespaceId, &Recovery)| self.awaited(**id, recovery).is_empty();
         let complete: BTreeSet<NamespaceId> =
             self.failover.recoveries.0.iter().filter(is_complete).map(|(id, _)| *id).collect();
-        // Tasks in quarantine that are applied later would be sent to no other cluster. So wait for them, but not for
-        // long: most causes that pass do so soon.
+        // A quarantined task that is applied later would not be replicated to any other cluster. So wait for such
+        // tasks, but not for long: most transient causes clear quickly.
         for (id, recovery) in &mut self.failover.recoveries.0 {
             if complete.contains(id) {
                 let due = *recovery.waits.get_or_insert(now + QUARANTINE_WAIT);
@@ -143,8 +143,8 @@ impl Shard {
         }
     }
 
-    /// Only this cluster can send what it wrote before it was restored. Treat all older tasks as deleted: then every
-    /// peer finds a gap, and asks for a full resend.
+    /// Only this cluster can replicate what it wrote before the restore. Treats all older tasks as deleted, so that
+    /// every peer detects a gap and requests a resync.
     fn force_gaps(&mut self) {
         let Some(ids) = self.storage.ids() else { return };
         self.sender.abandon_queue(ids.next());
@@ -152,5 +152,5 @@ impl Shard {
     }
 }
 
-/// How long a namespace waits for tasks in quarantine.
+/// How long a recovering namespace waits for quarantined tasks.
 const QUARANTINE_WAIT: Duration = Duration::from_secs(10);

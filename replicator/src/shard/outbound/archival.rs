@@ -1,8 +1,8 @@
 //! Archival of closed runs.
 //!
-//! A timer of the run says when. It stays in its queue until the driver has archived the run, so a restart loses nothing.
-//! Each namespace has its own lane, so a failing bucket delays no other namespace. A run that fails goes to the end of
-//! the lane's queue, so it blocks no other run.
+//! A timer of the run triggers archival. It stays in its queue until the driver has archived the run, so a restart
+//! loses nothing. Each namespace has its own lane, so a failing bucket delays no other namespace. A run that fails goes
+//! to the end of the lane's queue, so it blocks no other run.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;

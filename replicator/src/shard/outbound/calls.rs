@@ -1,7 +1,7 @@
 //! Calls from one workflow to another: starting a child, signalling, cancelling, notifying a parent.
 //!
-//! A run's state says which calls it needs. After each turn of its workflow, the active cluster makes those that are not
-//! in flight. Calls are limited per run and per shard, so a run with thousands of children delays no other run.
+//! A run's state determines which calls it needs. After each turn of its workflow, the active cluster makes those that
+//! are not in flight. Calls are limited per run and per shard, so a run with thousands of children delays no other run.
 
 use alloc::{
     boxed::Box,

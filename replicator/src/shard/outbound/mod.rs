@@ -1,6 +1,6 @@
-//! Outbound work: what runs ask of other workflows, of Nexus handlers and callback receivers, and of the archives.
+//! Outbound work: runs' requests to other workflows, to Nexus handlers and callback receivers, and to the archives.
 //!
-//! Each kind says what is to be sent. Limits, queueing and retry times are in `dispatcher.rs`.
+//! Each kind of work determines what to send. Limits, queueing and retry times are in `dispatcher.rs`.
 
 mod archival;
 mod calls;
@@ -27,7 +27,7 @@ pub(crate) struct Outbound {
 }
 
 impl Outbound {
-    /// The calls and requests that these runs want to make now.
+    /// Returns the calls and requests of these runs that are to be sent now.
     pub(crate) fn begin<'a>(
         &mut self,
         now: Timestamp,
@@ -39,22 +39,23 @@ impl Outbound {
         outputs
     }
 
-    /// A call to another workflow is over, or was never made.
+    /// Ends a call to another workflow that has completed or was never made.
     pub(crate) fn end_call(&mut self, id: &CallId) {
         self.calls.end(id);
     }
 
-    /// The same of a request to a Nexus handler or to the receiver of a callback.
+    /// Ends a request to a Nexus handler or callback receiver that has completed or was never sent.
     pub(crate) fn end_request(&mut self, id: &OutboundId) {
         self.nexus.end(id);
     }
 
-    /// When something is retried next.
+    /// When the next retry is due.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         [self.calls.next_due(), self.nexus.next_due(), self.archiving.next_due()].into_iter().flatten().min()
     }
 
-    /// The shard was lost: its next owner finds in the runs what they want. Archival goes on, since its tasks stay queued.
+    /// Drops the calls and requests after the shard was lost; its next owner derives them from the runs. Archival
+    /// continues, since its tasks stay queued.
     pub(crate) fn clear(&mut self) {
         (self.calls, self.nexus) = Default::default();
     }

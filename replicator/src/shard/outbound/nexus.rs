@@ -1,7 +1,7 @@
-//! Requests of runs to Nexus handlers and to the receivers of callbacks: which are under way, and which runs wait.
+//! Requests of runs to Nexus handlers and callback receivers: which are in flight, and which runs are waiting.
 //!
-//! A run's state says what it wants to send, and from when on. After each turn of its workflow, the active cluster sends
-//! what is due. Each destination has a limit of its own, so one that hangs delays nobody else.
+//! A run's state determines what to send, and when. After each turn of its workflow, the active cluster sends what is
+//! due. Each destination has its own limit, so one that hangs delays no other.
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
@@ -21,7 +21,7 @@ type Destination = (NamespaceId, String);
 /// The requests of a shard.
 #[derive(Debug, Default)]
 pub(super) struct NexusRequests {
-    /// Requests whose runs have not taken the answer yet. The destination is there until the answer comes.
+    /// Requests whose responses their runs have not applied yet. The destination is set until the response arrives.
     sent: BTreeMap<OutboundId, Option<Destination>>,
     dispatcher: Dispatcher<Destination, RunKey, MAX_IN_FLIGHT>,
 }

@@ -1,4 +1,4 @@
-//! Routes the answers to outbound work, and its retries, to the runs that asked.
+//! Routes the results and the retries of outbound work to the runs that requested it.
 
 use alloc::boxed::Box;
 
@@ -11,7 +11,8 @@ use crate::{
 };
 
 impl Shard {
-    /// Another workflow has answered a call. `None`: nobody knows what became of it, or it has to come later.
+    /// Handles the outcome of a call to another workflow. `None` means that the outcome is unknown, or that the call
+    /// must be retried later.
     pub fn handle_called(&mut self, now: Timestamp, id: CallId, answer: Option<Answer>) {
         match answer {
             Some(answer) => self.park(now, id.run.workflow.clone(), Work::Called(id, answer)),
@@ -22,7 +23,7 @@ impl Shard {
         }
     }
 
-    /// A request to a Nexus handler or to the receiver of a callback is over.
+    /// Handles the result of a request to a Nexus handler or callback receiver.
     pub fn handle_delivery(&mut self, now: Timestamp, id: OutboundId, delivery: Delivery) {
         if let Some(run) = self.outbound.nexus.on_answered(&id) {
             self.park(now, run.workflow.clone(), Work::Call(run));
@@ -30,7 +31,7 @@ impl Shard {
         self.park(now, id.run.workflow.clone(), Work::Delivered(id, Box::new(delivery)));
     }
 
-    /// The answer to [`crate::io::Output::Archive`]. A run that was not archived is asked for again.
+    /// Handles the result of [`crate::io::Output::Archive`]. A failed attempt is retried.
     pub fn handle_archived(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey, is_archived: bool) {
         if !self.outbound.archiving.end(now, namespace, key, is_archived) {
             return;
@@ -43,19 +44,20 @@ impl Shard {
         }
     }
 
-    /// How many runs of each namespace are due for the archives and not there yet, and since when the oldest is.
+    /// For each namespace, the number of runs that are due for archival but not archived yet, and when the oldest
+    /// became due.
     pub fn unarchived(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
         self.outbound.archiving.backlog()
     }
 
-    /// A timer for archival is due.
+    /// Handles an archival timer that is due.
     pub(in crate::shard) fn archive(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey) {
         if let Some(attempt) = self.outbound.archiving.add(now, namespace, key, &self.queues) {
             self.storage.say(attempt);
         }
     }
 
-    /// Go on with the work whose backoff is over.
+    /// Retries the outbound work whose backoff is over.
     pub(in crate::shard) fn retry_outbound(&mut self, now: Timestamp) {
         for run in self.outbound.calls.take_due(now) {
             self.park(now, run.workflow.clone(), Work::Call(run));

@@ -1,9 +1,9 @@
-//! Quarantine: peers' tasks that could not be applied. They are stored and tried again, and hold up only their own run.
+//! Quarantine: peers' tasks that could not be applied. They are persisted and retried, and block only their own run.
 //!
-//! A task that cannot be applied waits here, and later tasks of its run wait behind it, in order. Quarantine is
-//! durable, so the stream goes on, and its watermark passes these tasks. The first task of each run is tried again
-//! after a while, longer each time. When it can be applied, those behind it follow at once. An operator may have a run
-//! tried now, or skip a task.
+//! A task that cannot be applied waits here, and later tasks of its run queue behind it, in order. Quarantine is
+//! durable, so the stream continues and its watermark advances past these tasks. The first task of each run is retried
+//! with exponential backoff. Once it is applied, the tasks behind it follow immediately. An operator can retry a run
+//! immediately, or skip a task.
 
 mod retrying;
 
@@ -22,28 +22,28 @@ use crate::{
     time::Timestamp,
 };
 
-/// The tasks in quarantine, by run.
+/// The quarantined tasks, by run.
 #[derive(Debug, Default)]
 pub(crate) struct Quarantine {
     runs: BTreeMap<RunKey, Held>,
     /// The run of each task.
     places: BTreeMap<TaskKey, RunKey>,
-    /// The tasks of each stream, by their ids there.
+    /// The tasks of each stream, ordered by their source task ids.
     sources: BTreeSet<Place>,
-    /// How many tasks of each namespace came on each stream.
+    /// The number of tasks per stream and namespace.
     counts: BTreeMap<(ClusterId, ShardId), BTreeMap<NamespaceId, usize>>,
     /// Tasks that are being written or removed.
     writing: BTreeSet<TaskKey>,
-    /// Tasks whose write failed, by run, oldest first.
+    /// Tasks whose write to quarantine failed, by run, oldest first.
     unwritten: BTreeMap<RunKey, Vec<Refused>>,
-    /// When to try those.
+    /// When those writes are retried.
     again: Timestamp,
-    /// Whether some of the tasks may be from before this host had the shard.
+    /// Whether some of the tasks may date from before this host acquired the shard.
     has_inherited: bool,
 }
 
 impl Quarantine {
-    /// A task is in the store, or is being written.
+    /// Adds a task that is in the store or is being written.
     fn add(&mut self, now: Timestamp, task: HistoryTask) {
         let TaskKind::Quarantined(quarantined) = task.kind else { return };
         let fresh = || Held {
@@ -63,7 +63,7 @@ impl Quarantine {
         self.places.insert(task.key, task.run);
     }
 
-    /// A task is gone from the store. Those behind it are tried at once.
+    /// Removes a task that is not in the store. The tasks behind it become due immediately.
     fn remove(&mut self, now: Timestamp, key: TaskKey) -> Option<(RunKey, Quarantined)> {
         let run = self.places.remove(&key)?;
         self.writing.remove(&key);
@@ -81,7 +81,8 @@ impl Quarantine {
         Some((run, task))
     }
 
-    /// The last task of a run may have begun the next run. Try that one now, or each run of a chain would wait twice as long.
+    /// The last task of a run may have started the next run. Makes that run due immediately; otherwise the backoff
+    /// would double with each run of a chain.
     fn hurry_next_run(&mut self, now: Timestamp, workflow: &WorkflowKey, after: TaskKey) {
         let first = first_of_workflow(workflow);
         let runs = self.runs.range_mut(first..).take_while(|(run, _)| run.workflow == *workflow);
@@ -102,13 +103,13 @@ impl Quarantine {
         }
     }
 
-    /// The namespaces of a stream's tasks that are here.
+    /// The namespaces of the stream's quarantined tasks.
     pub(crate) fn namespaces_of(&self, stream: StreamKey) -> BTreeSet<NamespaceId> {
         let counts = self.counts.get(&(stream.cluster, stream.shard));
         counts.into_iter().flat_map(BTreeMap::keys).copied().collect()
     }
 
-    /// A task was tried again. This is why it still cannot be applied.
+    /// Records why a retried task still cannot be applied.
     pub(crate) fn note(&mut self, key: TaskKey, reason: String) {
         let held = self.places.get(&key).and_then(|run| self.runs.get_mut(run));
         if let Some(task) = held.and_then(|held| held.tasks.get_mut(&key)) {
@@ -116,7 +117,7 @@ impl Quarantine {
         }
     }
 
-    /// The first task of a stream that is here; zero if none is.
+    /// The lowest source id among the stream's quarantined tasks; zero if there are none.
     pub(crate) fn first_of(&self, stream: StreamKey) -> TaskId {
         let first = (stream.cluster, stream.shard, TaskId(0), TaskKey { fire_time: Timestamp::ZERO, id: TaskId(0) });
         let next = self.sources.range(first..).next();
@@ -124,12 +125,12 @@ impl Quarantine {
         next.map_or(TaskId(0), |next| next.2)
     }
 
-    /// Whether later tasks of the run have to wait.
+    /// Whether the run has quarantined tasks, so that its later tasks must wait.
     pub(crate) fn holds(&self, run: &RunKey) -> bool {
         self.runs.contains_key(run) || self.unwritten.contains_key(run)
     }
 
-    /// Runs of a workflow with tasks whose write failed.
+    /// The workflow's runs with tasks whose write failed.
     fn unwritten_of(&self, workflow: &WorkflowKey) -> impl Iterator<Item = RunId> {
         let first = first_of_workflow(workflow);
         self.unwritten.range(first..).take_while(|(run, _)| run.workflow == *workflow).map(|(run, _)| run.run)
@@ -139,8 +140,8 @@ impl Quarantine {
         self.unwritten.entry(refused.run.clone()).or_default().push(refused);
     }
 
-    /// Runs of a workflow with tasks here that were tried only a few times, for two minutes at most. Tasks that are
-    /// here for longer wait for an operator, and the rest of the workflow does not wait for them.
+    /// The workflow's runs whose quarantined tasks have been retried only a few times, for at most two minutes. Older
+    /// tasks need an operator, and the rest of the workflow does not wait for them.
     pub(crate) fn recent(&self, workflow: &WorkflowKey) -> BTreeSet<RunId> {
         let first = first_of_workflow(workflow);
         let held = self.runs.range(first..).take_while(|(run, _)| run.workflow == *workflow);
@@ -148,14 +149,14 @@ impl Quarantine {
         held.chain(self.unwritten_of(workflow)).collect()
     }
 
-    /// Whether a run of the workflow has tasks here. Each may tell of the run that followed, too.
+    /// Whether any run of the workflow has quarantined tasks. Each task may also carry the run's successor.
     pub(crate) fn holds_of(&self, workflow: &WorkflowKey) -> bool {
         let first = first_of_workflow(workflow);
         self.runs.range(first..).next().is_some_and(|(run, _)| run.workflow == *workflow)
             || self.unwritten_of(workflow).next().is_some()
     }
 
-    /// Whether a run of the namespace has tasks here.
+    /// Whether any run of the namespace has quarantined tasks.
     pub(crate) fn holds_in(&self, namespace: NamespaceId) -> bool {
         self.runs
             .range(first_of_namespace(namespace)..)
@@ -163,7 +164,7 @@ impl Quarantine {
             .is_some_and(|(run, _)| run.workflow.namespace == namespace)
     }
 
-    /// Try a cluster's tasks of a namespace now, and then as often as new ones.
+    /// Makes a cluster's tasks of a namespace due immediately, and resets their backoff.
     pub(crate) fn hurry(&mut self, now: Timestamp, from: ClusterId, namespace: NamespaceId) {
         let runs = self.runs.range_mut(first_of_namespace(namespace)..);
         for (_, held) in runs.take_while(|(run, _)| run.workflow.namespace == namespace) {
@@ -173,37 +174,37 @@ impl Quarantine {
         }
     }
 
-    /// Whether some of a cluster's tasks of a namespace are still tried often.
+    /// Whether any of a cluster's tasks of a namespace still has a short backoff.
     pub(crate) fn may_release_soon(&self, from: ClusterId, namespace: NamespaceId) -> bool {
         let runs = self.runs.range(first_of_namespace(namespace)..);
         let mut runs = runs.take_while(|(run, _)| run.workflow.namespace == namespace);
         runs.any(|(_, held)| held.backoff <= SOON && held.has_from(from))
     }
 
-    /// Whether a task is here, and is neither being written nor removed.
+    /// Whether the task is quarantined and is neither being written nor removed.
     fn is_at_rest(&self, key: TaskKey) -> bool {
         self.places.contains_key(&key) && !self.writing.contains(&key)
     }
 
-    /// Whether a task that is tried again is no longer here, or is being removed.
+    /// Whether a retried task has been removed from quarantine meanwhile, or is being removed.
     pub(crate) fn was_let_go(&self, how: &How) -> bool {
         matches!(how, How::Quarantined(key) if !self.is_at_rest(*key))
     }
 
-    /// Whether this very task is here already, because its stream began again.
+    /// Whether this exact task is already quarantined, which happens when its stream restarts.
     fn has(&self, refused: &Refused) -> bool {
         let named = (refused.stream.cluster, refused.stream.shard, refused.source);
         let is_same = |quarantined: &Quarantined| (quarantined.cluster, quarantined.shard, quarantined.source) == named;
         self.runs.get(&refused.run).is_some_and(|held| held.tasks.values().any(is_same))
     }
 
-    /// When something is to be tried again.
+    /// When the next retry is due.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         let unwritten = (!self.unwritten.is_empty()).then_some(self.again);
         self.runs.values().map(|held| held.due).chain(unwritten).min()
     }
 
-    /// The first tasks of runs whose time has come. Each is due again later, after a longer wait every time.
+    /// Returns the first task of each run whose retry is due, and schedules its next retry with exponential backoff.
     fn take_due(&mut self, now: Timestamp) -> Vec<(RunKey, TaskKey, Quarantined)> {
         let mut due = Vec::new();
         for (run, held) in self.runs.iter_mut().filter(|(_, held)| held.due <= now) {
@@ -219,30 +220,30 @@ impl Quarantine {
         due
     }
 
-    /// Forget what is stored, because it is about to be read again.
+    /// Drops the persisted tasks, which are about to be reloaded.
     pub(crate) fn clear(&mut self) {
         *self = Self { unwritten: core::mem::take(&mut self.unwritten), ..Self::default() };
     }
 }
 
-/// The tasks of one run.
+/// The quarantined tasks of one run.
 #[derive(Debug)]
 pub(super) struct Held {
-    /// In the order in which they were written. Never empty.
+    /// In write order. Never empty.
     tasks: BTreeMap<TaskKey, Quarantined>,
-    /// The same, each where it belongs among those of its stream.
+    /// The same tasks, in stream order.
     places: BTreeSet<Place>,
-    /// When the first is tried again.
+    /// When the first task is retried.
     due: Timestamp,
-    /// How long to wait after that.
+    /// The backoff after that retry.
     backoff: Duration,
-    /// How often it was tried.
+    /// How often the first task has been retried.
     tries: u32,
 }
 
 impl Held {
-    /// The one that the others wait for. Tasks whose write failed may be written in another order than they came, so the first
-    /// of its stream counts.
+    /// The task that blocks the others. After a failed write, tasks may be stored in a different order than they
+    /// arrived, so stream order decides.
     fn first(&self) -> Option<(TaskKey, &Quarantined)> {
         let (_, oldest) = self.tasks.first_key_value()?;
         let begin = (oldest.cluster, oldest.shard, TaskId(0), quarantine_key(TaskId(0)));
@@ -256,33 +257,33 @@ impl Held {
     }
 }
 
-/// Where a task belongs among those of its stream.
+/// A task's position in its stream.
 type Place = (ClusterId, ShardId, TaskId, TaskKey);
 
 fn place(task: &Quarantined, key: TaskKey) -> Place {
     (task.cluster, task.shard, task.source, key)
 }
 
-/// The place of a task in the queue.
+/// The key of a task in the quarantine queue.
 fn quarantine_key(task: TaskId) -> TaskKey {
     TaskKey { fire_time: Timestamp::ZERO, id: task }
 }
 
-/// No run of the namespace has a lower key.
+/// A lower bound on the namespace's run keys.
 fn first_of_namespace(namespace: NamespaceId) -> RunKey {
     first_of_workflow(&WorkflowKey { namespace, workflow: "".into() })
 }
 
-/// No run of the workflow has a lower key.
+/// A lower bound on the workflow's run keys.
 fn first_of_workflow(workflow: &WorkflowKey) -> RunKey {
     RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) }
 }
 
-/// After that, most causes that pass by themselves are gone.
+/// Most transient causes have cleared after this long.
 const SHORTEST: Duration = Duration::from_secs(1);
-/// Tasks are tried after waits up to this one for seven seconds.
+/// A backoff up to this value counts as short, which covers the first seven seconds of retries.
 const SOON: Duration = Duration::from_secs(8);
-/// Tries in the first minute: after a second, two, four and so on. The next one would be after two minutes.
+/// The retries in the first minute: after one second, two, four and so on. The next one would be after two minutes.
 const RECENT_TRIES: u32 = 6;
-/// The longest wait, for an operator who repairs the cause and does not ask for another try.
+/// Bounds the delay when an operator fixes the cause and does not request a retry.
 const LONGEST: Duration = Duration::from_secs(300);

@@ -25,7 +25,7 @@ use crate::{
 };
 
 impl Shard {
-    /// The tasks in quarantine, run by run, in the order in which they came.
+    /// The quarantined tasks, grouped by run, in arrival order.
     pub fn quarantined(&self) -> impl Iterator<Item = QuarantinedTask> + '_ {
         self.quarantine.runs.iter().flat_map(|(run, held)| {
             let first = held.first().map(|(key, _)| key);
@@ -42,7 +42,7 @@ impl Shard {
         })
     }
 
-    /// Try a task again now. Answers whether it is the first of its run: the others have to wait for that one.
+    /// Retries a task immediately. Returns `false` unless it is the first of its run, which the others must wait for.
     pub fn retry_quarantined(&mut self, now: Timestamp, task: TaskId) -> bool {
         let key = quarantine_key(task);
         let run = self.quarantine.places.get(&key);
@@ -55,8 +55,8 @@ impl Shard {
         true
     }
 
-    /// Remove tasks without applying them, all in one write. Those behind them are tried afterwards. The reply comes
-    /// when they are gone, and names those that were there.
+    /// Removes tasks without applying them, in a single write. The tasks behind them are retried afterwards. The reply
+    /// is sent once they are removed, and lists those that were found.
     pub fn skip_quarantined(&mut self, id: RequestId, tasks: &[TaskId]) {
         if !self.is_ready() {
             let failure = Failure::Unavailable("the shard is being taken over; try again".into());
@@ -72,7 +72,7 @@ impl Shard {
         }
     }
 
-    /// A task cannot be applied: store it here. Later tasks of its run wait behind it.
+    /// Quarantines a task that cannot be applied. Later tasks of its run queue behind it.
     pub(in crate::shard) fn quarantine(&mut self, now: Timestamp, refused: Refused) {
         if self.quarantine.has(&refused) {
             return self.on_applied(now, &[(refused.stream, refused.source)]);
@@ -107,12 +107,12 @@ impl Shard {
         self.storage.write(Transaction { tasks: vec![task], ..transaction }, flight);
     }
 
-    /// A task here is not needed any more.
+    /// Removes a quarantined task that is obsolete.
     pub(in crate::shard) fn drop_quarantined(&mut self, key: TaskKey) {
         self.drop_all_quarantined(vec![key]);
     }
 
-    /// Remove tasks in one write. None of them is tried meanwhile.
+    /// Removes tasks in a single write. None of them is retried meanwhile.
     fn drop_all_quarantined(&mut self, keys: Vec<TaskKey>) -> Option<TransactionId> {
         if keys.is_empty() {
             return None;
@@ -124,7 +124,7 @@ impl Shard {
         Some(self.storage.write(Transaction { completed, ..transaction }, flight))
     }
 
-    /// Try again what is due, and write the tasks whose write failed.
+    /// Retries the tasks that are due, and the writes to quarantine that failed.
     pub(in crate::shard) fn retry_due(&mut self, now: Timestamp) {
         if self.quarantine.again <= now {
             for refused in core::mem::take(&mut self.quarantine.unwritten).into_values().flatten() {
@@ -134,7 +134,7 @@ impl Shard {
         let due = self.quarantine.take_due(now);
         let has_tried = !due.is_empty();
         for (run, key, quarantined) in due {
-            // A later release may be able to read it.
+            // A later release may be able to decode the task.
             let Ok(task) = ReplicationTask::decode(quarantined.message) else { continue };
             let Ok(incoming) = Incoming::parse(&task) else { continue };
             if !self.namespaces.contains_key(&run.workflow.namespace) {
@@ -147,13 +147,13 @@ impl Shard {
                 Work::Incoming(Box::new(Arrival { stream, incoming, how: How::Quarantined(key) })),
             );
         }
-        // A full resend waits for a few tries only.
+        // A resync waits for the first few retries only.
         if has_tried {
             self.walk_all();
         }
     }
 
-    /// A task was written.
+    /// Handles a task whose write to quarantine is durable.
     pub(in crate::shard) fn on_quarantined(&mut self, task: HistoryTask) {
         let TaskKind::Quarantined(quarantined) = task.kind else { return };
         self.quarantine.writing.remove(&task.key);
@@ -163,7 +163,7 @@ impl Shard {
         self.report(Report::Refused { from: quarantined.cluster, task: quarantined.source, run, reason });
     }
 
-    /// A task could not be written.
+    /// Handles a task whose write to quarantine failed.
     pub(in crate::shard) fn on_not_quarantined(&mut self, now: Timestamp, tasks: &[HistoryTask], refused: Refused) {
         for task in tasks {
             self.quarantine.remove(now, task.key);
@@ -172,14 +172,14 @@ impl Shard {
         self.quarantine.again = now + RETRY;
     }
 
-    /// Tasks could not be removed: they are still there.
+    /// Handles a failed removal: the tasks remain quarantined.
     pub(in crate::shard) fn on_not_dropped(&mut self, completed: &[(Category, TaskKey)]) {
         for (_, key) in completed.iter().filter(|(category, _)| *category == Category::Quarantine) {
             self.quarantine.writing.remove(key);
         }
     }
 
-    /// A task is gone from the store: it was applied after all, or an operator skipped it.
+    /// Handles a task that was removed from the store, because a retry applied it or an operator skipped it.
     pub(in crate::shard) fn on_released(&mut self, now: Timestamp, key: TaskKey) {
         if let Some((run, quarantined)) = self.quarantine.remove(now, key) {
             if !self.quarantine.holds(&run) {
@@ -195,7 +195,7 @@ impl Shard {
         }
     }
 
-    /// A task was read from the store.
+    /// Adds a task that was loaded from the store.
     pub(in crate::shard) fn restore_quarantined(&mut self, now: Timestamp, task: HistoryTask) {
         self.quarantine.has_inherited = true;
         self.quarantine.add(now, task);

@@ -1,11 +1,11 @@
-//! How far this shard has acknowledged the tasks of each peer's shard.
+//! The watermark that this shard has acknowledged to each peer shard.
 //!
-//! A peer repeats tasks when it does not know that they were acknowledged, because it was restarted. Meanwhile their runs
-//! may be over in every cluster and removed, and nothing is left that remembers them (`sender/memberships.rs`). Such a task must not
-//! begin its run again.
+//! A restarted peer may not know that its tasks were acknowledged, and sends them again. Meanwhile their runs may have
+//! closed and been removed in every cluster, without leaving a tombstone (`sender/memberships.rs`). Such a task must
+//! not recreate its run.
 //!
-//! A cluster that is set up anew, or restored from a backup, has another life. What was acknowledged to the earlier one
-//! counts no more.
+//! A cluster that is rebuilt, or restored from a backup, has a new store incarnation. Acknowledgements to the previous
+//! incarnation do not apply to it.
 
 use alloc::collections::BTreeMap;
 
@@ -17,12 +17,12 @@ use crate::{
     io::{StreamKey, StreamRole},
 };
 
-/// By stream: the life of the peer's store, and the task below which everything was acknowledged to it.
+/// For each stream: the peer's store incarnation, and the task id below which everything was acknowledged to it.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledged(BTreeMap<StreamKey, (Life, TaskId)>);
 
 impl Acknowledged {
-    /// Read from the shard's record what is not known yet.
+    /// Restores from the shard record the streams that are not known yet.
     pub(super) fn restore(&mut self, record: &ShardRecord) {
         for stored in &record.acknowledged {
             let (cluster, shard) = (ClusterId(stored.cluster_id), ShardId(stored.shard_id));
@@ -33,7 +33,7 @@ impl Acknowledged {
         }
     }
 
-    /// Put it into the shard's record.
+    /// Saves the watermarks to the shard record.
     pub(super) fn store(&self, record: &mut ShardRecord) {
         let stored = self.0.iter().map(|(key, (life, below))| Stored {
             cluster_id: key.cluster.0,
@@ -44,7 +44,7 @@ impl Acknowledged {
         record.acknowledged = stored.collect();
     }
 
-    /// Every task below is acknowledged.
+    /// Records that every task with a lower id is acknowledged.
     pub(super) fn note(&mut self, key: StreamKey, life: Life, below: TaskId) {
         let known = self.0.get(&key).filter(|(known, _)| *known == life);
         let below = known.map_or(below, |(_, known)| below.max(*known));
@@ -56,7 +56,7 @@ impl Acknowledged {
         self.0.contains_key(&key)
     }
 
-    /// Whether a task was acknowledged before.
+    /// Whether the task was already acknowledged.
     pub(super) fn has(&self, key: StreamKey, life: Option<Life>, task: TaskId) -> bool {
         self.0.get(&key).is_some_and(|(known, below)| Some(*known) == life && task < *below)
     }

@@ -1,4 +1,4 @@
-//! Replication from peers: the streams that receive, their acknowledgements, and the full resends that this shard needs.
+//! Replication from peers: the inbound streams, their acknowledgements, and the resyncs that this shard needs.
 
 mod acknowledged;
 mod receiving;
@@ -21,74 +21,75 @@ use crate::{
 /// The receiving side of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Receiver {
-    /// The streams on which we receive.
+    /// The inbound streams.
     targets: BTreeMap<StreamKey, Target>,
-    /// How far peers' tasks were acknowledged.
+    /// The watermarks that were acknowledged to peers.
     acknowledged: Acknowledged,
-    /// The full resends that this shard needs. Until its record is read, those that an earlier host noted are missing.
+    /// The resyncs that this shard needs. Those that a previous owner recorded are missing until the shard record is
+    /// loaded.
     seeds: Seeds,
-    /// Watermarks of peers that have deleted tasks that we lack. They count once the request for a full resend is
-    /// stored.
+    /// Watermarks of peers that have deleted tasks which this shard lacks. They take effect once the resync request is
+    /// persisted.
     gaps: Vec<(StreamKey, TaskId)>,
     /// Peers' tasks of namespaces that are not known here yet.
     unknown: UnknownNamespaces,
 }
 
 impl Receiver {
-    /// A stream on which we receive.
+    /// Returns an inbound stream.
     pub(crate) fn target(&self, key: StreamKey) -> Option<&Target> {
         self.targets.get(&key)
     }
 
-    /// All of them.
+    /// Returns all inbound streams.
     pub(crate) fn targets(&self) -> impl Iterator<Item = &Target> {
         self.targets.values()
     }
 
-    /// The full resends that this shard needs or has had.
+    /// The resyncs that this shard needs or has completed.
     pub(crate) fn seeds(&self) -> &Seeds {
         &self.seeds
     }
 
-    /// Ask on a stream for a full resend of a namespace.
+    /// Requests a resync of a namespace on a stream.
     pub(crate) fn want_resync(&mut self, stream: StreamKey, namespace: NamespaceId) {
         self.seeds.want(stream, namespace);
     }
 
-    /// What this shard has had of a namespace counts no more. Answers whether it knew anything of it.
+    /// Discards the namespace's resync state. Returns whether there was any.
     pub(crate) fn forget_resync(&mut self, namespace: NamespaceId) -> bool {
         self.seeds.forget(namespace)
     }
 
-    /// Whether a peer sends a task again that was acknowledged before.
+    /// Whether the peer has resent a task that was already acknowledged.
     pub(crate) fn is_repeated(&self, arrival: &Arrival) -> bool {
         let life = self.target(arrival.stream).and_then(|target| target.life);
         matches!(arrival.how, How::Streamed(_)) && self.acknowledged.has(arrival.stream, life, arrival.incoming.task)
     }
 
-    /// The shard's record was read for the first time.
+    /// Restores the state when the shard record is first loaded.
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
         self.seeds.restore(record);
         self.acknowledged.restore(record);
     }
 
-    /// Put its state into the shard's record.
+    /// Saves the state to the shard record.
     pub(crate) fn store(&self, record: &mut ShardRecord) {
         self.seeds.store(record);
         self.acknowledged.store(record);
     }
 
-    /// The store was restored from a backup, so it lacks some of what was received.
+    /// Resets the persisted state after a restore from a backup, because the store lacks some of what was received.
     pub(crate) fn forget_stored(&mut self) {
         (self.seeds, self.acknowledged) = Default::default();
     }
 
-    /// The gaps that count once the record that is written now is durable.
+    /// Takes the gap watermarks, which take effect once the record that is about to be written is durable.
     pub(crate) fn take_gaps(&mut self) -> Vec<(StreamKey, TaskId)> {
         core::mem::take(&mut self.gaps)
     }
 
-    /// That record is durable.
+    /// Applies the gap watermarks once that record is durable.
     pub(crate) fn on_gaps_stored(&mut self, gaps: Vec<(StreamKey, TaskId)>) {
         for (key, high) in gaps {
             if let Some(target) = self.targets.get_mut(&key) {
@@ -97,12 +98,12 @@ impl Receiver {
         }
     }
 
-    /// Its write failed: the gaps wait for the next one.
+    /// Puts the gap watermarks back for the next record after a failed write.
     pub(crate) fn keep_gaps(&mut self, gaps: Vec<(StreamKey, TaskId)>) {
         self.gaps.extend(gaps);
     }
 
-    /// Forget the clusters that were removed.
+    /// Drops the streams of clusters that were removed.
     pub(crate) fn retain(&mut self, topology: &Topology) {
         self.targets.retain(|key, _| topology.name_of(key.cluster).is_some());
     }

@@ -32,12 +32,12 @@ use crate::{
 };
 
 impl Shard {
-    /// Something happened to a stream on which we receive.
+    /// Handles an event of an inbound stream.
     pub(in crate::shard) fn on_target_event(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
         match event {
             StreamEvent::Opened => {
                 self.receiver.targets.entry(key).or_insert_with(|| Target::new(key)).open();
-                // What the source last heard of the quarantine may be out of date, and perhaps nothing is sent soon.
+                // The source's view of the quarantine may be stale, and it may not send anything soon.
                 self.timers.set_if_unset(Timer::Ack, now + ACK_AFTER);
                 self.receiver.seeds.on_opened(key);
                 self.want_seeds(now);
@@ -59,7 +59,7 @@ impl Shard {
         }
     }
 
-    /// Tasks arrived. All tasks of one workflow in a frame are decided together.
+    /// Handles a frame of tasks. All tasks of one workflow in a frame are decided together.
     fn on_tasks(&mut self, now: Timestamp, key: StreamKey, messages: wire::WorkflowReplicationMessages) {
         let mut heard = Vec::new();
         let life = messages.meridian.as_ref().and_then(|ours| ours.life.as_ref().try_into().ok()).map(Life::from_bytes);
@@ -75,13 +75,14 @@ impl Shard {
             match Incoming::parse(&task) {
                 Ok(mut incoming) => {
                     target.newest = target.newest.max(Some(incoming.written));
-                    // This shard may lack attempts of activities that were sent before: it dropped them, or did not
-                    // know the namespace. Then the states differ, and their digests say nothing.
+                    // This shard may lack activity attempts that were sent earlier, because it dropped them or did not
+                    // know the namespace. The states then differ, and comparing digests is meaningless.
                     let namespace = incoming.run.workflow.namespace;
                     if self.receiver.seeds.is_wanted(namespace) || !self.namespaces.contains_key(&namespace) {
                         incoming.forget_digests();
                     }
-                    // The removal of an earlier run goes first. The task itself waits behind it at the same workflow.
+                    // The removal of an earlier run goes first. The task itself is parked behind it at the same
+                    // workflow.
                     if let Some(removed) = incoming.removed.take().filter(|_| self.namespaces.contains_key(&namespace))
                     {
                         self.park_arrival(now, Arrival { stream: key, incoming: *removed, how: How::Ahead });
@@ -91,7 +92,7 @@ impl Shard {
                     );
                 }
                 Err(malformed) => {
-                    // Tasks that came before it in the frame need not wait for it.
+                    // Tasks that precede it in the frame need not wait for it.
                     heard.drain(..).for_each(|workflow| self.advance(now, &workflow));
                     let run = incoming::run_of(&task).unwrap_or_else(unknown_run);
                     let reason = String::from(malformed.0);
@@ -121,13 +122,13 @@ impl Shard {
         self.on_applied(now, &[]);
     }
 
-    /// Let a task from a peer wait at its workflow. Answers that workflow, whose turn comes next.
+    /// Parks a peer's task at its workflow. Returns the workflow that has to be advanced, if any.
     fn park_arrival(&mut self, now: Timestamp, arrival: Arrival) -> Option<WorkflowKey> {
         let (namespace, from) = (arrival.incoming.run.workflow.namespace, arrival.stream.cluster);
         let version = arrival.incoming.version();
         let workflow = arrival.incoming.run.workflow.clone();
         if !self.topology.is_way_of(&workflow, from, self.topology.current_id(), self.id) {
-            // Another shard of ours has the workflow, and gets the task on its own stream.
+            // Another shard of this cluster has the workflow, and receives the task on its own stream.
             self.on_applied(now, arrival.acknowledges().as_slice());
             return None;
         }
@@ -151,7 +152,7 @@ impl Shard {
         }
     }
 
-    /// Peers' tasks are durable, or nothing has to be done for them.
+    /// Records that peers' tasks are durable or needed no write.
     pub(in crate::shard) fn on_applied(&mut self, now: Timestamp, applied: &[(StreamKey, TaskId)]) {
         for (key, task) in applied {
             if let Some(target) = self.receiver.targets.get_mut(key) {
@@ -173,11 +174,11 @@ impl Shard {
         for (key, pages) in seeded {
             self.on_pages_received(now, key, pages);
         }
-        // A full resend to a cluster begins when everything that it sent is durable.
+        // A resync to a cluster starts once everything that the cluster has sent is durable.
         self.walk_all();
     }
 
-    /// Tell peers up to where everything that they sent is durable.
+    /// Sends each peer the watermark below which all of its tasks are durable.
     pub(in crate::shard) fn acknowledge(&mut self, now: Timestamp) {
         for target in self.receiver.targets.values_mut().filter(|target| target.is_open) {
             let (news, questions) =
@@ -204,7 +205,7 @@ impl Shard {
         }
     }
 
-    /// A peer sent a task of a namespace that is not known.
+    /// Holds a peer's task until its namespace is known.
     fn park_until_known(&mut self, now: Timestamp, namespace: NamespaceId, arrival: Arrival) {
         let from = arrival.stream.cluster;
         if self.receiver.unknown.add(now, namespace, arrival) {
@@ -214,14 +215,14 @@ impl Shard {
         self.timers.set_if_unset(Timer::UnknownNamespaces, now + LONGEST);
     }
 
-    /// The namespace of some tasks has become known.
+    /// Resumes the tasks that were waiting for a namespace to become known.
     pub(in crate::shard) fn go_on_with_known(&mut self, now: Timestamp, namespace: NamespaceId) {
         let arrivals = self.receiver.unknown.on_known(namespace);
         let heard: Vec<_> = arrivals.into_iter().filter_map(|arrival| self.park_arrival(now, arrival)).collect();
         heard.into_iter().for_each(|workflow| self.advance(now, &workflow));
     }
 
-    /// Drop tasks that have waited for too long.
+    /// Drops the tasks of unknown namespaces that have waited for too long.
     pub(in crate::shard) fn drop_all_unknown(&mut self, now: Timestamp) {
         for namespace in self.receiver.unknown.namespaces() {
             self.drop_unknown(now, namespace);
@@ -231,7 +232,7 @@ impl Shard {
         }
     }
 
-    /// Drop a namespace's tasks, if they are too many or have waited for too long.
+    /// Drops an unknown namespace's tasks if there are too many or they have waited for too long.
     fn drop_unknown(&mut self, now: Timestamp, namespace: NamespaceId) {
         if self.receiver.seeds.is_known(namespace) || self.receiver.seeds.is_wanted(namespace) {
             return;
@@ -241,12 +242,12 @@ impl Shard {
             self.report(Report::Forsaken { namespace, from: last.stream.cluster });
         }
         let done: Vec<_> = arrivals.iter().filter_map(Arrival::acknowledges).collect();
-        // What is in quarantine for this namespace stays there, and is tried again when the namespace is known.
+        // The namespace's quarantined tasks stay in quarantine, and are retried once the namespace is known.
         self.on_applied(now, &done);
     }
 }
 
-/// The requests for full resends that go with the next acknowledgement.
+/// Takes the resync requests to send with the next acknowledgement.
 fn questions(seeds: &mut Seeds, failover: &Failover, key: StreamKey) -> Vec<WantedWire> {
     let wanted = seeds.take_unasked(key).into_iter().map(|question| WantedWire {
         namespace_id: question.namespace.to_string(),
@@ -258,12 +259,12 @@ fn questions(seeds: &mut Seeds, failover: &Failover, key: StreamKey) -> Vec<Want
     wanted.collect()
 }
 
-/// A completed page, as a peer sent it.
+/// Parses a peer's announcement of a completed resync page.
 fn progress(seeded: Seeded) -> Option<Progress> {
     let after = RunId::parse(&seeded.run_id).ok().map(|run| (WorkflowId::from(seeded.workflow_id), run));
     let namespace = NamespaceId::parse(&seeded.namespace_id).ok()?;
     Some(Progress { namespace, question: seeded.question, after, is_complete: seeded.is_complete })
 }
 
-/// Acknowledgements only bound what a source keeps, so they wait for one another a little.
+/// Acknowledgements only bound what a source retains, so they are delayed briefly and batched.
 const ACK_AFTER: Duration = Duration::from_millis(20);

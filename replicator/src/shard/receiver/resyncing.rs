@@ -1,4 +1,4 @@
-//! Full resends from peers: how this cluster gets what the streams no longer have, when it joins late or was
+//! Resyncs from peers: how this cluster gets the data that the streams no longer carry, when it joins late or was
 //! disconnected for too long. `sender/resyncing.rs` is the other side.
 
 use alloc::{collections::BTreeSet, vec::Vec};
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Ask for a full resend of each namespace that this shard never had completely. Its record shows which.
+    /// Requests a resync of each namespace that this shard has never had in full, according to its record.
     pub(in crate::shard) fn want_seeds(&mut self, now: Timestamp) {
         if !self.is_record_read {
             return;
@@ -39,9 +39,9 @@ impl Shard {
         }
     }
 
-    /// The streams on which a full resend of a namespace is to come: those from every other cluster that has it. The
-    /// active cluster alone is not enough: it may lack something that another one wrote before, and that is sent to
-    /// nobody again. None while no such stream is open.
+    /// Returns the streams that must resync a namespace: those from every other cluster that has it. The active cluster
+    /// alone is not enough: it may lack earlier writes of another cluster, which are never sent again. Empty while no
+    /// such stream is open.
     fn senders(&self, namespace: &Namespace) -> BTreeSet<StreamKey> {
         let senders: BTreeSet<_> = namespace.peers(&self.topology).collect();
         let open =
@@ -50,7 +50,7 @@ impl Shard {
         if streams.is_empty() {
             return streams;
         }
-        // Clusters that are not connected yet have to send theirs, too.
+        // Clusters that are not connected yet must send a resync, too.
         for sender in &senders {
             let key = |shard| StreamKey { cluster: *sender, shard, role: StreamRole::Target };
             streams.extend(self.topology.joined(self.id, *sender).map(key));
@@ -58,8 +58,8 @@ impl Shard {
         streams
     }
 
-    /// A peer has deleted tasks that it had not sent here: ask it for a full resend. Its watermark counts once that
-    /// request is stored.
+    /// Handles a gap: the peer has deleted tasks that it had not sent here, so a resync is requested from it. Its
+    /// watermark takes effect once that request is persisted.
     pub(super) fn on_gap(&mut self, now: Timestamp, key: StreamKey, high: TaskId) {
         let Some(peer) = self.topology.name_of(key.cluster) else { return };
         let me = self.topology.current();
@@ -76,11 +76,11 @@ impl Shard {
         self.want_seeds(now);
     }
 
-    /// A peer says that this cluster had left a namespace, and has it again. If this is news, ask the peer for a full
-    /// resend: what was written meanwhile was not sent here.
+    /// Handles a peer's reminder that this cluster left a namespace and has rejoined it. Unless this is already known,
+    /// requests a resync from the peer, because the writes in between were not sent here.
     pub(in crate::shard) fn on_rejoined(&mut self, now: Timestamp, key: StreamKey, id: NamespaceId) {
         let me = self.topology.current();
-        // It knows that it left, and asks when it learns that it is back.
+        // This cluster knows that it left, and requests the resync when it learns that it has rejoined.
         let knows = self.namespaces.get(&id).is_some_and(|namespace| !namespace.is_on(me));
         if knows || self.receiver.seeds.wanted_of(id).any(|stream| stream == key) {
             return;
@@ -90,7 +90,7 @@ impl Shard {
         self.timers.set_if_unset(Timer::Ack, now);
     }
 
-    /// Pages of a full resend are durable here.
+    /// Handles resync pages that are durable here.
     pub(super) fn on_pages_received(&mut self, now: Timestamp, key: StreamKey, pages: Vec<Progress>) {
         for progress in pages {
             let namespace = progress.namespace;
@@ -99,7 +99,8 @@ impl Shard {
                 self.timers.set(Timer::Record, now);
                 if is_complete {
                     self.on_resent(now, key, namespace);
-                    // An acknowledgement tells the peer that nothing more is wanted. A page without tasks causes none.
+                    // An acknowledgement shows the peer that no request remains. A page without tasks does not trigger
+                    // one.
                     self.receiver.targets.entry(key).and_modify(Target::repeat_ack);
                     self.timers.set_if_unset(Timer::Ack, now);
                 }
@@ -111,24 +112,24 @@ impl Shard {
         self.end_recoveries(now);
     }
 
-    /// Whether this shard has had all of a namespace.
+    /// Whether this shard has had a complete copy of the namespace.
     #[must_use]
     pub fn is_seeded(&self, namespace: NamespaceId) -> bool {
         self.receiver.seeds.is_seeded(namespace) && !self.failover.is_recovering(namespace)
     }
 
-    /// Whether a connected cluster is sending this shard a full resend of a namespace.
+    /// Whether a connected cluster is resyncing the namespace to this shard.
     pub(in crate::shard) fn is_being_seeded(&self, namespace: NamespaceId) -> bool {
         let is_there = |stream| self.receiver.targets.get(&stream).is_some_and(|target| target.is_open);
         self.receiver.seeds.wanted_of(namespace).any(is_there)
     }
 
-    /// The full resends that this shard waits for: namespace and stream.
+    /// The resyncs that this shard is waiting for, by namespace and stream.
     pub fn seeding(&self) -> impl Iterator<Item = (NamespaceId, StreamKey)> + '_ {
         self.receiver.seeds.wanted()
     }
 
-    /// Stop waiting for clusters that have left a namespace or are not known any more.
+    /// Stops waiting for clusters that have left a namespace or were removed.
     fn forget_who_left(&mut self, now: Timestamp) {
         let is_there = |namespace: NamespaceId, cluster| {
             let known = self.namespaces.get(&namespace);

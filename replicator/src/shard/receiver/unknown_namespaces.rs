@@ -1,10 +1,10 @@
 //! Peers' tasks of namespaces that are not known here.
 //!
-//! Usually the namespace's record is on its way, and the tasks wait for it in memory. When there are too many, or it
-//! takes too long, they are dropped: they must neither fill the memory nor hold up the stream. That loses nothing,
-//! because a shard asks for a full resend of a namespace that it never had (`resyncing.rs`). If it had the namespace before,
-//! the shard has just started, and will soon hear of its namespaces. Then the tasks wait, and the window of the stream
-//! limits them.
+//! Usually the namespace record is about to arrive, and the tasks wait for it in memory. If there are too many, or the
+//! record takes too long, they are dropped: they must neither exhaust memory nor block the stream. That loses nothing,
+//! because a shard requests a resync of any namespace that it has never had (`resyncing.rs`). If it has had the
+//! namespace before, the shard has just started and will soon receive its namespaces. In that case the tasks wait,
+//! bounded by the stream's window.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
@@ -16,7 +16,7 @@ use crate::{ids::NamespaceId, shard::work::Arrival, time::Timestamp};
 pub(crate) struct UnknownNamespaces(BTreeMap<NamespaceId, Waiting>);
 
 impl UnknownNamespaces {
-    /// A peer sent a task. Answers whether to ask it for the record of the namespace.
+    /// Adds a peer's task. Returns whether to request the namespace record from the peer.
     pub(super) fn add(&mut self, now: Timestamp, namespace: NamespaceId, arrival: Arrival) -> bool {
         let fresh = || Waiting { arrivals: Vec::new(), since: now, again: now, lacks_some: false };
         let waiting = self.0.entry(namespace).or_insert_with(fresh);
@@ -28,12 +28,12 @@ impl UnknownNamespaces {
         asks
     }
 
-    /// The namespace has become known: the tasks that waited for it.
+    /// Returns the tasks that were waiting for a namespace that has become known.
     pub(super) fn on_known(&mut self, namespace: NamespaceId) -> Vec<Arrival> {
         self.0.remove(&namespace).map(|waiting| waiting.arrivals).unwrap_or_default()
     }
 
-    /// The namespaces of which tasks have come.
+    /// The namespaces for which tasks have arrived.
     pub(super) fn namespaces(&self) -> Vec<NamespaceId> {
         self.0.keys().copied().collect()
     }
@@ -43,7 +43,7 @@ impl UnknownNamespaces {
         self.0.values().any(|waiting| !waiting.arrivals.is_empty())
     }
 
-    /// Stop waiting with tasks that are too many or have waited for too long.
+    /// Drops the namespace's tasks if there are too many or they have waited for too long.
     pub(super) fn drop_overdue(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<Dropped> {
         let waiting = self.0.get_mut(&namespace)?;
         let is_enough = waiting.arrivals.len() > MOST || now >= waiting.since + LONGEST;
@@ -59,24 +59,24 @@ impl UnknownNamespaces {
 pub(super) struct Waiting {
     /// Tasks that wait, oldest first.
     arrivals: Vec<Arrival>,
-    /// When the first came.
+    /// When the first task arrived.
     since: Timestamp,
-    /// When to ask for the record again.
+    /// When to request the record again.
     again: Timestamp,
-    /// Whether some were dropped.
+    /// Whether any tasks have been dropped.
     lacks_some: bool,
 }
 
 /// Tasks that are dropped.
 pub(super) struct Dropped {
     pub(super) arrivals: Vec<Arrival>,
-    /// Whether they are the first of their namespace.
+    /// Whether this is the first time that tasks of the namespace are dropped.
     pub(super) are_first: bool,
 }
 
-/// Tasks of one namespace that may wait in memory.
+/// The maximum number of one namespace's tasks that wait in memory.
 const MOST: usize = 256;
-/// How long they wait: a record needs a round trip or two.
+/// How long tasks wait. Fetching a record takes one or two round trips.
 pub(crate) const LONGEST: Duration = Duration::from_secs(5);
-/// How often the record is asked for while tasks come.
+/// How often the record is requested while tasks keep arriving.
 const ASK_AGAIN: Duration = Duration::from_millis(200);

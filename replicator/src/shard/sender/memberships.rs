@@ -1,16 +1,16 @@
-//! Which clusters may still have a copy of a run that is removed here.
+//! Tracks which clusters may still have a copy of a run that is removed here.
 //!
-//! A cluster that is disconnected keeps its copy of a run open, even when the run closes and is removed here. So it has
-//! to learn of the removal later. A record of every removed run would be too much. But a run can only be open there if
-//! it began before the cluster disconnected and closed afterwards. Only such a run leaves a tombstone, so there are
-//! never more than runs that were open when the cluster disconnected. A cluster that no longer has the namespace counts
-//! as disconnected since it left.
+//! A disconnected cluster keeps its copy of a run open even when the run closes and is removed here, so it must learn
+//! of the removal later. Recording every removed run would be too expensive. But a run can only be open there if it
+//! started before the cluster disconnected and closed afterwards. Only such a run leaves a tombstone, so there are
+//! never more tombstones than runs that were open when the cluster disconnected. A cluster that has left the namespace
+//! counts as disconnected since it left.
 //!
-//! A cluster may be disconnected from this one alone, and receive new runs from a third. So runs to which it wrote are
-//! remembered, too. Of other runs it learns by their replication tasks, which are kept for it after the events are
-//! gone.
+//! A cluster may be disconnected from this one only, and receive new runs from a third. So runs to which it wrote are
+//! remembered, too. It learns of other runs from their replication tasks, which are retained for it after the events
+//! are deleted.
 //!
-//! "Before" and "afterwards" compare task ids of this shard. No clocks are compared.
+//! "Before" and "afterwards" compare task ids of this shard, never clocks.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -27,22 +27,22 @@ use crate::{
     workflow::MutableState,
 };
 
-/// Which other clusters have a namespace, and which have left it.
+/// Which other clusters are members of each namespace, and which have left it.
 #[derive(Debug, Default)]
 pub(super) struct Memberships {
     pub(super) all: BTreeMap<(NamespaceId, ClusterId), Membership>,
-    /// Whether an earlier release wrote the record. It did not note who left, so any cluster that is not a member may
-    /// have.
+    /// Whether the record was written by an earlier release, which did not track departures. Any cluster that is not a
+    /// member may then have left.
     pub(super) is_unsure: bool,
-    /// Streams of clusters that left a namespace and are back, on which a full resend of it was asked for since. Not
-    /// stored: after a restart they may ask once more.
+    /// The streams on which a rejoined cluster has requested a resync of the namespace. Not persisted: after a restart
+    /// the cluster may request it once more.
     pub(super) asked: BTreeSet<(NamespaceId, StreamKey)>,
-    /// Clusters that left a namespace and are back. They get its new runs before they have asked for anything.
+    /// Clusters that left a namespace and have rejoined. They receive its new runs before they have requested a resync.
     pub(super) back: BTreeSet<(NamespaceId, ClusterId)>,
 }
 
 impl Memberships {
-    /// Read from the shard's record.
+    /// Reads the memberships from the shard record.
     pub(super) fn of(record: &ShardRecord) -> Self {
         let read = |row: &stored::Membership| {
             let namespace = NamespaceId::from_bytes(row.namespace.as_ref().try_into().ok()?);
@@ -58,7 +58,7 @@ impl Memberships {
         Self { all: record.memberships.iter().filter_map(read).collect(), is_unsure, ..Self::default() }
     }
 
-    /// Put them into the shard's record.
+    /// Saves the memberships to the shard record.
     pub(super) fn store(&self, record: &mut ShardRecord) {
         let write = |((namespace, cluster), membership): (&(NamespaceId, ClusterId), &Membership)| stored::Membership {
             namespace: Bytes::copy_from_slice(namespace.as_bytes()),
@@ -71,7 +71,7 @@ impl Memberships {
         record.has_memberships = true;
     }
 
-    /// A shard of a cluster asks for a full resend of a namespace.
+    /// Records that a peer shard has requested a resync of a namespace.
     pub(super) fn ask(&mut self, key: StreamKey, id: NamespaceId) {
         let Some(membership) = self.all.get_mut(&(id, key.cluster)) else { return };
         let Some(absence) = membership.absence() else { return };
@@ -79,19 +79,21 @@ impl Memberships {
         self.asked.insert((id, key));
     }
 
-    /// Whether a cluster has left a namespace, and has not had a full resend since.
+    /// Whether the cluster has left the namespace and has not completed a resync since.
     pub(super) fn was_out(&self, cluster: ClusterId, id: NamespaceId) -> bool {
         self.all.get(&(id, cluster)).is_some_and(|membership| membership.absence().is_some())
     }
 
-    /// Namespaces that a cluster has left, and of which one of its shards has not asked for a full resend since.
+    /// The namespaces that the stream's cluster has left, and of which this peer shard has not requested a resync
+    /// since.
     pub(super) fn unasked(&self, key: StreamKey) -> impl Iterator<Item = NamespaceId> + '_ {
         let of_cluster = self.all.iter().filter(move |((_, cluster), _)| *cluster == key.cluster);
         let left = of_cluster.filter(|(_, membership)| membership.absence().is_some()).map(|((id, _), _)| *id);
         left.filter(move |id| !self.asked.contains(&(*id, key)))
     }
 
-    /// A cluster has had everything that these streams of it asked for. Answers whether that changes anything.
+    /// Records that a cluster has received every resync that these streams requested. Returns whether a membership
+    /// changed.
     pub(super) fn on_resent(&mut self, cluster: ClusterId, streams: &BTreeSet<StreamKey>) -> bool {
         let mut changed = false;
         for ((id, of), membership) in &mut self.all {
@@ -111,14 +113,14 @@ impl Memberships {
     }
 }
 
-/// What a cluster has of a namespace.
+/// A cluster's membership of a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Membership {
-    /// It has the namespace.
+    /// The cluster is a member.
     Stays,
-    /// It left, and has not had a full resend since.
+    /// The cluster left, and has not completed a resync since.
     Left(Absence),
-    /// It left, is back, and has asked for a full resend.
+    /// The cluster left, has rejoined, and has requested a resync.
     Asks(Absence),
 }
 
@@ -131,27 +133,27 @@ impl Membership {
     }
 }
 
-/// What a cluster that left still has.
+/// Bounds what a cluster that left a namespace still has of it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Absence {
-    /// Everything up to this task.
+    /// The cluster has everything up to this task.
     pub(super) acked: TaskId,
-    /// Nothing that was written from this moment on.
+    /// The cluster has nothing that was written from this task id on.
     pub(super) left: TaskId,
 }
 
 impl Absence {
-    /// That of a cluster which has had nothing from this one.
+    /// The absence of a cluster that has never received anything from this one.
     pub(super) const ALWAYS: Self = Self { acked: TaskId(0), left: TaskId(1) };
 }
 
-/// What shows which clusters may have a removed run.
+/// The facts about a removed run that determine which clusters may have a copy.
 pub(crate) struct Spread {
-    /// When it was first written here.
+    /// The shard's next task id when the run was first written here.
     born: TaskId,
-    /// The replication task with its end, if this cluster wrote that.
+    /// The replication task that carries the run's close, if this cluster wrote it.
     told: TaskId,
-    /// Clusters that wrote to it.
+    /// The clusters that wrote to the run.
     writers: Vec<ClusterId>,
 }
 
@@ -162,17 +164,19 @@ impl Spread {
         Self { born: state.local.born, told: state.local.told, writers: writers.collect() }
     }
 
-    /// The last task that a cluster needs to know of the run's end, which came before the task `ended`.
+    /// The last task that a cluster must receive to know that the run has closed, given that it closed before the task
+    /// `ended`.
     pub(crate) fn end(&self, ended: TaskId) -> TaskId {
         ended.max(self.told)
     }
 
-    /// The task from which on a cluster may have the run.
+    /// The task id from which the cluster may have the run.
     pub(super) fn begin_for(&self, cluster: ClusterId) -> TaskId {
         if self.writers.contains(&cluster) { TaskId(0) } else { self.born }
     }
 
-    /// Whether several clusters wrote to it. One that misses an acknowledgement sends its part again, without the end.
+    /// Whether several clusters wrote to the run. One that misses an acknowledgement resends its part, without the
+    /// close.
     pub(crate) fn has_moved(&self) -> bool {
         self.writers.windows(2).any(|pair| pair[0] != pair[1])
     }

@@ -1,4 +1,4 @@
-//! Replication to peers: the queue of replication tasks, the streams that send it, and full resends.
+//! Replication to peers: the queue of replication tasks, the outbound streams, and resyncs.
 
 mod memberships;
 mod progress;
@@ -25,32 +25,32 @@ pub(crate) use self::memberships::Spread;
 /// The sending side of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Sender {
-    /// The tasks that are kept for peers.
+    /// The replication tasks that are retained for peers.
     queue: ReplicationQueue,
-    /// The streams on which we send.
+    /// The outbound streams.
     sources: BTreeMap<StreamKey, Source>,
     /// When replication tasks were last sent.
     pumped: Timestamp,
-    /// The features that peers know.
+    /// The features that peers support.
     announced: Announced,
-    /// The full resends that peers' shards asked for.
+    /// The resyncs that peer shards have requested.
     seeders: Seeders,
-    /// Which clusters have each namespace, and what those that left may still have.
+    /// Which clusters are members of each namespace, and what those that left may still have.
     memberships: Memberships,
 }
 
 impl Sender {
-    /// Keep so much of the queue for a disconnected peer, and no more.
+    /// Limits how much of the queue is retained for a disconnected peer.
     pub(crate) fn limit_backlog(&mut self, limit: BacklogLimit) {
         self.queue.limit(limit);
     }
 
-    /// Limit the bytes that the newest tasks take in memory.
+    /// Limits the memory that the newest tasks use, in bytes.
     pub(crate) fn limit_memory(&mut self, bytes: usize) {
         self.queue.limit_memory(bytes);
     }
 
-    /// The features that peers know.
+    /// The features that peers support.
     pub(crate) fn announced(&self) -> &Announced {
         &self.announced
     }
@@ -61,12 +61,13 @@ impl Sender {
         &mut self.announced
     }
 
-    /// A replication task is durable. Answers whether the shard's record has changed by that.
+    /// Adds a durable replication task. Returns whether that changed the shard record.
     pub(crate) fn add(&mut self, now: Timestamp, row: BacklogTask) -> bool {
         self.queue.add(now, row)
     }
 
-    /// The shard's record was read, and every task from `end` on is of the new range. `is_first`: memory has nothing newer.
+    /// Restores the state from the shard record. Task ids from `end` on belong to the new range. `is_first` means that
+    /// the in-memory state has nothing newer than the record.
     pub(crate) fn restore(&mut self, record: &ShardRecord, end: TaskId, is_first: bool) {
         self.queue.restore(record);
         if is_first {
@@ -76,79 +77,80 @@ impl Sender {
             let (cluster, shard) = (ClusterId(reader.cluster_id), ShardId(reader.shard_id));
             let key = StreamKey { cluster, shard, role: StreamRole::Source };
             let acked = TaskId(reader.acked_task_id);
-            // The peer may have connected before the record was read, when nothing was known of it.
+            // The peer may have connected before the record was loaded, when nothing was known about it.
             let source = self.sources.entry(key).or_insert_with(|| Source::new(key, acked));
             if source.acked < acked {
-                // Another host has heard the peer since. What this one heard of its quarantine is out of date.
+                // Another host has received acknowledgements from the peer since, so this host's view of its quarantine
+                // is stale.
                 (source.acked, source.held_of) = (acked, None);
             }
             source.lacks_some |= reader.lacks_some;
             source.held = source.held.max(TaskId(reader.held_task_id));
             source.features.get_or_insert_with(|| Feature::of_numbers(&reader.features));
-            // A stream that was open when the record was written may have stayed open until the shard's last owner was
-            // gone.
+            // A stream that was open when the record was written may have stayed open until the previous owner stopped.
             source.left = source.left.max(if reader.left == 0 { end } else { TaskId(reader.left) });
         }
-        // Everything that an earlier range wrote is only in the store.
+        // Tasks that were written under an earlier range exist only in the store.
         self.queue.forget_memory(TaskId(end.0 - 1));
         self.rewind();
         self.note_features();
     }
 
-    /// Put its state into the shard's record.
+    /// Saves the state to the shard record.
     pub(crate) fn store(&self, record: &mut ShardRecord) {
         record.readers = self.sources.values().map(shard_record_reader).collect();
         self.queue.store(record);
         self.memberships.store(record);
     }
 
-    /// The store was restored from a backup, so the queue in memory is not its own.
+    /// Drops the in-memory queue, which does not match a store that was restored from a backup.
     pub(crate) fn forget_queue(&mut self) {
         self.queue.forget_all();
     }
 
-    /// Treat all tasks before this one as deleted.
+    /// Treats all tasks before `next` as deleted.
     pub(crate) fn abandon_queue(&mut self, next: TaskId) {
         self.queue.abandon(next);
     }
 
-    /// The write that was to truncate the queue failed, or its outcome is unknown.
+    /// Handles a write that was to truncate the queue and failed or has an unknown outcome.
     pub(crate) fn doubt_deletion(&mut self) {
         self.queue.doubt_deletion();
     }
 
-    /// Send again what was not acknowledged.
+    /// Rewinds all streams, so that unacknowledged tasks are sent again.
     pub(crate) fn rewind(&mut self) {
         self.sources.values_mut().for_each(Source::rewind);
     }
 
-    /// The reads under way will not be answered.
+    /// Abandons the reads in flight, whose results will not be delivered.
     pub(crate) fn forget_reads(&mut self) {
         self.seeders.forget_reads();
     }
 
-    /// Forget the clusters that were removed.
+    /// Drops the streams and resyncs of clusters that were removed.
     pub(crate) fn retain(&mut self, topology: &Topology) {
         self.sources.retain(|key, _| topology.name_of(key.cluster).is_some());
         self.seeders.retain(|cluster| topology.name_of(cluster).is_some());
     }
 
-    /// Tell every peer, behind all tasks below `end`, that this shard writes no more for a namespace.
+    /// Queues an announcement to every peer, behind all tasks below `end`, that this shard has stopped writing for a
+    /// namespace.
     pub(crate) fn announce_settled(&mut self, end: TaskId, id: NamespaceId, version: FailoverVersion) {
         self.sources.values_mut().for_each(|source| source.owes_settled.push((end, id, version)));
     }
 
-    /// Take that back where it was not sent yet.
+    /// Withdraws that announcement from the streams that have not sent it yet.
     pub(crate) fn withdraw_settled(&mut self, id: NamespaceId) {
         self.sources.values_mut().for_each(|source| source.owes_settled.retain(|(_, settled, _)| *settled != id));
     }
 
-    /// Whether a restored cluster waits for a full resend of a namespace that has not begun.
+    /// Whether a restored cluster is waiting for a resync of the namespace that has not started.
     pub(crate) fn is_awaited_by_restored(&self, cluster: ClusterId, namespace: NamespaceId) -> bool {
         self.seeders.is_awaited_by_restored(cluster, namespace)
     }
 
-    /// Note what each peer knows: what all of its hosts do.
+    /// Recomputes the features of each peer: those that all of its hosts support.
     fn note_features(&mut self) {
         let mut known: BTreeMap<ClusterId, BTreeSet<Feature>> = BTreeMap::new();
         for source in self.sources.values() {

@@ -1,4 +1,4 @@
-//! How far peers are: their lag, what they lack, and which tasks nobody needs any more.
+//! Peers' replication progress: their lag, what they lack, and which tasks can be deleted.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -18,12 +18,12 @@ use crate::{
 };
 
 impl Shard {
-    /// How far each peer's shard is behind.
+    /// The lag of each peer shard.
     pub fn lags(&self) -> impl Iterator<Item = Lag> + '_ {
         self.sender.sources.values().map(|source| self.lag(source))
     }
 
-    /// How far a peer is behind.
+    /// The lag of one peer shard.
     fn lag(&self, source: &Source) -> Lag {
         let rows = self.sender.queue.after(source.acked, self.storage.readable_end());
         let mut oldest = None;
@@ -44,7 +44,7 @@ impl Shard {
         Lag { stream: source.key, is_open: source.is_open, tasks, since: oldest }
     }
 
-    /// How far each peer is behind, as far as memory shows it.
+    /// The replication status of each peer, as far as it is known from memory.
     pub fn standings(&self) -> impl Iterator<Item = Standing> + '_ {
         let peers = self.topology.clusters().map(|(_, id)| id).filter(|id| *id != self.topology.current_id());
         peers.map(|peer| self.standing(peer))
@@ -57,8 +57,8 @@ impl Shard {
         for row in self.sender.queue.newer(acked).filter(|row| row.task.is_for(peer)) {
             exposures.entry(row.task.run.workflow.namespace).or_default().add(row);
         }
-        // Events that are buffered behind a started workflow task were acknowledged too, and are sent only when it
-        // ends.
+        // Events that are buffered behind a started workflow task were also acknowledged to callers, and are replicated
+        // only when that task ends.
         for (key, slot) in self.workflows.iter().filter(|(key, _)| self.is_active(key.namespace)) {
             for event in slot.runs().flat_map(|run| &run.state.local.buffered) {
                 let exposure = exposures.entry(key.namespace).or_default();
@@ -87,14 +87,14 @@ impl Shard {
         }
     }
 
-    /// The last task that the shard's next record deletes from the queue, if it deletes any.
+    /// Returns the last task that the next write of the shard record deletes from the queue, if any.
     pub(in crate::shard) fn truncate_queue(&mut self, now: Timestamp) -> Option<TaskId> {
         let replicated = self.replicated(now);
         self.sender.queue.delete(replicated)
     }
 
-    /// The last replication task that is no longer needed. Every peer has it and those before it; or every connected
-    /// peer has them, and the limit for disconnected ones is reached.
+    /// The last replication task that can be deleted. Either every peer has it and all earlier ones, or every connected
+    /// peer has them and the backlog limit for disconnected peers is reached.
     pub(super) fn replicated(&self, now: Timestamp) -> Option<TaskId> {
         let known = self.topology.clusters().filter(|(name, _)| *name != self.topology.current());
         let mut acked: BTreeMap<ClusterId, (TaskId, bool)> = BTreeMap::new();
@@ -102,7 +102,7 @@ impl Shard {
             let (least, is_there) = acked.entry(source.key.cluster).or_insert((source.acked, source.is_open));
             (*least, *is_there) = (source.acked.min(*least), *is_there || source.is_open);
         }
-        // A peer that never connected has acknowledged nothing, and so has each shard of it.
+        // A peer that has never connected has acknowledged nothing, and the same holds for each of its shards.
         let is_heard = |peer: ClusterId, shard: ShardId| {
             self.sender.sources.contains_key(&StreamKey { cluster: peer, shard, role: StreamRole::Source })
         };
@@ -121,7 +121,7 @@ impl Shard {
         (least > TaskId(0)).then_some(least)
     }
 
-    /// Whether a cluster will have everything of a namespace in a moment.
+    /// Whether the cluster has nearly caught up on the namespace.
     pub(in crate::shard) fn is_near(&self, to: &ClusterName, id: NamespaceId) -> bool {
         let mut streams = self.sources_to(to).peekable();
         let is_near = |source: &Source| {
@@ -130,8 +130,8 @@ impl Shard {
         self.is_ready() && streams.peek().is_some() && streams.all(is_near) && !self.is_seeding(to, id)
     }
 
-    /// Whether a cluster is getting a full resend of a namespace, or was out of it and has to ask for one. Then its
-    /// acknowledgements do not show that it has everything.
+    /// Whether the cluster is receiving a resync of the namespace, or left it and has yet to request one. Its
+    /// acknowledgements then do not prove that it has everything.
     pub(in crate::shard) fn is_seeding(&self, to: &ClusterName, id: NamespaceId) -> bool {
         self.topology.id_of(to).is_some_and(|cluster| {
             self.sender.memberships.was_out(cluster, id)
@@ -139,13 +139,14 @@ impl Shard {
         })
     }
 
-    /// Whether a cluster has acknowledged on every stream all tasks of a namespace below a mark.
+    /// Whether the cluster has acknowledged all tasks of the namespace below a watermark, on every stream.
     pub(in crate::shard) fn has_acknowledged(&self, to: &ClusterName, id: NamespaceId, mark: TaskId) -> bool {
         let mut streams = self.sources_to(to).peekable();
         streams.peek().is_some() && streams.all(|source| source.has_all(id, mark))
     }
 
-    /// Whether a cluster has applied all that this shard wrote of a namespace under lower ids, full resends included.
+    /// Whether the cluster has applied everything that this shard wrote for the namespace below a watermark, including
+    /// resyncs.
     pub(in crate::shard) fn has_applied(&self, to: &ClusterName, id: NamespaceId, mark: TaskId) -> bool {
         let Some(cluster) = self.topology.id_of(to) else { return false };
         let is_through = |source: &Source| {
@@ -153,7 +154,7 @@ impl Shard {
             is_resent && source.has_all(id, mark)
         };
         let mut streams = self.sender.sources.values().filter(|source| source.key.cluster == cluster).peekable();
-        // While a stream is not there yet, nobody knows what the peer's shard at its end has.
+        // Until a stream exists, the state of the peer shard at its other end is unknown.
         let mut joined = self.topology.joined(self.id, cluster);
         let is_there = |shard| self.sender.sources.keys().any(|key| (key.cluster, key.shard) == (cluster, shard));
         self.sender.memberships.all.get(&(id, cluster)) == Some(&Membership::Stays)
@@ -163,7 +164,7 @@ impl Shard {
             && streams.all(is_through)
     }
 
-    /// Whether a cluster has received all that this shard wrote of a workflow up to a task.
+    /// Whether the cluster has received everything that this shard wrote for the workflow up to a task.
     pub(in crate::shard) fn has_heard(&self, cluster: ClusterId, workflow: &WorkflowKey, task: TaskId) -> bool {
         let membership = self.sender.memberships.all.get(&(workflow.namespace, cluster));
         let mut streams = self.streams_of(cluster, workflow).peekable();
@@ -172,7 +173,7 @@ impl Shard {
             && streams.all(|source| task <= source.acked && !source.lacks_some)
     }
 
-    /// Clusters that have not received the end of a run, which is the task `ended`, and so may have it open.
+    /// The clusters that have not received a run's close, which is the task `ended`, and so may have the run open.
     pub(in crate::shard) fn holders(&self, workflow: &WorkflowKey, spread: &Spread, ended: TaskId) -> Vec<ClusterId> {
         let ended = spread.end(ended);
         let others = self.sender.memberships.of_namespace(workflow.namespace);
@@ -207,5 +208,6 @@ fn written(row: &BacklogTask) -> Option<Timestamp> {
     }
 }
 
-/// A peer is near when no stream has more unacknowledged tasks than this. It applies them in a fraction of a second.
+/// A peer has nearly caught up when no stream has more unacknowledged tasks than this. It applies that many in a
+/// fraction of a second.
 const NEAR: usize = 1024;

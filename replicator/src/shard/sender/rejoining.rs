@@ -1,4 +1,4 @@
-//! Notes which clusters leave a namespace, and reminds those that are back to ask for a full resend.
+//! Tracks the clusters that leave a namespace, and reminds those that rejoin to request a resync.
 
 use alloc::{collections::BTreeSet, string::ToString, vec::Vec};
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Note which other clusters have a namespace, and which have left it.
+    /// Records which other clusters are members of the namespace, and which have left it.
     pub(in crate::shard) fn note_members(&mut self, now: Timestamp, id: NamespaceId) {
         let Some(namespace) = self.namespaces.get(&id).filter(|_| self.is_record_read && self.storage.is_owned())
         else {
@@ -31,7 +31,8 @@ impl Shard {
         let stays = |cluster: &ClusterId| self.sender.memberships.all.get(&(id, *cluster)) == Some(&Membership::Stays);
         self.failover.recover_from(id, members.iter().copied().filter(|cluster| !stays(cluster)));
         let known = |cluster: &ClusterId| self.sender.memberships.all.contains_key(&(id, *cluster));
-        // Whoever joins while this cluster is out does not ask it for a full resend, and has to be reminded later.
+        // A cluster that joins while this one is not a member does not request a resync from it, and must be reminded
+        // later.
         let is_out = !self.is_member(here, id) && self.sender.memberships.of_namespace(id).next().is_some();
         let joined = if is_out { Membership::Left(Absence::ALWAYS) } else { Membership::Stays };
         let new = members.iter().filter(|cluster| !known(cluster)).map(|cluster| (*cluster, joined));
@@ -47,8 +48,8 @@ impl Shard {
         }
     }
 
-    /// Remind clusters of namespaces that they have again after they had left them, if they have not asked for a full
-    /// resend since. A cluster that was disconnected all the time does not know that it had left.
+    /// Reminds clusters of the namespaces that they left and have rejoined, unless they have requested a resync since.
+    /// A cluster that was disconnected throughout does not know that it had left.
     pub(in crate::shard) fn remind_of_rejoined(&mut self) {
         if planted(Defect::ReturnIsNotTold) {
             return;
@@ -69,7 +70,7 @@ impl Shard {
         }
     }
 
-    /// Note which clusters are not known any more. They keep what they have of namespaces.
+    /// Records the clusters that were removed from the topology. They keep their copies of the namespaces.
     pub(in crate::shard) fn note_gone(&mut self, now: Timestamp, topology: &Topology) {
         let gone =
             self.sender.memberships.all.keys().copied().filter(|(_, cluster)| topology.name_of(*cluster).is_none());
@@ -78,13 +79,13 @@ impl Shard {
         }
     }
 
-    /// A cluster does not have a namespace now.
+    /// Records that a cluster is not a member of the namespace.
     fn note_left(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
         let (key, mut absence) = ((id, cluster), self.absence_of(cluster));
         match (self.sender.memberships.all[&key], self.sender.memberships.back.remove(&key)) {
             (Membership::Stays, _) => {}
             (Membership::Left(_), false) => return,
-            // It left again before it had everything. It still lacks what it lacked, and may have newer runs.
+            // The cluster left again before it had caught up. It still lacks what it lacked, and may have newer runs.
             (Membership::Left(before) | Membership::Asks(before), _) => absence.acked = before.acked,
         }
         self.sender.memberships.all.insert(key, Membership::Left(absence));
@@ -92,15 +93,15 @@ impl Shard {
         self.timers.set(Timer::Record, now);
     }
 
-    /// What a cluster has of namespaces that it leaves now.
+    /// The absence of a cluster that leaves a namespace at this point.
     fn absence_of(&self, cluster: ClusterId) -> Absence {
         let streams = self.sender.sources.values().filter(|source| source.key.cluster == cluster);
         let acked = streams.map(|source| source.acked).min().unwrap_or_default();
-        // Even if it is disconnected: the queue keeps for it what was written until now.
+        // This holds even if the cluster is disconnected: the queue retains everything written so far for it.
         Absence { acked, left: self.storage.drawn_end().max(TaskId(1)) }
     }
 
-    /// A peer acknowledged something: perhaps its full resend is complete.
+    /// Checks, after an acknowledgement, whether the peer's resync is complete.
     pub(super) fn note_resent(&mut self, now: Timestamp, key: StreamKey) {
         let floor = self.sender.queue.floor();
         let Some(source) = self.sender.sources.get_mut(&key) else { return };

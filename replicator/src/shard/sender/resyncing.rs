@@ -1,4 +1,4 @@
-//! Full resends to peers: a walk over the runs of a namespace, page by page.
+//! Resyncs to peers: a paged scan over the runs of a namespace.
 
 use alloc::{boxed::Box, string::String, vec, vec::Vec};
 
@@ -24,10 +24,11 @@ use crate::{
 };
 
 impl Shard {
-    /// A peer's shard asks for full resends.
+    /// Handles a peer shard's resync requests.
     pub(super) fn on_wanted(&mut self, now: Timestamp, key: StreamKey, asked: Vec<WantedWire>) {
         let namespaces = asked.iter().filter_map(|wanted| NamespaceId::parse(&wanted.namespace_id).ok());
-        // A cluster may ask that has not heard yet that it has left. What it has counts as of then.
+        // A request may come from a cluster that does not yet know that it has left. Its state at the time it left
+        // still counts.
         for namespace in namespaces.filter(|id| self.is_member(key.cluster, *id)).collect::<Vec<_>>() {
             self.sender.memberships.ask(key, namespace);
         }
@@ -35,7 +36,7 @@ impl Shard {
         for wanted in asked {
             let Ok(namespace) = NamespaceId::parse(&wanted.namespace_id) else { continue };
             let after = RunId::parse(&wanted.run_id).ok().map(|run| (WorkflowId::from(wanted.workflow_id), run));
-            // It asks again because the stream broke before it had everything.
+            // The peer repeats its request if the stream broke before the resync was complete.
             seeder.asked.insert(namespace, Question { namespace, after, number: wanted.question });
             if wanted.is_restored {
                 seeder.restored.insert(namespace);
@@ -49,14 +50,14 @@ impl Shard {
         self.walk_on(key);
     }
 
-    /// Go on with all full resends.
+    /// Advances all resyncs.
     pub(in crate::shard) fn walk_all(&mut self) {
         for key in self.sender.seeders.0.keys().copied().collect::<Vec<_>>() {
             self.walk_on(key);
         }
     }
 
-    /// Go on with the full resends to one shard of a peer, if the last page was sent.
+    /// Advances the resyncs to one peer shard, if the previous page has been sent.
     pub(super) fn walk_on(&mut self, key: StreamKey) {
         if !self.is_ready() {
             return;
@@ -71,12 +72,13 @@ impl Shard {
             let namespaces = &self.namespaces;
             let is_shared = |id: &NamespaceId| namespaces.get(id).is_some_and(|known| known.is_on(peer));
             let Some(next) = seeder.asked.keys().copied().find(is_shared) else { return };
-            // A cluster that lost its store gets back what it wrote itself, too. So wait until all that it has sent is
+            // A cluster that lost its store also gets its own writes back. So wait until everything that it has sent is
             // durable here.
             if self.receiver.targets().any(|target| target.key.cluster == key.cluster && target.owes_earlier()) {
                 return;
             }
-            // Without its events that are in quarantine here, it could write others under their ids and versions.
+            // Without its events that are quarantined here, the peer could write different ones under the same ids and
+            // versions.
             if seeder.restored.contains(&next) && self.quarantine.may_release_soon(key.cluster, next) {
                 return;
             }
@@ -104,11 +106,11 @@ impl Shard {
         }
     }
 
-    /// Send a peer the removals of runs, from `after` on. Answers whether there were any.
+    /// Sends a peer the next page of removed runs, following `after`. Returns whether there were any.
     ///
-    /// They go before all other runs. Otherwise a run that follows a removed one would end a copy that the peer has, as
-    /// if that had been running until then. A peer without a copy needs them, too: another cluster that does not know
-    /// of the removal may send it one.
+    /// Removals precede all other runs. Otherwise the successor of a removed run would terminate the peer's copy of it,
+    /// as if that had been running until then. A peer without a copy needs them, too: another cluster that does not
+    /// know of the removal may send it one.
     fn send_removed(&mut self, key: StreamKey, namespace: NamespaceId, after: Option<Place>) -> bool {
         let removed = self.tombstones.of_namespace(namespace, after.as_ref());
         let removed =
@@ -122,7 +124,8 @@ impl Shard {
         is_written
     }
 
-    /// A run was removed. Peers that are getting a full resend of its namespace may be past its place among the removed runs.
+    /// Sends a new removal to the peers whose resync of the namespace may already be past its position among the
+    /// removed runs.
     pub(in crate::shard) fn send_late_removal(&mut self, run: &RunKey) {
         let namespace = run.workflow.namespace;
         let is_past = |walk: &Walk| {
@@ -139,9 +142,10 @@ impl Shard {
         }
     }
 
-    /// The last task of a run has left quarantine. If the cluster that sent it was restored from a backup, it may have lost
-    /// those events, and its full resend came without them. Then only this cluster has them, and sends the run to all.
-    /// `is_inherited`: an earlier owner of the shard may have seen the signs of that.
+    /// Resyncs a run, if necessary, after its last task has left quarantine. If the cluster that sent the task was
+    /// restored from a backup, it may have lost those events, and its resync did not include them. Then only this
+    /// cluster has them, and sends the run to all peers. `is_inherited` means that a previous owner of the shard may
+    /// have seen evidence of such a restore.
     pub(in crate::shard) fn resend_released(
         &mut self,
         now: Timestamp,
@@ -150,7 +154,8 @@ impl Shard {
         is_inherited: bool,
     ) {
         let (from, task) = (last.cluster, last.source);
-        // Only frames with tasks name the life. But the ids of a restored store are far above all earlier ones.
+        // Only frames with tasks carry the store incarnation. But a restored store's task ids are far above all earlier
+        // ones.
         let leap = TaskIds::of_range(RangeId(0).next(true)).peek().0 / 2;
         let has_passed_over =
             self.sender.seeders.0.iter().any(|(key, seeder)| key.cluster == from && seeder.has_passed_over);
@@ -169,7 +174,8 @@ impl Shard {
         }
     }
 
-    /// Tell a peer of removed runs. Answers whether there were any. `by_walk`: its walk goes on behind the last of them.
+    /// Writes the tasks that replicate removed runs to a peer, and returns whether there were any. If the runs are a
+    /// page of the peer's scan, the scan continues after the last of them.
     fn write_removed(&mut self, key: StreamKey, removed: Vec<(RunKey, Removal)>, by_walk: bool) -> bool {
         let Some(ids) = self.storage.ids() else { return false };
         let lowest = ids.peek();
@@ -192,7 +198,7 @@ impl Shard {
         true
     }
 
-    /// The removals up to `last` were written, or the write failed.
+    /// Handles the outcome of writing the removals up to `last`.
     pub(in crate::shard) fn on_removed_written(&mut self, key: StreamKey, last: Place, is_written: bool) {
         if let Some(removed) = self.walk_of(key).and_then(|walk| walk.removed.as_mut()) {
             removed.is_writing = false;
@@ -206,7 +212,7 @@ impl Shard {
         self.sender.seeders.0.get_mut(&key)?.walk.as_mut()
     }
 
-    /// A page of a namespace's runs was read.
+    /// Handles a loaded page of a namespace's runs.
     pub(in crate::shard) fn on_runs_loaded(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
         let topology = &self.topology;
         let (ours, theirs) = (topology.shards_of(topology.current_id()), topology.shards_of(key.cluster));
@@ -234,7 +240,7 @@ impl Shard {
         self.finish_page(now, key);
     }
 
-    /// The tasks of some runs were written, or were not needed.
+    /// Records that the resync tasks of these runs were written or were not needed.
     pub(in crate::shard) fn on_seeded(&mut self, now: Timestamp, seeded: &[(StreamKey, RunKey)]) {
         for (key, run) in seeded {
             if let Some(seeder) = self.sender.seeders.0.get_mut(key) {
@@ -244,7 +250,7 @@ impl Shard {
         }
     }
 
-    /// The walk no longer waits for a run.
+    /// Stops the scan from waiting for a run.
     fn pass(&mut self, now: Timestamp, key: StreamKey, run: &RunKey) {
         let walk = self.sender.seeders.0.get_mut(&key).and_then(|seeder| seeder.walk.as_mut());
         if walk.is_some_and(|walk| walk.writing.remove(run)) {
@@ -252,7 +258,7 @@ impl Shard {
         }
     }
 
-    /// When all of a page is written, note that the peer is to be told so behind it.
+    /// Once the whole page is written, queues the announcement of its completion behind its tasks.
     fn finish_page(&mut self, now: Timestamp, key: StreamKey) {
         if self.storage.range().is_none() {
             return;
@@ -266,8 +272,9 @@ impl Shard {
         self.pump_soon(now);
     }
 
-    /// A run cannot be read. It is tried again for as long as the stream is open, less and less often. The walk waits a
-    /// while, because a store may fail for a moment only. Then it goes on without the run, and operators are told.
+    /// Handles a run that cannot be read. It is retried with exponential backoff for as long as the stream is open. The
+    /// scan waits for a while, because the store's failure may be transient. Then it skips the run and reports that to
+    /// operators.
     pub(in crate::shard) fn on_seed_unreadable(&mut self, now: Timestamp, run: RunKey, key: StreamKey, reason: String) {
         let Some(seeder) = self.sender.seeders.0.get_mut(&key) else { return };
         let unread = seeder.unread.entry(run.clone()).or_default();
@@ -282,7 +289,7 @@ impl Shard {
         }
     }
 
-    /// Try again to read the runs that could not be read.
+    /// Retries the unreadable runs whose backoff is over.
     pub(in crate::shard) fn read_unread(&mut self, now: Timestamp) {
         let mut due = Vec::new();
         for (key, seeder) in &mut self.sender.seeders.0 {
@@ -301,9 +308,9 @@ impl Shard {
     }
 }
 
-/// Runs per page. New writes wait behind one page at most.
+/// Runs per page. New writes are delayed by at most one page.
 const PAGE: usize = 64;
-/// How often a run is read before the walk goes on without it. That takes half a minute.
+/// How often a run is read before the scan skips it. These attempts take half a minute.
 const MOST_READS: u32 = 10;
-/// How often the pause before the next try doubles.
+/// How many times the backoff doubles.
 const LONGEST_PAUSE: u32 = 6;

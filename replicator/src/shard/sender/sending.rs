@@ -1,4 +1,4 @@
-//! What is sent on a stream, and what an acknowledgement changes.
+//! Sends frames on the outbound streams, and handles their acknowledgements.
 
 use alloc::{
     boxed::Box,
@@ -26,7 +26,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Something happened to a stream on which we send.
+    /// Handles an event of an outbound stream.
     pub(in crate::shard) fn on_source_event(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
         match event {
             StreamEvent::Opened => self.open_source(now, key),
@@ -49,17 +49,16 @@ impl Shard {
         let elsewhere: Vec<(NamespaceId, FailoverVersion)> = self
             .namespaces
             .values()
-            // Also those that this cluster is out of: it may be back before the next failover.
+            // Includes namespaces that this cluster has left: it may rejoin before the next failover.
             .filter(|namespace| !namespace.is_active_in(self.topology.current()))
             .filter(|namespace| !self.failover.is_settling(namespace.id))
             .map(|namespace| (namespace.id, namespace.failover_version))
             .collect();
-        // A peer that never connected gets everything from the beginning: none of the tasks that it may need was
-        // deleted.
+        // A peer that has never connected starts from the beginning: no task that it may need has been deleted.
         let source = self.sender.sources.entry(key).or_insert_with(|| Source::new(key, TaskId(0)));
         source.open(now);
         source.owes_settled = elsewhere.into_iter().map(|(id, version)| (end, id, version)).collect();
-        // The peer asks again for the full resends that it needs.
+        // The peer repeats its resync requests.
         self.sender.seeders.forget(key);
         self.remind_of_rejoined();
         self.pump(key);
@@ -78,7 +77,7 @@ impl Shard {
             let namespaces = ours.held_namespace_ids.iter();
             namespaces.filter_map(|namespace| NamespaceId::parse(namespace).ok()).collect()
         });
-        // A cluster of Temporal says nothing, and knows all of them.
+        // A Temporal cluster announces no features, and supports all of them.
         let features = extension.as_ref().map_or(Feature::ALL.into(), |ours| Feature::of_numbers(&ours.features));
         if source.features.as_ref() != Some(&features) {
             source.features = Some(features);
@@ -100,8 +99,9 @@ impl Shard {
         self.look_at_handovers();
     }
 
-    /// Send every peer what is readable: at once after a silence, else at the next moment of a beat that all shards
-    /// share, so that many writes go together. While a failover or handover waits for a peer, they are sent at once.
+    /// Sends the readable tasks to every peer: immediately after an idle period, otherwise at the next tick of an
+    /// interval that all shards share, so that writes are batched. While a failover or handover is waiting for a peer,
+    /// tasks are always sent immediately.
     pub(in crate::shard) fn pump_soon(&mut self, now: Timestamp) {
         let beat = Timestamp(now.0 - now.0.rem_euclid(BEAT));
         let owes_settled = self.sender.sources.values().any(|source| source.is_open && !source.owes_settled.is_empty());
@@ -115,7 +115,7 @@ impl Shard {
         }
     }
 
-    /// Send every peer what is readable.
+    /// Sends the readable tasks to every peer.
     pub(in crate::shard) fn pump_all(&mut self) {
         let open: Vec<StreamKey> =
             self.sender.sources.values().filter(|source| source.is_open).map(|s| s.key).collect();
@@ -137,7 +137,7 @@ impl Shard {
                 return;
             }
             if source.has_gap(floor) {
-                // Writes with lower ids may still be under way.
+                // Writes with lower ids may still be in flight.
                 if end <= floor {
                     return;
                 }
@@ -153,8 +153,8 @@ impl Shard {
         self.walk_on(key);
     }
 
-    /// Put readable rows that were not looked at into lanes, as far as these have room, and then those that did not fit
-    /// before. Rows that are not in memory are read.
+    /// Adds the readable rows that have not been scanned to the lanes, up to their capacity, and refills lanes with the
+    /// rows that did not fit earlier. Rows that are not in memory are read from the store.
     fn look_on(&mut self, key: StreamKey, end: TaskId) {
         while let Some(source) = self.sender.sources.get(&key).filter(|source| !source.is_reading()) {
             let (after, again) = match source.lanes.starving() {
@@ -177,8 +177,8 @@ impl Shard {
         }
     }
 
-    /// Put rows into lanes: those that follow what was looked at, or those that a lane wants again. With `end`, these
-    /// are all rows below it.
+    /// Adds rows to the lanes: either the rows that follow the scanned ones, or those that refill one lane. If `end` is
+    /// given, these are all the rows below it.
     fn look_at(&mut self, key: StreamKey, rows: Vec<BacklogTask>, end: Option<TaskId>, again: Option<lanes::Key>) {
         let Some(last) = end.map(|end| TaskId(end.0 - 1)).or(rows.last().map(|row| row.task.key.id)) else { return };
         let rows: Vec<BacklogTask> = rows.into_iter().filter(|row| self.concerns(key, row)).collect();
@@ -194,7 +194,7 @@ impl Shard {
         source.on_sent([]);
     }
 
-    /// Tasks that the peer lacks were deleted: tell it so, and go on with what is written from now on.
+    /// Announces a gap, because tasks that the peer lacks were deleted. The stream continues with new writes.
     fn send_gap(&mut self, key: StreamKey, end: TaskId) {
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         let is_new = source.acked == TaskId(0);
@@ -208,7 +208,7 @@ impl Shard {
         self.report(Report::GapTold { to: key.cluster, is_new });
     }
 
-    /// Tell a peer which namespaces it has again.
+    /// Announces to a peer which namespaces it has rejoined.
     pub(super) fn send_rejoined(&mut self, key: StreamKey, rejoined: Vec<String>) {
         let Some(source) = self.sender.sources.get(&key) else { return };
         let messages = wire::WorkflowReplicationMessages {
@@ -219,7 +219,7 @@ impl Shard {
         self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
     }
 
-    /// Send the next frame: of each namespace in turn, as much as fits. Answers whether there was anything.
+    /// Sends the next frame, filled round-robin from the namespaces' lanes. Returns whether there was anything to send.
     fn send_frame(&mut self, key: StreamKey, end: TaskId) -> bool {
         let Some(source) = self.sender.sources.get_mut(&key) else { return false };
         let (mut tasks, mut bytes, mut count) = (Vec::new(), 0, 0);
@@ -247,8 +247,8 @@ impl Shard {
         true
     }
 
-    /// Whether a row is about a workflow of the peer's shard, in a namespace that the peer has. Rows of an unknown
-    /// namespace are sent: better twice than never.
+    /// Whether a row belongs to a workflow of the peer shard, in a namespace that the peer has. Rows of an unknown
+    /// namespace are sent: a duplicate is better than a loss.
     pub(super) fn concerns(&self, key: StreamKey, row: &BacklogTask) -> bool {
         let workflow = &row.task.run.workflow;
         if !row.task.is_for(key.cluster) {
@@ -260,8 +260,8 @@ impl Shard {
             && self.topology.is_way_of(workflow, key.cluster, key.cluster, key.shard)
     }
 
-    /// Tell a peer which namespaces are settled here, and which pages of its full resends are complete, once everything
-    /// that was written before was sent.
+    /// Announces to a peer which namespaces have quiesced here, and which resync pages are complete, once all earlier
+    /// tasks have been sent.
     fn report_settled(&mut self, key: StreamKey) {
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         let sent = source.sent;
@@ -286,7 +286,7 @@ impl Shard {
         self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
     }
 
-    /// Older tasks were read for a peer.
+    /// Handles older tasks that were read from the store for a peer.
     pub(in crate::shard) fn on_backlog_loaded(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         let Some((end, again)) = source.end_read(id) else { return };
@@ -303,14 +303,14 @@ impl Shard {
     }
 }
 
-/// Tasks per frame and per read of older ones.
+/// The maximum number of tasks per frame and per backlog read.
 const FRAME_TASKS: usize = 128;
-/// Tasks that are looked at together, when they are in memory.
+/// The number of in-memory tasks that are scanned at a time.
 const LOOK: usize = 512;
-/// A frame is closed when its events reach this, well below what a message may hold.
+/// A frame is closed when its events reach this size, which is well below the message size limit.
 const FRAME_BYTES: usize = 1 << 20;
-/// Nanoseconds between the moments at which replication tasks are sent. Sending one write costs about as much as
-/// sending ten, and the way to a peer takes about that long anyway.
+/// The interval at which replication tasks are sent, in nanoseconds. Sending one write costs about as much as sending
+/// ten, and the latency to a peer is about this long anyway.
 const BEAT: i64 = 40_000_000;
 
 const _: () = assert!(FRAME_TASKS <= WINDOW, "a frame fits the window");

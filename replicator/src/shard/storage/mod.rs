@@ -1,5 +1,4 @@
-//! The shard and its store: whether the shard is ours, what is being read and written, and the outputs that wait for
-//! writes.
+//! The shard's interface to its store: ownership, the reads and writes in flight, and the outputs that wait for writes.
 
 mod outbox;
 mod ownership;
@@ -16,21 +15,21 @@ use crate::{
     workflow::transaction::draft::TaskIds,
 };
 
-/// A shard's side of its store.
+/// A shard's view of its store.
 #[derive(Debug)]
 pub(crate) struct Storage {
     shard: ShardId,
     ownership: Ownership,
     writes: BTreeMap<TransactionId, InFlight>,
-    /// But for the read of the shard's own record.
+    /// The reads in flight, except the one that acquires the shard.
     reads: BTreeMap<LoadId, Wanted>,
     outbox: Outbox<Output>,
-    /// Numbers reads and writes.
+    /// The last id assigned to a read or write.
     last_id: u64,
 }
 
 impl Storage {
-    /// The shard is not owned yet.
+    /// Creates the storage of a shard that is not owned yet.
     pub(crate) fn new(shard: ShardId) -> Self {
         Self {
             shard,
@@ -45,14 +44,15 @@ impl Storage {
     // -----------------------------------------------------------------------------------------------------------------
     // Ownership
 
-    /// Ask for the shard. The answer to the read brings its range and its record.
+    /// Starts acquiring the shard. The result of the read carries its range and its record.
     pub(crate) fn acquire(&mut self, leaps: bool) {
         let load = LoadId(self.next_id());
         self.ownership = Ownership::Acquiring { load, leaps };
         self.say(Output::Load(load, Load::AcquireShard { leaps }));
     }
 
-    /// Whether a read was to bring the shard, and if so, whether the new range was to be far above all others.
+    /// If this is the read that acquires the shard, returns whether it skips ahead to a range far above all earlier
+    /// ones.
     pub(crate) fn was_to_acquire(&self, id: LoadId) -> Option<bool> {
         match self.ownership {
             Ownership::Acquiring { load, leaps } if load == id => Some(leaps),
@@ -60,17 +60,17 @@ impl Storage {
         }
     }
 
-    /// The shard is ours under `range`.
+    /// Records that the shard is owned under `range`.
     pub(crate) fn become_owned(&mut self, range: RangeId) {
         self.ownership.become_owned(range);
     }
 
-    /// The shard is being given to another host.
+    /// Starts releasing the shard to another host.
     pub(crate) fn leave(&mut self) {
         self.ownership.leave();
     }
 
-    /// What ownership brought could not be read: the shard has to be acquired again.
+    /// Drops ownership because the shard's state could not be loaded. The shard must be acquired again.
     pub(crate) fn disown(&mut self) {
         self.ownership = Ownership::None;
     }
@@ -80,17 +80,17 @@ impl Storage {
         self.ownership.is_owned()
     }
 
-    /// Whether the shard is ours and is not being given to another host.
+    /// Whether the shard is owned and is not being released.
     pub(crate) fn is_kept(&self) -> bool {
         matches!(self.ownership, Ownership::Owned { is_leaving: false, .. })
     }
 
-    /// Whether a new range is wanted, and nothing is under way that the old one could fence.
+    /// Whether the range is nearly exhausted, and no write is in flight that renewing it could fence.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.ownership.is_exhausted() && self.writes.is_empty()
     }
 
-    /// The range under which the shard is ours.
+    /// The range under which the shard is owned.
     pub(crate) fn range(&self) -> Option<RangeId> {
         match &self.ownership {
             Ownership::Owned { range, .. } => Some(*range),
@@ -98,7 +98,7 @@ impl Storage {
         }
     }
 
-    /// Where new tasks get their ids, if the shard is ours.
+    /// The task id allocator, if the shard is owned.
     pub(crate) fn ids(&mut self) -> Option<&mut TaskIds> {
         match &mut self.ownership {
             Ownership::Owned { ids, .. } => Some(ids),
@@ -106,7 +106,7 @@ impl Storage {
         }
     }
 
-    /// Every id that was drawn so far is lower, whether or not it is durable.
+    /// Every task id that has been allocated is lower than this, whether or not it is durable.
     pub(crate) fn drawn_end(&self) -> TaskId {
         match &self.ownership {
             Ownership::Owned { ids, .. } => ids.peek(),
@@ -114,21 +114,20 @@ impl Storage {
         }
     }
 
-    /// Every id below is durable or was never written: so far the replication queue may be read.
+    /// The exclusive read limit of the replication queue: every lower id is durable or was never written.
     pub(crate) fn readable_end(&self) -> TaskId {
         let next = self.drawn_end();
         if planted(Defect::InFlightIsPassedOver) {
             return next;
         }
-        // A write of the shard's record alone has no task ids, and holds nothing back. It does not raise the end
-        // either.
+        // A write of only the shard record has no task ids. It neither lowers the limit nor raises it.
         self.writes.values().map(|flight| flight.lowest).min().map_or(next, |lowest| lowest.min(next))
     }
 
     // -----------------------------------------------------------------------------------------------------------------
     // Reads
 
-    /// Begin a read.
+    /// Starts a read.
     pub(crate) fn read(&mut self, wanted: Wanted, load: Load) -> LoadId {
         let id = LoadId(self.next_id());
         self.reads.insert(id, wanted);
@@ -136,12 +135,12 @@ impl Storage {
         id
     }
 
-    /// What the answer to a read is for; `None` if nobody waits for it any more.
+    /// Returns the purpose of a completed read, or `None` if the read was abandoned.
     pub(crate) fn take_read(&mut self, id: LoadId) -> Option<Wanted> {
         self.reads.remove(&id)
     }
 
-    /// Nobody waits for the reads that are under way.
+    /// Abandons the reads in flight.
     pub(crate) fn forget_reads(&mut self) {
         self.reads.clear();
     }
@@ -149,13 +148,13 @@ impl Storage {
     // -----------------------------------------------------------------------------------------------------------------
     // Writes
 
-    /// A transaction that does nothing yet, if the shard is ours.
+    /// Returns an empty transaction, if the shard is owned.
     pub(crate) fn transaction(&mut self) -> Option<Transaction> {
         let range = self.range()?;
         Some(Transaction::of(TransactionId(self.next_id()), self.shard, range))
     }
 
-    /// Begin a write. `flight` says what follows from its outcome.
+    /// Starts a write, together with the effects that depend on its outcome.
     pub(crate) fn write(&mut self, transaction: Transaction, flight: InFlight) -> TransactionId {
         assert_eq!(Some(transaction.range), self.range(), "every write is fenced by the shard's current range id");
         let id = transaction.id;
@@ -164,32 +163,33 @@ impl Storage {
         id
     }
 
-    /// Writes under way.
+    /// The writes in flight.
     pub(crate) fn writes(&self) -> impl Iterator<Item = &InFlight> {
         self.writes.values()
     }
 
-    /// A write has an outcome; `None` if it was given up before.
+    /// Takes a write whose outcome has arrived. Returns `None` if it was abandoned earlier.
     pub(crate) fn take_write(&mut self, id: TransactionId) -> Option<InFlight> {
         self.writes.remove(&id)
     }
 
-    /// The outcome says too little: the write counts as under way until all are given up.
+    /// Puts back a write whose outcome is inconclusive. It counts as in flight until all writes are abandoned.
     pub(crate) fn put_back(&mut self, id: TransactionId, flight: InFlight) {
         self.writes.insert(id, flight);
     }
 
-    /// Give all writes up.
+    /// Abandons and returns all writes in flight.
     pub(crate) fn take_writes(&mut self) -> BTreeMap<TransactionId, InFlight> {
         core::mem::take(&mut self.writes)
     }
 
-    /// A write is durable: let out what waited for it.
+    /// Releases the outputs that waited for a write that is durable.
     pub(crate) fn on_committed(&mut self, id: TransactionId) {
         self.outbox.on_committed(id);
     }
 
-    /// A write failed, or its outcome is unknown: what waited for it must be answered differently.
+    /// Returns the outputs that waited for a write that failed or has an unknown outcome. They must not be emitted as
+    /// they are.
     pub(crate) fn on_rejected(&mut self, id: TransactionId) -> Vec<Output> {
         self.outbox.on_rejected(id)
     }
@@ -197,17 +197,17 @@ impl Storage {
     // -----------------------------------------------------------------------------------------------------------------
     // Outputs
 
-    /// Let an output out now.
+    /// Emits an output immediately.
     pub(crate) fn say(&mut self, output: Output) {
         self.outbox.push(output);
     }
 
-    /// Let an output out when a write is durable.
+    /// Emits an output once the write is durable.
     pub(crate) fn say_after(&mut self, id: TransactionId, output: Output) {
         self.outbox.push_after(id, output);
     }
 
-    /// Tell a caller now that its request failed.
+    /// Replies to a request with an error, immediately.
     pub(crate) fn refuse(&mut self, id: RequestId, failure: Failure) {
         self.say(Output::Reply(id, Box::new(Err(failure))));
     }
@@ -223,7 +223,7 @@ impl Storage {
     }
 }
 
-/// What a read was for.
+/// The purpose of a read.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Wanted {
     /// The workflow of a slot.
@@ -232,8 +232,8 @@ pub(crate) enum Wanted {
     Queue(Category),
     /// Replication tasks that a peer lacks and memory does not hold.
     Backlog(StreamKey),
-    /// Runs for a full resend to a peer.
+    /// A page of runs for a resync to a peer.
     Runs(StreamKey),
-    /// Events of a run that a peer has.
+    /// Events of a run, fetched from a peer.
     PeerHistory(WorkflowKey, RunId),
 }

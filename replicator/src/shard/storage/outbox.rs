@@ -1,8 +1,8 @@
 //! Outputs that wait for the write they depend on.
 //!
-//! A reply, a notification and a replicated task may only be seen once the transaction that justifies them is durable.
-//! The outbox makes that an ordering of this core instead of a habit of its driver: what was pushed behind a transaction
-//! comes out after that transaction commits, and never comes out if it does not.
+//! A reply, a notification or a replication task may only become visible once the transaction that justifies it is
+//! durable. The outbox enforces this in the core, rather than relying on the driver: an output that is pushed behind a
+//! transaction is emitted after that transaction commits, and never if it does not.
 
 use alloc::{
     collections::{BTreeMap, VecDeque},
@@ -18,7 +18,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Outbox<O> {
     ready: VecDeque<O>,
-    /// Outputs behind each transaction in flight. A key is present exactly while it is in flight.
+    /// The outputs behind each transaction. A key is present exactly while its transaction is in flight.
     held: BTreeMap<TransactionId, Vec<O>>,
 }
 
@@ -29,19 +29,19 @@ impl<O> Default for Outbox<O> {
 }
 
 impl<O> Outbox<O> {
-    /// Emit `output` as soon as it is asked for.
+    /// Emits `output` at the next poll.
     pub(super) fn push(&mut self, output: O) {
         self.ready.push_back(output);
     }
 
-    /// Emit `commit` now and remember that `id` is in flight.
+    /// Emits `commit` and records that `id` is in flight.
     pub(super) fn begin(&mut self, id: TransactionId, commit: O) {
         let before = self.held.insert(id, Vec::new());
         assert!(before.is_none(), "{id:?} began twice");
         self.ready.push_back(commit);
     }
 
-    /// Emit `output` once `id` has committed.
+    /// Emits `output` once `id` has committed.
     pub(super) fn push_after(&mut self, id: TransactionId, output: O) {
         if planted(Defect::AckBeforeDurable) {
             return self.push(output);
@@ -49,13 +49,13 @@ impl<O> Outbox<O> {
         self.held.get_mut(&id).expect("transaction in flight").push(output);
     }
 
-    /// `id` is durable: release everything behind it.
+    /// Releases the outputs behind `id`, which is durable.
     pub(super) fn on_committed(&mut self, id: TransactionId) {
         let released = self.held.remove(&id).expect("transaction in flight");
         self.ready.extend(released);
     }
 
-    /// `id` did not commit: hand back what must now be answered differently.
+    /// Returns the outputs behind `id`, which did not commit. They must not be emitted as they are.
     pub(super) fn on_rejected(&mut self, id: TransactionId) -> Vec<O> {
         self.held.remove(&id).expect("transaction in flight")
     }

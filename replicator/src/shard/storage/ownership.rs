@@ -1,38 +1,38 @@
-//! Whether the shard is ours, and the sequence of ids that ownership brings.
+//! Ownership of the shard, and the task id sequence that comes with it.
 
 use crate::{ids::RangeId, io::LoadId, workflow::transaction::draft::TaskIds};
 
-/// Whether the shard is ours.
+/// Whether this host owns the shard.
 #[derive(Debug)]
 pub(super) enum Ownership {
-    /// Not yet asked for.
+    /// Not requested yet.
     None,
-    /// Asked for; the answer brings the range.
+    /// Requested; the response carries the range.
     Acquiring {
-        /// The question.
+        /// The read that acquires the shard.
         load: LoadId,
-        /// Whether the range is to be far above all others.
+        /// Whether the range must be far above all earlier ones.
         leaps: bool,
     },
-    /// Ours, under this range: every write names it.
+    /// Owned under this range, which fences every write.
     Owned {
         /// The range.
         range: RangeId,
         /// Ids for events and tasks.
         ids: TaskIds,
-        /// Whether it is being given to another host: nothing is decided any more.
+        /// Whether the shard is being released to another host, so that nothing more is decided.
         is_leaving: bool,
     },
 }
 
 impl Ownership {
-    /// The shard was taken over under `range`.
+    /// Records that the shard was acquired under `range`.
     pub(super) fn become_owned(&mut self, range: RangeId) {
         assert!(matches!(self, Self::Acquiring { .. }), "a shard is acquired before it is owned");
         *self = Self::Owned { range, ids: TaskIds::of_range(range), is_leaving: false };
     }
 
-    /// The shard is being given to another host.
+    /// Starts releasing the shard to another host.
     pub(super) fn leave(&mut self) {
         match self {
             Self::Owned { is_leaving, .. } => *is_leaving = true,
@@ -40,16 +40,18 @@ impl Ownership {
         }
     }
 
-    /// Whether decisions may be made: the shard is and stays ours, and its ids will last for the largest decision.
+    /// Whether decisions may be made: the shard is owned, is not being released, and has enough ids left for the
+    /// largest transaction.
     pub(super) fn is_owned(&self) -> bool {
         matches!(self, Self::Owned { ids, is_leaving: false, .. } if ids.left() > RESERVE)
     }
 
-    /// Whether the range is nearly used up, and another one is wanted.
+    /// Whether the range is nearly used up, so that a new one is needed.
     pub(super) fn is_exhausted(&self) -> bool {
         matches!(self, Self::Owned { ids, is_leaving: false, .. } if ids.left() <= RESERVE)
     }
 }
 
-/// More ids than one transaction draws: a completed workflow task may record 2,000 events and schedule as many tasks.
+/// More ids than one transaction allocates: a completed workflow task may record 2,000 events and schedule as many
+/// tasks.
 const RESERVE: i64 = 1 << 16;

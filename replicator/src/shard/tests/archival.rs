@@ -1,4 +1,4 @@
-//! Closed runs go to the archives before retention removes them.
+//! Closed runs are archived before retention removes them.
 
 use super::world::{A, B, World, workflow};
 use crate::ids::RunId;
@@ -13,7 +13,7 @@ fn closed_in_both() -> (World, RunId) {
     (world, run)
 }
 
-/// Answer what a cluster wants archived. Returns how many runs those were.
+/// Completes a cluster's pending archival attempts, and returns their number.
 fn answer(world: &mut World, cluster: usize, is_archived: bool) -> usize {
     let asked = std::mem::take(&mut world.clusters[cluster].archiving);
     for key in &asked {

@@ -1,4 +1,4 @@
-//! A workflow starts another one, signals it, and hears of its end: once, whatever fails.
+//! A workflow starts a child, signals it, and is notified of its close: exactly once, despite failures.
 
 use std::{format, string::String, vec, vec::Vec};
 
@@ -71,7 +71,7 @@ fn work_on(world: &mut World, cluster: usize, workflow: &WorkflowKey, commands: 
     world.reply(cluster, asked).expect("it is answered").expect("the completion is taken");
 }
 
-/// What the parent's history says of other workflows.
+/// The parent's history events that concern other workflows.
 fn news(world: &World, cluster: usize) -> String {
     let run = world.current(cluster).expect("a run").run.run;
     let is_news = |word: &&str| ["Child", "External"].iter().any(|part| word.contains(part));
@@ -97,8 +97,8 @@ fn a_parent_hears_of_its_child_once_and_in_every_cluster() {
     assert!(current(&world, A, &child_key()).is_some_and(|child| child.ties.table.is_empty()));
 }
 
-/// The child was started and signalled, and the parent's cluster dies before it hears of it. After its restart, or in
-/// another cluster, the parent asks again.
+/// The child was started and signalled, and the parent's cluster crashes before it receives the responses. After the
+/// restart, or in another cluster, the parent retries.
 #[test]
 fn a_call_whose_answer_was_lost_counts_once() {
     for moves in [false, true] {
@@ -127,7 +127,7 @@ fn a_call_whose_answer_was_lost_counts_once() {
     }
 }
 
-/// The parent closes, or goes on in another run. What becomes of its child is what it asked for.
+/// The parent closes or continues as new. Its child is handled according to the parent close policy.
 #[test]
 fn children_are_closed_with_their_parent_as_it_asked() {
     for end in [done(), go_on()] {
@@ -150,7 +150,7 @@ fn children_are_closed_with_their_parent_as_it_asked() {
     }
 }
 
-/// The parent begins again where the child had started. The child has ended since, and does not end twice.
+/// The parent is reset to a point after the child had started. The child has closed since, and does not close twice.
 #[test]
 fn a_reset_parent_hears_of_a_child_that_has_ended() {
     let mut world = World::new(2);
@@ -168,8 +168,8 @@ fn a_reset_parent_hears_of_a_child_that_has_ended() {
     world.agree();
 }
 
-/// The parent was terminated, and its child with it, or the child ended by itself afterwards. Nobody was there to hear of that.
-/// Then the parent is reset to a moment at which the child ran.
+/// The parent was terminated, and its child with it, or the child closed on its own afterwards. No parent run was open
+/// to be notified. Then the parent is reset to a point at which the child was running.
 #[test]
 fn a_reset_parent_hears_of_a_child_that_ended_after_it() {
     use ParentClosePolicy::{Abandon, Terminate};
@@ -202,7 +202,7 @@ fn a_reset_parent_hears_of_a_child_that_ended_after_it() {
     }
 }
 
-/// The child still runs. It tells the new run when it ends, and is asked only once.
+/// The child is still running. It notifies the new run when it closes, and is called only once.
 #[test]
 fn a_reset_parent_hears_of_a_child_that_goes_on() {
     let mut world = World::new(2);
@@ -220,8 +220,8 @@ fn a_reset_parent_hears_of_a_child_that_goes_on() {
     world.agree();
 }
 
-/// A worker of the old active cluster has the workflow task of the new run. What the new active cluster hears of the child
-/// must not wait for it.
+/// A worker of the old active cluster holds the new run's workflow task. In the new active cluster, the child's
+/// notification must not wait for that task.
 #[test]
 fn a_reset_parent_hears_of_a_child_that_ends_in_another_cluster() {
     let mut world = World::new(2);
@@ -240,7 +240,7 @@ fn a_reset_parent_hears_of_a_child_that_ends_in_another_cluster() {
     world.agree();
 }
 
-/// The child ended in a cluster that was cut off, and its parent heard it there. That branch of the parent lost.
+/// The child closed in a partitioned cluster, and its parent was notified there. That branch of the parent lost.
 #[test]
 fn a_parent_hears_of_a_child_whose_end_only_a_losing_branch_has() {
     let mut world = World::new(2);
@@ -265,7 +265,8 @@ fn a_parent_hears_of_a_child_whose_end_only_a_losing_branch_has() {
     world.agree();
 }
 
-/// A child in another namespace tells its end where its own cluster believes the parent to be.
+/// A child in another namespace sends its close notification to the cluster that its own cluster believes the parent to
+/// be active in.
 #[test]
 fn a_cluster_that_has_not_heard_of_the_parents_failover_lets_the_child_try_again() {
     let mut world = World::new(2);
@@ -282,7 +283,7 @@ fn a_cluster_that_has_not_heard_of_the_parents_failover_lets_the_child_try_again
     assert_eq!(Answer::of(&reply), None, "{reply:?}");
 }
 
-/// The parent's cluster may be away for longer than runs are kept.
+/// The parent's cluster may be unreachable for longer than the retention period.
 #[test]
 fn a_child_is_kept_until_its_parent_has_heard_of_its_end() {
     let mut world = World::new(2);
@@ -295,7 +296,7 @@ fn a_child_is_kept_until_its_parent_has_heard_of_its_end() {
     days(&mut world, 40);
     assert!(current(&world, A, &child_key()).is_some(), "nobody has answered");
     world.clusters[A].loses_answers = false;
-    // It asks again.
+    // The child retries its notification.
     world.restart(A);
     days(&mut world, 2);
     assert!(current(&world, A, &child_key()).is_none());

@@ -1,4 +1,4 @@
-//! Another cluster confirms the writes of a namespace: callers get their answers when it has them.
+//! Synchronous replication: callers get their replies once another cluster has the namespace's writes.
 
 use std::vec;
 
@@ -6,7 +6,8 @@ use super::handovers::damage_tasks;
 use super::world::{A, B, World, signal_call, workflow};
 use crate::io::{Call, Failure, Request, RequestId, Response};
 
-/// Two clusters with a run that both know, and that a worker works on if `is_worked_on`. `b` confirms what `a` writes.
+/// Two clusters that both have a run, whose workflow task is still pending if `is_worked_on`. `b` is the synchronous
+/// replica of `a`.
 fn world(is_worked_on: bool) -> World {
     let mut world = World::new(2);
     world.stream();
@@ -44,7 +45,7 @@ fn an_answer_waits_until_the_partner_has_the_write() {
     check(&mut world, one, "taken");
 }
 
-/// Events behind a started workflow task are sent when that ends.
+/// Events that are buffered behind a started workflow task are replicated when that task ends.
 #[test]
 fn an_answer_waits_for_events_in_a_buffer() {
     let mut world = world(true);
@@ -58,7 +59,7 @@ fn an_answer_waits_for_events_in_a_buffer() {
     assert!(matches!(world.reply(A, completed), Some(Ok(_))));
 }
 
-/// The partner had a task in quarantine, and let it go while nobody heard of it.
+/// The replica had a quarantined task, and skipped it while it was disconnected.
 #[test]
 fn a_partner_tells_of_its_quarantine_when_it_is_connected_again() {
     let mut world = world(false);
@@ -72,7 +73,7 @@ fn a_partner_tells_of_its_quarantine_when_it_is_connected_again() {
     world.link(false);
     world.skip(B, &kept);
     world.link(true);
-    // It was written before, so nothing is sent.
+    // The signal is a duplicate, so nothing is sent.
     let again = signal(&mut world, "damaged");
     check(&mut world, again, "waits");
     world.tick(100);

@@ -1,6 +1,6 @@
-//! Clusters write while they are disconnected, and receive each other's tasks in any order and any number of times. In
-//! the end they have the same histories, current branch, current run and state. And every acknowledged signal is in the
-//! histories that count, once.
+//! Clusters write while they are disconnected, and receive each other's tasks in any order and any number of times.
+//! They converge to the same histories, current branch, current run and state, and every acknowledged signal is in the
+//! winning histories exactly once.
 
 use std::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 
@@ -53,7 +53,7 @@ fn steps(clusters: usize) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..LONGEST)
 }
 
-/// 60 histories per property, always the same ones; `CONVERGENCE_CASES` asks for more, `CONVERGENCE_SEED` for others.
+/// 60 cases per property, with a fixed seed. `CONVERGENCE_CASES` changes their number, `CONVERGENCE_SEED` the seed.
 fn config() -> ProptestConfig {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     ProptestConfig {
@@ -63,7 +63,7 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// Steps of a history.
+/// The maximum number of steps in a case.
 const LONGEST: usize = 60;
 
 proptest! {
@@ -100,7 +100,7 @@ proptest! {
     }
 }
 
-/// How tasks travel.
+/// The order in which tasks are delivered.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Network {
     /// Tasks of one stream stay in order. Streams may overtake each other.
@@ -112,7 +112,7 @@ enum Network {
 #[track_caller]
 fn run(clusters: usize, steps: &[Step], mut order: u64, network: Network) {
     let mut world = World::new(clusters);
-    // One of them has no room for anything.
+    // One cluster has no cache capacity.
     world.clusters[clusters - 1].shard.limit_cache(0);
     let mut taken: Vec<String> = Vec::new();
     world.start(0, 0);
@@ -125,7 +125,7 @@ fn run(clusters: usize, steps: &[Step], mut order: u64, network: Network) {
         (order >> 33) as usize % count
     };
     world.deliver_in(network == Network::InOrder, pick);
-    // Workflow tasks that have to end, and tasks in quarantine, need some time.
+    // Allow time for workflow tasks to time out and for quarantined tasks to be retried.
     for _ in 0..3 {
         world.tick(11_000);
         world.deliver_all();
@@ -136,8 +136,9 @@ fn run(clusters: usize, steps: &[Step], mut order: u64, network: Network) {
     check_signals(&world, &taken);
 }
 
-/// No run has a signal twice. Every acknowledged signal is in a run that did not lose, or on a branch that had closed
-/// before it learned that it lost. Or the workflow was over when the signal was to be applied, and that was reported.
+/// Checks that no run has a signal twice, and that every acknowledged signal is in a run that did not lose, or on a
+/// branch that had closed before it learned that it lost. Otherwise the workflow was closed when the signal was to be
+/// reapplied, and that was reported.
 #[track_caller]
 fn check_signals(world: &World, taken: &[String]) {
     let mut found: BTreeSet<String> = BTreeSet::new();
@@ -174,7 +175,7 @@ fn carry_out(world: &mut World, clusters: usize, network: Network, index: usize,
     match step {
         Step::Start(cluster) => _ = world.try_start(*cluster),
         Step::Signal(cluster) => {
-            // Every third has no request id of its own.
+            // Every third signal has no request id.
             let name = format!("{}{index}", if index.is_multiple_of(3) { "_" } else { "s" });
             if world.try_signal(*cluster, None, &name).is_ok() {
                 taken.push(name);
@@ -229,8 +230,8 @@ fn carry_out(world: &mut World, clusters: usize, network: Network, index: usize,
     }
 }
 
-/// `b` has a run that a reset made, and continues it as new, before it gets the base. The reset took over the base's
-/// signals with the shared events.
+/// `b` has a run that a reset created, and continues it as new before it receives the base run. The reset inherited the
+/// base run's signals with the shared events.
 #[test]
 fn what_a_reset_shares_with_its_base_is_not_given_to_the_run_that_follows_it() {
     let steps = [
@@ -248,8 +249,8 @@ fn what_a_reset_shares_with_its_base_is_not_given_to_the_run_that_follows_it() {
     run(2, &steps, 39_224_920, Network::Any);
 }
 
-/// `a` applied a signal again on its branch of a run. `b` had reset the run on another branch, without the signal. The
-/// run of the reset wins, and gets the signal.
+/// `a` reapplied a signal on its branch of a run. `b` had reset the run on another branch, without the signal. The
+/// reset run wins, and gets the signal.
 #[test]
 fn what_one_branch_of_the_base_has_is_not_held_for_what_a_reset_of_another_has() {
     let steps = [

@@ -1,4 +1,5 @@
-//! Runs that callers delete: gone at once for callers, gone in every cluster, and not brought back by late tasks.
+//! A run that a caller deletes disappears for callers immediately, is removed in every cluster, and is not resurrected
+//! by late tasks.
 
 use std::{format, string::ToString, vec, vec::Vec};
 
@@ -12,7 +13,7 @@ use crate::{
     task::Category,
 };
 
-/// A run that is over and that every cluster has.
+/// A closed run that every cluster has.
 fn over(clusters: usize) -> (World, RunId) {
     let mut world = World::new(clusters);
     let run = world.start(A, 0);
@@ -63,8 +64,8 @@ fn every_cluster_deletes_what_one_was_asked_to() {
     assert!(world.complaints().is_empty(), "{:?}", world.complaints());
 }
 
-/// A peer gets the end of an open run and its deletion, in either order, repeatedly, and once more after the run is
-/// gone.
+/// A peer receives the close of an open run and its deletion in either order, repeatedly, and once more after the run
+/// is removed.
 #[test]
 fn nothing_that_comes_late_brings_a_deleted_run_back() {
     let scenario = || {
@@ -90,7 +91,7 @@ fn nothing_that_comes_late_brings_a_deleted_run_back() {
     }
 }
 
-/// The store of these tests checks that the tasks in the queues are those that the runs know.
+/// The test store checks that the queued tasks match those that the runs track.
 #[test]
 fn a_deletion_that_overtakes_the_end_of_a_run_leaves_no_task_of_its_activities() {
     let mut world = World::new(2);
@@ -104,7 +105,8 @@ fn a_deletion_that_overtakes_the_end_of_a_run_leaves_no_task_of_its_activities()
     assert!(!world.has(B, run));
 }
 
-/// Issue 11411 of Temporal: a deletion from before a failover does not remove what the cluster that is active now has written since.
+/// Temporal issue 11411: a deletion from before a failover does not remove what the new active cluster has written
+/// since.
 #[test]
 fn a_stale_deletion_deletes_nothing_that_is_newer() {
     let mut world = World::new(2);
@@ -124,8 +126,8 @@ fn a_stale_deletion_deletes_nothing_that_is_newer() {
     assert_eq!(world.story(A, run), world.story(B, run));
 }
 
-/// A run was to be deleted, but its row still exists when events arrive from another cluster, which did not know of the
-/// deletion. Callers see the run again, and no other one is started beside it.
+/// A run is marked for deletion, but its row still exists when events arrive from another cluster that did not know of
+/// the deletion. Callers see the run again, and no second run is started beside it.
 #[test]
 fn a_run_that_went_on_elsewhere_is_not_deleted_any_more() {
     let mut world = World::new(2);
@@ -150,8 +152,8 @@ fn a_run_that_went_on_elsewhere_is_not_deleted_any_more() {
     assert!(world.has(A, run));
 }
 
-/// Two clusters start the same workflow, and the run that wins is deleted. The other run goes on: where the deleted one
-/// was never known, and also where it had lost, as soon as the deletion arrives.
+/// Two clusters start the same workflow, and the winning run is deleted. The other run continues: both where the
+/// deleted run was never known, and, once the deletion arrives, where it had lost.
 #[test]
 fn the_run_that_lost_to_a_deleted_one_goes_on_everywhere() {
     let mut world = World::new(3);
@@ -167,7 +169,7 @@ fn the_run_that_lost_to_a_deleted_one_goes_on_everywhere() {
     world.delete(B, None);
     world.deliver_to(C);
     assert!(!world.has(C, won));
-    // Now `b` gets the run that `a` has started, and goes on with it.
+    // `b` receives the run that `a` started, and continues it.
     rest.iter().filter(|wire| wire.to == B).for_each(|wire| world.deliver(wire));
     world.signal(B, "one");
     world.deliver_to(C);
@@ -175,7 +177,7 @@ fn the_run_that_lost_to_a_deleted_one_goes_on_everywhere() {
     assert_eq!(world.current(C).map(|state| state.run.run), Some(lost));
 }
 
-/// A run was deleted under one version and went on under a higher one. It comes back as a whole, not in part.
+/// A run was deleted under one version and continued under a higher one. It is restored in full, not in part.
 #[test]
 fn newer_events_of_a_deleted_run_bring_all_of_it_back() {
     let mut world = World::new(3);
@@ -195,7 +197,7 @@ fn newer_events_of_a_deleted_run_bring_all_of_it_back() {
     assert_eq!(world.fetches.last().map(|fetch| fetch.starts_with("-..")), Some(true), "{:?}", world.fetches);
 }
 
-/// In Temporal the answer deletes the run.
+/// In Temporal, this response deletes the run.
 #[test]
 fn a_peer_that_has_not_the_run_deletes_nothing() {
     let mut world = World::new(2);
@@ -215,7 +217,7 @@ fn a_peer_that_has_not_the_run_deletes_nothing() {
     assert_eq!(world.clusters[B].shard.quarantined().count(), 1, "what cannot be applied is kept");
 }
 
-/// A run made by a reset reads on, whichever of the two is deleted, in every cluster.
+/// A reset run and its base stay readable in every cluster, whichever of the two is deleted.
 #[test]
 fn a_shared_beginning_outlives_the_run_it_was_written_in() {
     for delete_base in [true, false] {
@@ -236,7 +238,7 @@ fn a_shared_beginning_outlives_the_run_it_was_written_in() {
     }
 }
 
-/// A reset of a run that a peer was told to delete before: the peer fetches what it shares.
+/// The peer has already deleted the base run of a reset, so it fetches the shared events.
 #[test]
 fn a_run_made_by_a_reset_of_a_deleted_one_is_fetched_whole() {
     let mut world = World::new(2);
@@ -256,7 +258,7 @@ fn a_run_made_by_a_reset_of_a_deleted_one_is_fetched_whole() {
     assert_eq!(world.story(A, new), world.story(B, new));
 }
 
-/// Quarantine does not hold up a deletion, and the run's tasks there are removed with it.
+/// Quarantine does not block a deletion, and the run's quarantined tasks are removed with it.
 #[test]
 fn a_deletion_overtakes_what_is_in_quarantine() {
     let (mut world, run) = over(2);
@@ -273,7 +275,7 @@ fn a_deletion_overtakes_what_is_in_quarantine() {
     assert!(!world.has(B, run));
 }
 
-/// A tombstone stays for as long as the run would have been kept.
+/// A tombstone is kept for as long as the run would have been retained.
 #[test]
 fn tombstones_do_not_stand_for_ever() {
     let mut world = wired(2);

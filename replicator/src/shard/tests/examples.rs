@@ -1,5 +1,5 @@
-//! The worked examples of conflicts, zombies and stale tasks: their tables and trees, on every cluster, in whichever order
-//! tasks arrive.
+//! The worked examples of conflicts, zombies and stale tasks: their tables and trees, on every cluster, for every order
+//! in which tasks can arrive.
 
 use std::vec::Vec;
 
@@ -28,7 +28,7 @@ fn step_0(delay: u64) -> (World, RunId) {
     (world, run)
 }
 
-/// Deliver what is on its way in each order; each time from the beginning.
+/// Delivers the tasks in transit in every order, rerunning the scenario each time.
 fn in_every_order(scenario: impl Fn() -> (World, RunId), check: impl Fn(&World, RunId)) {
     let (mut world, _) = scenario();
     world.flush();
@@ -44,12 +44,12 @@ fn in_every_order(scenario: impl Fn() -> (World, RunId), check: impl Fn(&World, 
     }
 }
 
-/// The events 4@2 and 4@3 are starts of the workflow task, so neither branch holds what the other needs.
+/// The events 4@2 and 4@3 are starts of the workflow task, so neither branch has inputs to reapply.
 #[test]
 fn a_conflict() {
     let scenario = || {
         let (mut world, run) = step_0(0);
-        // `b` writes 4@2; at the same moment the namespace moves to `c`, which writes 4@3.
+        // `b` writes 4@2; concurrently the namespace fails over to `c`, which writes 4@3.
         world.poll(B);
         world.failover(C, &[C]);
         world.poll(C);
@@ -65,7 +65,7 @@ fn a_conflict() {
     });
 }
 
-/// The same with inputs: the active cluster applies those that only the losing branch has to the winning one.
+/// A conflict with inputs: the active cluster reapplies to the winning branch those that only the losing branch has.
 #[test]
 fn inputs_of_the_losing_branch_are_put_into_the_winning_one() {
     let scenario = || {
@@ -95,7 +95,7 @@ fn a_zombie() {
         assert_ne!(first, second);
         (world, first)
     };
-    // Before its own end arrives run 1 is a zombie.
+    // Until its own close arrives, run 1 is a zombie.
     let (mut world, first) = scenario();
     world.flush();
     let wires = std::mem::take(&mut world.wires);
@@ -114,7 +114,7 @@ fn a_zombie() {
     first_wires[1..].iter().for_each(|wire| world.deliver(wire));
     assert_eq!((world.phase(B, first), world.phase(B, second)), ("terminated".into(), "running".into()));
     world.agree();
-    // It came before run 2 and had its inputs itself; being late is not losing.
+    // Run 1 preceded run 2 and received its own inputs; arriving late does not make it a loser.
     world.failover(B, &[A, B]);
     world.deliver_all();
     assert_eq!((world.signals(B, first), world.signals(B, second)), ("first".into(), "".into()));
@@ -129,7 +129,7 @@ fn second_text(run: RunId) -> std::string::String {
     std::string::ToString::to_string(&run)
 }
 
-/// Event 4 schedules the workflow task on both sides, when the delay of the start is over.
+/// Event 4 schedules the workflow task on both sides when the start delay expires.
 #[test]
 fn a_task_that_a_conflict_made_stale() {
     let scenario = || {
@@ -155,7 +155,7 @@ fn a_task_that_a_conflict_made_stale() {
     // Step 1: 4@3 arrives and wins.
     world.deliver_to(B);
     assert_eq!(world.tree(B, run), "*2@1 3@2 4@3 | 2@1 4@2");
-    // Step 2: the state says that event 4 has version 3; T has no effect, and is not in the queue any more.
+    // Step 2: the state shows that event 4 has version 3; T has no effect, and has been removed from the queue.
     let state = world.state(B, run);
     assert_eq!(state.histories.current().versions.version_of(EventId(4)), Some(FailoverVersion(3)));
     assert_eq!(dispatch(&state, &stale[0]), None);

@@ -1,4 +1,4 @@
-//! A namespace moves while a worker has a workflow task and signals wait behind it. Then a stream that begins again.
+//! A namespace fails over while a workflow task is started and signals are buffered behind it. Also, a stream restarts.
 
 use core::time::Duration;
 use std::{string::ToString, vec};
@@ -14,7 +14,7 @@ use crate::{
     time::proto_duration,
 };
 
-/// A run in `a` whose task is with a worker, and every cluster knows that.
+/// A run in `a` with a started workflow task, replicated to every cluster.
 fn taken(clusters: usize) -> (World, crate::ids::RunId) {
     let mut world = World::new(clusters);
     let run = world.start(A, 0);
@@ -23,7 +23,7 @@ fn taken(clusters: usize) -> (World, crate::ids::RunId) {
     (world, run)
 }
 
-/// Ours, then another cluster's: what waits is written under the version that it has.
+/// The buffered events are flushed under the version that they were accepted under.
 #[test]
 fn active_to_passive() {
     let (mut world, run) = taken(2);
@@ -35,8 +35,8 @@ fn active_to_passive() {
     world.agree();
 }
 
-/// Ours, and ours again. Temporal writes the buffered events under the old version, and the others under the new one.
-/// Here all events behind one task share the new version: no other cluster can have written under the old one.
+/// Temporal writes the buffered events under the old version, and the others under the new one. Here all events behind
+/// one task share the new version: no other cluster can have written under the old one.
 #[test]
 fn active_to_active() {
     let (mut world, run) = taken(2);
@@ -52,7 +52,7 @@ fn active_to_active() {
     world.agree();
 }
 
-/// Another cluster's, then ours: its task fails under our version, with the first change that we make.
+/// The other cluster's workflow task is failed under this cluster's version, with its first change.
 #[test]
 fn passive_to_active() {
     let (mut world, run) = taken(2);
@@ -68,7 +68,7 @@ fn passive_to_active() {
     world.agree();
 }
 
-/// Another cluster's, then yet another one's: a cluster that only follows writes nothing.
+/// A cluster that stays a standby writes nothing.
 #[test]
 fn passive_to_passive() {
     let (mut world, run) = taken(3);
@@ -80,7 +80,7 @@ fn passive_to_passive() {
     world.agree();
 }
 
-/// A source lost its peer's watermark, and sends everything again. Nothing changes, and it is acknowledged.
+/// A source has lost its peer's watermark, and resends everything. The tasks change nothing, and are acknowledged.
 #[test]
 fn a_source_begins_again_from_an_older_cursor() {
     let (mut world, run) = taken(2);
@@ -96,8 +96,8 @@ fn a_source_begins_again_from_an_older_cursor() {
     assert!(world.complaints().is_empty());
 }
 
-/// A worker of `a` has the run in its cache, and then a worker of `b` goes on with it. Back in `a`, the next worker
-/// must get the whole history: the cache ends before the events that a cached run would get.
+/// A worker of `a` has the run in its cache, and then a worker of `b` continues it. Back in `a`, the next worker must
+/// get the whole history: the cached state ends before the events that a sticky task would carry.
 #[test]
 fn a_worker_whose_run_went_on_elsewhere_has_it_no_more() {
     let mut world = World::new(2);

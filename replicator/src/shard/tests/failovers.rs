@@ -1,4 +1,4 @@
-//! What is sent when a namespace fails over while writes are under way.
+//! What is replicated when a namespace fails over while writes are in flight.
 
 use super::world::{A, B, World, name, signal_call, workflow};
 use crate::{
@@ -8,8 +8,8 @@ use crate::{
     version::FailoverVersion,
 };
 
-/// A write of one namespace is slow, and writes of another one overtake it. The other namespace fails over. That it is
-/// settled must not be sent before its own tasks, and these cannot be sent yet, because a lower task id is still being
+/// A write of one namespace is slow, and writes of another overtake it. The other namespace fails over. It must not be
+/// announced as quiesced before its own tasks, and those cannot be sent yet, because a lower task id is still being
 /// written.
 #[test]
 fn a_namespace_settles_behind_everything_it_wrote() {
@@ -30,7 +30,7 @@ fn a_namespace_settles_behind_everything_it_wrote() {
     assert_eq!(world.signals(B, run), "late");
 }
 
-/// `a` has learned of the failover to `b`. The cluster that caused it is gone before it could tell `b`.
+/// `a` has learned of the failover to `b`. The cluster that initiated it is gone before it could replicate it to `b`.
 #[test]
 fn a_cluster_that_hears_that_a_namespace_settled_asks_where_it_is() {
     let mut world = World::new(2);
@@ -40,8 +40,8 @@ fn a_cluster_that_hears_that_a_namespace_settled_asks_where_it_is() {
     assert_eq!(world.clusters[B].asked, [ClusterId(1)]);
 }
 
-/// A namespace becomes active here and moves away again, before the old active cluster has said that it is settled.
-/// Callers that wait learn at once where it is active.
+/// A namespace becomes active here and fails over again before the old active cluster has announced it as quiesced.
+/// Waiting callers are redirected to the active cluster immediately.
 #[test]
 fn who_waits_for_a_namespace_that_does_not_stay_is_told() {
     let mut world = World::new(2);
@@ -65,7 +65,8 @@ fn moves(world: &mut World, to: usize, version: i64) {
     world.carry_out(B);
 }
 
-/// A signal waits behind a started workflow task, and the process dies. It was acknowledged, so the new side gets it.
+/// A signal is buffered behind a started workflow task, and the process crashes. The signal was acknowledged, so the
+/// new active cluster receives it.
 #[test]
 fn what_was_kept_back_is_told_after_a_restart_too() {
     let mut world = World::new(2);
@@ -78,8 +79,8 @@ fn what_was_kept_back_is_told_after_a_restart_too() {
     assert_eq!(world.signals(B, run), "kept");
 }
 
-/// A namespace was local when a run began, and is shared with another cluster later. The other one gets the run with
-/// its next change. The run's first events have version 0.
+/// A namespace was local when a run started, and is shared with another cluster later. That cluster receives the run
+/// with its next change. The run's first events have version 0.
 #[test]
 fn a_run_of_a_namespace_that_was_local_goes_to_the_other_side() {
     let mut world = World::new(2);
@@ -96,7 +97,7 @@ fn a_run_of_a_namespace_that_was_local_goes_to_the_other_side() {
     assert_eq!((states(A).len(), digests(A)), (1, digests(B)));
 }
 
-/// What a peer lacks is what would be lost now: what it has not acknowledged, and what waits behind a workflow task.
+/// A peer's unreplicated data is what a failover would lose: the unacknowledged tasks and the buffered events.
 #[test]
 fn what_a_peer_lacks_is_counted() {
     let mut world = World::new(2);
@@ -113,7 +114,7 @@ fn what_a_peer_lacks_is_counted() {
     world.poll(A);
     world.signal(A, "behind a task");
     check_lacks(&world, (4, 1));
-    // The link is back, and what waits behind the task still would be lost.
+    // The link is back, and the buffered signal would still be lost.
     world.link(true);
     world.exchange();
     check_lacks(&world, (1, 1));

@@ -7,7 +7,7 @@ use proto::temporal::server::api::replication::v1::replication_task::Attributes;
 use super::world::{A, B, World};
 use crate::io::Frame;
 
-/// A run that was started and signalled while the peer was away, in one frame.
+/// A run that was started and signalled while the peer was disconnected, sent in one frame.
 fn told_at_once() -> (World, crate::ids::RunId) {
     let mut world = World::new(2);
     world.stream();
@@ -41,8 +41,8 @@ fn a_frame_is_one_write_for_each_of_its_workflows() {
     }
 }
 
-/// The store of a standby is full while tasks of a run keep coming. The write is tried ten times a second, not once
-/// more for every task. When there is room, nothing is missing.
+/// A standby's store is full while tasks of a run keep arriving. The write is retried ten times a second, not once per
+/// task. When the store has capacity again, nothing is missing.
 #[test]
 fn what_cannot_be_written_is_tried_again_at_a_steady_pace() {
     let mut world = World::new(2);

@@ -1,4 +1,4 @@
-//! A namespace is handed over: what is held back, what goes on, and when the new side is reported to have everything.
+//! Handover of a namespace: what is paused, what proceeds, and when the target cluster is reported as caught up.
 
 use std::{string::String, vec, vec::Vec};
 
@@ -18,7 +18,7 @@ use crate::{
     stream::BacklogLimit,
 };
 
-/// Two clusters with a run, of which both know everything.
+/// Two clusters with a fully replicated run.
 fn world() -> (World, crate::ids::RunId) {
     let mut world = World::new(2);
     world.stream();
@@ -27,7 +27,7 @@ fn world() -> (World, crate::ids::RunId) {
     (world, run)
 }
 
-/// A caller signals the run, and may have to wait.
+/// Signals the run without waiting for the reply.
 fn signal(world: &mut World, name: &str) -> RequestId {
     world.ask(A, Request { workflow: workflow(), run: None, call: signal_call(name) })
 }
@@ -48,8 +48,8 @@ fn check(world: &mut World, request: RequestId, expected: &str) {
     assert_eq!(show(reply), expected);
 }
 
-/// Nothing is under way: the new side is near, and has everything as soon as writes are held back. Waiting callers
-/// learn where to go.
+/// Nothing is in flight: the target cluster is nearly caught up, and the shard is drained as soon as writes are paused.
+/// Waiting callers are redirected.
 #[test]
 fn writes_wait_for_the_new_side() {
     let (mut world, run) = world();
@@ -68,7 +68,7 @@ fn writes_wait_for_the_new_side() {
     assert_eq!([world.signals(A, run), world.signals(B, run)], ["held", "held"]);
 }
 
-/// The new side was taken out of the namespace and is back. It has not asked yet for what it missed.
+/// The target cluster was removed from the namespace and has rejoined. It has not requested a resync yet.
 #[test]
 fn a_cluster_that_was_out_has_everything_only_after_its_full_resend() {
     let mut world = wired(2);
@@ -89,7 +89,7 @@ fn a_cluster_that_was_out_has_everything_only_after_its_full_resend() {
     assert_eq!(world.signals(B, run), "missed");
 }
 
-/// A write is under way when the pause begins. The new side gets it before it is reported to have everything.
+/// A write is in flight when the pause begins. The target cluster receives it before the shard is reported as drained.
 #[test]
 fn what_is_under_way_is_waited_for() {
     let (mut world, run) = world();
@@ -108,8 +108,8 @@ fn what_is_under_way_is_waited_for() {
     check(&mut world, held, "waits");
 }
 
-/// The new side cannot apply a task, and puts it into quarantine after it was asked what it lacks. The handover waits
-/// until the task is gone, unless it is another namespace's.
+/// The target cluster cannot apply a task, and quarantines it after its readiness was checked. The handover waits until
+/// the task is removed, unless it belongs to another namespace.
 #[test]
 fn what_the_new_side_cannot_apply_is_waited_for() {
     for is_other in [false, true] {
@@ -134,7 +134,7 @@ fn what_the_new_side_cannot_apply_is_waited_for() {
     }
 }
 
-/// Take the events out of every task that is on its way to `b`.
+/// Removes the events from every task in transit to `b`.
 pub(super) fn damage_tasks(world: &mut World) {
     for (_, to, frame) in &mut world.frames {
         let (B, Frame::Tasks(messages)) = (*to, frame) else { continue };
@@ -145,7 +145,7 @@ pub(super) fn damage_tasks(world: &mut World) {
     }
 }
 
-/// The same, when what is under way is another namespace's and has drawn its ids before.
+/// The write in flight belongs to another namespace, and allocated its task ids first.
 #[test]
 fn what_another_namespace_writes_hides_nothing() {
     let (mut world, run) = world();
@@ -164,8 +164,8 @@ fn what_another_namespace_writes_hides_nothing() {
     assert_eq!(world.signals(B, run), "behind");
 }
 
-/// Signals are buffered behind a started workflow task. They were acknowledged, so the task is failed, and they are
-/// sent.
+/// Signals are buffered behind a started workflow task. They were acknowledged, so the task is failed and they are
+/// replicated.
 #[test]
 fn what_was_kept_back_is_told_before_the_switch() {
     for in_memory in [true, false] {
@@ -185,7 +185,7 @@ fn what_was_kept_back_is_told_before_the_switch() {
     }
 }
 
-/// The handover is aborted at any point: waiting requests are carried out here, in order.
+/// The handover is aborted at any point: parked requests are executed here, in order.
 #[test]
 fn a_handover_is_given_up() {
     for drains in [true, false] {
@@ -206,7 +206,7 @@ fn a_handover_is_given_up() {
     }
 }
 
-/// The driver of the handover is gone. Writes go on at the time in the record, and no caller waits so long.
+/// The handover's driver is gone. Writes resume at the expiry time in the record, and no caller waits that long.
 #[test]
 fn a_handover_that_nobody_ends_ends_by_itself() {
     let (mut world, run) = world();
@@ -222,8 +222,8 @@ fn a_handover_that_nobody_ends_ends_by_itself() {
     assert_eq!(world.signals(A, run), "late");
 }
 
-/// The process dies during the pause. After its restart writes are still held back, until the record or the time ends
-/// that.
+/// The process crashes during the pause. After the restart, writes stay paused until the record changes or the pause
+/// expires.
 #[test]
 fn a_restart_forgets_no_handover() {
     let (mut world, _) = world();
@@ -241,8 +241,8 @@ fn a_restart_forgets_no_handover() {
     check(&mut world, later, "taken");
 }
 
-/// A host takes the shard during the pause, and learns of the pause before it has read which runs have a started
-/// workflow task. Their buffered events are still sent before the switch.
+/// A host acquires the shard during the pause, and learns of the pause before it has loaded which runs have a started
+/// workflow task. Their buffered events are still replicated before the switch.
 #[test]
 fn a_host_that_takes_the_shard_while_writes_are_held_back_writes_what_was_kept_back() {
     let (mut world, run) = world();
@@ -258,8 +258,8 @@ fn a_host_that_takes_the_shard_while_writes_are_held_back_writes_what_was_kept_b
     assert_eq!([world.signals(A, run), world.signals(B, run)], ["kept", "kept"]);
 }
 
-/// The store is slow with the write that proves that the new side has everything. Meanwhile the pause ends and another
-/// one begins. The proof for the first pause does not count for the second.
+/// The write that proves the shard drained is slow. Meanwhile the pause ends and another begins. The proof for the
+/// first pause does not count for the second.
 #[test]
 fn a_pause_is_not_drained_because_the_one_before_was() {
     let (mut world, run) = world();
@@ -276,7 +276,7 @@ fn a_pause_is_not_drained_because_the_one_before_was() {
     assert_eq!((world.progress(), world.signals(B, run)), (vec![Drained], "between".into()));
 }
 
-/// The new side dies before it has everything. That is reported only when it is back and has it.
+/// The target cluster crashes before it has caught up. Progress is reported only once it is back and has caught up.
 #[test]
 fn a_new_side_that_dies_is_waited_for() {
     let (mut world, run) = world();
@@ -293,7 +293,7 @@ fn a_new_side_that_dies_is_waited_for() {
     assert_eq!(world.story(B, run), world.story(A, run));
 }
 
-/// The peer has to acknowledge tasks before it gets more, and its lane holds the rest: it is not near.
+/// The peer must acknowledge tasks before it is sent more, and its lane holds the rest: it is not nearly caught up.
 #[test]
 fn a_peer_that_is_held_back_is_not_near() {
     let (mut world, _) = world();
@@ -307,7 +307,7 @@ fn a_peer_that_is_held_back_is_not_near() {
     assert_eq!(world.progress(), [Near]);
 }
 
-/// The new side was disconnected for so long that it needs a full resend. What it acknowledges meanwhile does not show
+/// The target cluster was disconnected for so long that it needs a resync. Its acknowledgements meanwhile do not prove
 /// that it has everything.
 #[test]
 fn a_new_side_that_is_told_anew_has_not_everything_before_it_was() {
@@ -341,7 +341,7 @@ fn a_new_side_that_is_told_anew_has_not_everything_before_it_was() {
     assert_eq!(world.picture(A).len(), 101);
 }
 
-/// A timer falls due while writes are held back: it fires once, where the namespace is then.
+/// A timer becomes due while writes are paused: it fires once, in the cluster that is active afterwards.
 #[test]
 fn a_timer_that_is_due_meanwhile_fires_on_the_new_side() {
     let (mut world, run) = world();
@@ -357,7 +357,7 @@ fn a_timer_that_is_due_meanwhile_fires_on_the_new_side() {
 }
 
 /// Three clusters. `b` has handed over to `a`, and `c` is not connected to `b`. `a` has everything, but cannot send `c`
-/// what `b` wrote. So `c` reports that it lacks something, until `b` has told it that it writes no more.
+/// what `b` wrote. So `c` reports that it is incomplete until `b` has announced the namespace as quiesced.
 #[test]
 fn the_new_side_knows_what_it_has_not_heard_of_third_clusters() {
     let mut world = World::new(3);

@@ -1,4 +1,4 @@
-//! Limits are those of the cluster that decides.
+//! Only the limits of the deciding cluster apply.
 
 use std::{collections::BTreeMap, string::ToString, sync::Arc};
 
@@ -8,7 +8,7 @@ use crate::{
     workflow::transaction::limits::{HistoryLimit, Limits, RunLimits},
 };
 
-/// A cluster that follows accepts what it would not allow itself. When it decides, the next change terminates the run.
+/// A standby accepts what its own limits would not allow. Once it is active, the next change terminates the run.
 #[test]
 fn a_standby_follows_beyond_its_own_limits() {
     let mut world = World::new(2);

@@ -1,4 +1,4 @@
-//! Dropping workflows from memory loses nothing: everything is in the store, and what is only in memory is not dropped.
+//! Eviction loses nothing: everything is in the store, and state that exists only in memory is not evicted.
 
 use core::time::Duration;
 use std::{format, string::ToString, vec, vec::Vec};
@@ -18,9 +18,8 @@ use crate::{
     workflow::MutableState,
 };
 
-/// A worker with a cache takes the run through everything that has no events: attempts of workflow tasks and of an
-/// activity, heartbeats, its sticky queue, and a buffered signal. If the run is dropped from memory after each step,
-/// the result is the same.
+/// A sticky worker takes the run through everything that has no events: attempts of workflow tasks and of an activity,
+/// heartbeats, its sticky queue, and a buffered signal. The result is the same if the run is evicted after each step.
 #[test]
 fn attempts_and_signs_of_life_and_queues_are_not_only_in_memory() {
     let (kept, forgotten) = (long_life(1 << 30), long_life(0));
@@ -68,7 +67,7 @@ fn complete_and_stay(world: &mut World, task: &StartedWorkflowTask) -> Reply {
     world.call(A, Some(task.view.run.run), Call::CompleteWorkflowTask(task.claim.clone(), completion.into()))
 }
 
-/// A question waits for the next workflow task, and there is no room for its run.
+/// A query waits for the next workflow task, and the cache has no capacity for its run.
 #[test]
 fn a_question_that_waits_keeps_its_run() {
     let mut world = World::new(1);
@@ -86,8 +85,8 @@ fn a_question_that_waits_keeps_its_run() {
     assert_eq!(world.clusters[A].shard.cache().workflows, 0);
 }
 
-/// A caller sends a query while no worker is there, and gives up. So does one whose query waits for a write. Neither
-/// gets in the way of the next query, and no worker gets theirs.
+/// A caller sends a query while no worker is polling, and gives up. So does one whose query waits for a write. Neither
+/// blocks the next query, and neither is delivered to a worker.
 #[test]
 fn a_question_that_nobody_waits_for_is_forgotten() {
     let mut world = World::new(1);
@@ -115,7 +114,7 @@ fn question(run: RunId, what: &str) -> Request {
     Request { workflow: workflow(), run: Some(run), call }
 }
 
-/// A signal is on its way to the store, and another one waits behind it, when everything is forgotten that can be.
+/// A signal is being written, and another is parked behind it, when everything evictable is evicted.
 #[test]
 fn a_write_under_way_and_what_waits_behind_it_stay() {
     let mut world = World::new(1);
@@ -133,7 +132,7 @@ fn a_write_under_way_and_what_waits_behind_it_stay() {
     assert_eq!(world.clusters[A].shard.cache().workflows, 0);
 }
 
-/// A read is under way when everything is forgotten that can be.
+/// A read is in flight when everything evictable is evicted.
 #[test]
 fn whoever_waits_for_a_read_is_answered() {
     let mut world = World::new(1);
@@ -149,7 +148,7 @@ fn whoever_waits_for_a_read_is_answered() {
     assert_eq!(world.signals(A, run), "late");
 }
 
-/// Workflows come and go on, and memory keeps to its limit, with those that were used last.
+/// Workflows keep starting, and the cache stays within its limit, holding the most recently used.
 #[test]
 fn the_limit_is_kept_whatever_comes() {
     let mut world = World::new(1);
@@ -168,7 +167,7 @@ fn the_limit_is_kept_whatever_comes() {
     assert_eq!(cache.evicted, 201 - cache.workflows as u64);
 }
 
-/// A run with many pending activities weighs more than one with few, and as much less when they are done.
+/// The estimated size of a run grows with its pending activities, and is about the same after a reload.
 #[test]
 fn pending_things_weigh() {
     let mut world = World::new(1);
@@ -185,7 +184,7 @@ fn pending_things_weigh() {
     assert!(world.has(A, run));
 }
 
-/// A workflow continues as new for ever. Its earlier runs do not stay in memory, but can still be read.
+/// A workflow continues as new indefinitely. Its earlier runs do not stay in memory, but can still be read.
 #[test]
 fn a_workflow_that_goes_on_for_ever_stays_small() {
     let mut world = World::new(1);
@@ -202,7 +201,7 @@ fn a_workflow_that_goes_on_for_ever_stays_small() {
     assert!(!matches!(world.try_signal(A, None, "goes on"), Err(Failure::NotFound(_))));
 }
 
-/// Callers signal a workflow faster than it can be written. They are told to come later, but the worker is not.
+/// Callers signal a workflow faster than it can be written. They are throttled, but the worker is not.
 #[test]
 fn a_busy_workflow_refuses_callers_and_not_its_worker() {
     let mut world = World::new(1);

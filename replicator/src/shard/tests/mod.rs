@@ -1,4 +1,4 @@
-//! Shards of several clusters that tell each other what they wrote, in any order.
+//! Shards of several clusters that replicate their writes to each other, in any order.
 
 mod archival;
 mod children;

@@ -1,4 +1,4 @@
-//! A namespace moves, or a shard does, while something is under way.
+//! A namespace fails over, or a shard changes hosts, while work is in flight.
 
 use std::{mem, vec, vec::Vec};
 
@@ -17,7 +17,7 @@ use crate::{
 
 /// A signal was acknowledged and is buffered behind a started workflow task. Its run is not in memory when the
 /// namespace fails over, or the cluster learns of the failover only at its next start. The signal is written under the
-/// version that it came under, and is sent.
+/// version that it was accepted under, and is replicated.
 #[test]
 fn what_is_kept_back_is_written_though_nobody_has_it_in_memory() {
     for is_heard_late in [false, true] {
@@ -40,9 +40,9 @@ fn what_is_kept_back_is_written_though_nobody_has_it_in_memory() {
     }
 }
 
-/// A signal is buffered behind a workflow task without events, because that is not the first attempt. The task times
-/// out, but the disk takes no write. Meanwhile the other cluster is promoted, makes an attempt of an activity, and goes
-/// on. All of that arrives at once, and only then the failover. The signal is still sent.
+/// A signal is buffered behind a transient workflow task, which has no events. The task times out, but the store
+/// rejects writes. Meanwhile the other cluster is promoted, starts an activity attempt, and writes further events. All
+/// of that arrives together, and the failover only afterwards. The signal is still replicated.
 #[test]
 fn what_is_kept_back_is_told_though_an_attempt_is_heard_with_what_follows_it() {
     let mut world = World::new(2);
@@ -70,8 +70,8 @@ fn what_is_kept_back_is_told_though_an_attempt_is_heard_with_what_follows_it() {
     world.agree();
 }
 
-/// A host goes on from memory while another one has the shard, and reads a run that the other one wrote. It notices
-/// that it has lost the shard, and has done no harm.
+/// A host continues from its cached state while another host owns the shard, and reads a run that the other host wrote.
+/// It detects that it has lost the shard, and has done no harm.
 #[test]
 fn a_host_that_lost_its_shard_is_not_misled_by_what_the_next_one_wrote() {
     let mut world = World::new(2);
@@ -90,7 +90,7 @@ fn a_host_that_lost_its_shard_is_not_misled_by_what_the_next_one_wrote() {
 }
 
 /// A promoted cluster has started an activity, which has no event, and then receives earlier events. The other cluster
-/// does not know of the start. Still, this is not reported as a difference of states.
+/// does not know of the start, yet no digest mismatch is reported.
 #[test]
 fn attempts_under_another_version_are_not_compared() {
     let mut world = World::new(2);
@@ -104,7 +104,7 @@ fn attempts_under_another_version_are_not_compared() {
     assert!(world.complaints().is_empty());
 }
 
-/// The event is older than the attempt, though it comes later.
+/// The event is older than the attempt, although it arrives later.
 #[test]
 fn a_late_request_to_cancel_hides_no_attempt_under_a_newer_version() {
     let mut world = World::new(2);
@@ -123,8 +123,8 @@ fn a_late_request_to_cancel_hides_no_attempt_under_a_newer_version() {
     assert_eq!(world.current(B).unwrap().newest_version().0, 2, "states are compared unless this shows");
 }
 
-/// A worker began under the earlier version, and sends heartbeats under this one. The other cluster does not know that,
-/// and sends the earlier state.
+/// A worker started an activity under the earlier version, and heartbeats under this one. The other cluster does not
+/// know that, and sends the earlier state.
 #[test]
 fn a_sign_of_life_under_another_version_is_not_compared() {
     let mut world = World::new(2);
@@ -143,7 +143,7 @@ fn a_sign_of_life_under_another_version_is_not_compared() {
     assert_eq!((version(&world, A), version(&world, B)), (1, 2));
 }
 
-/// What a run with a branch that lost made of attempts is not what a cluster makes of them that never had the branch.
+/// Activity attempts may differ between a cluster that had the losing branch and one that never had it.
 #[test]
 fn a_run_that_was_written_on_both_sides_is_told_without_a_digest_while_activities_are_pending() {
     for is_pending in [false, true] {
@@ -165,15 +165,15 @@ fn a_run_that_was_written_on_both_sides_is_told_without_a_digest_while_activitie
     }
 }
 
-/// Attempts have no events. So to a cluster that does not know of a failover, the run looks like its own. Therefore a
-/// newer attempt counts like a newer event. Otherwise two workers would get the activity.
+/// Attempts have no events, so a cluster that does not know of a failover would consider the run its own. A newer
+/// attempt therefore counts like a newer event. Otherwise two workers would get the activity.
 #[test]
 fn whoever_hears_of_a_newer_attempt_starts_none_under_an_older_version() {
     let mut world = World::new(2);
     world.start(A, 0);
     world.work(A, vec![activity("pack")]);
     world.deliver_all();
-    // `b` has the namespace now, and its first attempt fails. `a` does not know of the failover.
+    // `b` becomes active, and its first attempt fails. `a` does not know of the failover.
     world.failover(B, &[B]);
     world.try_start_activity(B).unwrap().unwrap();
     world.try_end_activity(B, 2).unwrap().unwrap();
@@ -184,7 +184,7 @@ fn whoever_hears_of_a_newer_attempt_starts_none_under_an_older_version() {
     assert!(matches!(refused, Err(Failure::NotActive { ref active, .. }) if active == "b"), "{refused:?}");
 }
 
-/// A worker completes a task of a run that has lost to another one since, in the cluster that knows that: nothing is
+/// A worker completes a task of a run that has since lost to another, in the cluster that knows this: nothing is
 /// written. The first change under a new version fails an older task, but not in a zombie: that event would have a
 /// version under which no cluster ever closes the run.
 #[test]
@@ -194,7 +194,7 @@ fn a_late_completion_changes_no_zombie() {
     world.deliver_all();
     world.failover(B, &[B]);
     world.work(A, vec![go_on()]);
-    // A run that follows at once begins a little later.
+    // A run that is continued as new immediately starts after a short delay.
     world.tick_far(2);
     let late = world.poll(A);
     world.signal(B, "won");
@@ -208,7 +208,7 @@ fn a_late_completion_changes_no_zombie() {
     world.agree();
 }
 
-/// The last news of a run is on its way to the store when the namespace comes here. The task that it brings is offered.
+/// The last update of a run is being written when the namespace becomes active here. Its task is dispatched.
 #[test]
 fn what_was_being_written_when_the_namespace_came_is_offered() {
     let mut world = World::new(2);
@@ -222,7 +222,8 @@ fn what_was_being_written_when_the_namespace_came_is_offered() {
     assert_eq!(world.clusters[B].offers.iter().map(|offer| offer.run.run).collect::<Vec<_>>(), [run]);
 }
 
-/// A task has to be offered again while a write is under way, and a caller ends the run. Both are decided in one turn.
+/// A task must be redispatched while a write is in flight, and a caller terminates the run. Both are decided in one
+/// turn.
 #[test]
 fn nothing_is_offered_that_ended_in_the_same_turn() {
     let mut world = World::new(2);
@@ -234,7 +235,7 @@ fn nothing_is_offered_that_ended_in_the_same_turn() {
     };
     world.clusters[A].held = Some(vec![]);
     ask(&mut world, 901, Call::Signal(SignalWorkflowExecutionRequest::default().into()));
-    // Back under a newer version: everything that waits is offered again.
+    // Failing back under a newer version redispatches all pending tasks.
     world.failover(B, &[]);
     world.failover(A, &[A]);
     ask(&mut world, 902, Call::Terminate(TerminateWorkflowExecutionRequest::default().into()));
@@ -244,7 +245,7 @@ fn nothing_is_offered_that_ended_in_the_same_turn() {
     assert!(world.current(A).is_some_and(|state| !state.is_open()));
 }
 
-/// A task is to be offered once more, and shares its turn with a write that the store does not take.
+/// A task that must be redispatched shares its turn with a write that the store rejects.
 #[test]
 fn what_was_to_be_offered_beside_a_write_that_failed_is_offered_later() {
     let mut world = World::new(2);
@@ -257,7 +258,7 @@ fn what_was_to_be_offered_beside_a_write_that_failed_is_offered_later() {
     };
     world.clusters[A].held = Some(vec![]);
     signal(&mut world, 901);
-    // Back under a newer version: everything that waits is offered again.
+    // Failing back under a newer version redispatches all pending tasks.
     world.failover(B, &[]);
     world.failover(A, &[A]);
     signal(&mut world, 902);

@@ -1,4 +1,4 @@
-//! A Nexus operation ends once, and a callback is delivered, whatever fails.
+//! A Nexus operation completes exactly once, and a callback is delivered, despite failures.
 
 use std::{boxed::Box, string::String, sync::Arc, vec, vec::Vec};
 
@@ -38,7 +38,7 @@ fn calling(operations: Vec<Command>) -> World {
     world
 }
 
-/// Answer the oldest request of a cluster.
+/// Responds to a cluster's oldest outbound request.
 fn answer(world: &mut World, cluster: usize, delivery: Delivery) -> Outbound {
     let (id, request) = world.clusters[cluster].outbound.remove(0);
     let now = world.now;

@@ -1,10 +1,10 @@
-//! Events that are too large for a message: the task only names them, and they are fetched.
+//! Events that are too large for a message: the task only references them, and they are fetched.
 
 use proto::{meridian::replication::v1::Omitted, temporal::server::api::replication::v1::replication_task::Attributes};
 
 use super::world::{A, B, Wire, World, go_on};
 
-/// The same task when its events are too large.
+/// The form that a task takes when its events are too large.
 fn by_reference(wire: &Wire) -> Wire {
     let mut wire = wire.clone();
     let Some(Attributes::HistoryTaskAttributes(history)) = &mut wire.task.attributes else { panic!("a history task") };
@@ -47,7 +47,8 @@ fn the_run_that_follows_in_the_same_transaction_is_not_forgotten() {
     assert_eq!(world.picture(B).len(), 2);
 }
 
-/// If it is too large to be fetched, or the peer is disconnected, only its run waits, with the cause.
+/// If the events are too large to be fetched, or the peer is disconnected, only their run is quarantined, with the
+/// cause.
 #[test]
 fn what_cannot_be_fetched_is_kept_aside() {
     let mut world = World::new(2);

@@ -1,4 +1,4 @@
-//! A shard moves to another host: writes under way are answered, waiting requests are not looked at, and nothing is
+//! A shard moves to another host: writes in flight get their replies, parked requests are not processed, and nothing is
 //! lost.
 
 use std::vec;
@@ -10,7 +10,7 @@ use crate::{
     shard::Shard,
 };
 
-/// A signal on its way to the store is written and answered; one that waits behind it is the next host's.
+/// A signal that is being written is committed and acknowledged; one that is parked behind it is left to the next host.
 #[test]
 fn what_is_under_way_is_written_and_nothing_else_is_decided() {
     let mut world = World::new(1);
@@ -32,7 +32,7 @@ fn what_is_under_way_is_written_and_nothing_else_is_decided() {
     assert_eq!(world.signals(A, run), "first third");
 }
 
-/// A shard that is not owned yet can be released, too. The answer to its request for ownership comes too late.
+/// A shard that is not owned yet can be released, too. The result of its acquisition arrives too late.
 #[test]
 fn a_shard_that_is_being_taken_can_be_let_go() {
     let mut world = World::new(1);
@@ -46,8 +46,8 @@ fn a_shard_that_is_being_taken_can_be_let_go() {
     assert_eq!(world.reply(A, asked), None);
 }
 
-/// Another host takes a quiet shard, schedules a task, and is gone. The earlier owner writes nothing and does not get
-/// the task, but still notices.
+/// Another host acquires an idle shard, schedules a task, and is gone. The previous owner writes nothing and does not
+/// receive the task, but still detects the change of ownership.
 #[test]
 fn a_quiet_shard_learns_that_another_host_had_it() {
     for how in ["by itself", "told"] {
@@ -57,7 +57,7 @@ fn a_quiet_shard_learns_that_another_host_had_it() {
         let mut quiet = Shard::new(ShardId(1), topology(0, 1), 7).with_rivals();
         std::mem::swap(&mut quiet, &mut world.clusters[A].shard);
         world.open(A);
-        // The other host takes it.
+        // The other host acquires the shard.
         std::mem::swap(&mut quiet, &mut world.clusters[A].shard);
         world.open(A);
         world.complete(A, &task, vec![]).expect("it is its task");
@@ -78,8 +78,8 @@ fn a_quiet_shard_learns_that_another_host_had_it() {
     }
 }
 
-/// A namespace is being handed over, and the new side has everything that this host knows of. But another host has the
-/// shard and may have written. So this one does not report that the new side has everything.
+/// A namespace is being handed over, and the target cluster has everything that this host knows of. But another host
+/// owns the shard and may have written, so this one does not report the shard as drained.
 #[test]
 fn only_who_has_the_shard_says_that_it_is_drained() {
     for is_taken in [false, true] {
@@ -91,19 +91,19 @@ fn only_who_has_the_shard_says_that_it_is_drained() {
         world.exchange();
         let reports = world.clusters[A].reports.len();
         if is_taken {
-            // By another host, which this one does not know.
+            // Acquired by another host, without this one's knowledge.
             let _ = world.clusters[A].store.load(Load::AcquireShard { leaps: false });
         }
         world.pause(B, 15);
         let lost = |report: &Report| matches!(report, Report::OwnershipLost { .. });
         let is_lost = world.clusters[A].reports[reports..].iter().any(lost);
-        // This shows the host that it had lost the shard. It takes the shard again, and reports when the new side
-        // really has everything.
+        // The proof shows the host that it had lost the shard. It reacquires the shard, and reports once the target
+        // cluster has really caught up.
         assert_eq!((is_lost, world.progress()), (is_taken, vec![HandoverProgress::Drained]));
     }
 }
 
-/// Matching has lost a task: it is offered again, as it was.
+/// Matching has lost a task, which is dispatched again unchanged.
 #[test]
 fn what_matching_forgot_is_offered_again() {
     let mut world = World::new(1);

@@ -1,4 +1,4 @@
-//! An operator pauses a workflow. Workers get none of its tasks until it goes on, in whatever cluster.
+//! An operator pauses a workflow. None of its tasks is dispatched, in any cluster, until it is unpaused.
 
 use std::{string::String, vec};
 
@@ -15,7 +15,7 @@ fn unpause(world: &mut World, cluster: usize) -> Reply {
     world.call(cluster, None, Call::Unpause(api::UnpauseWorkflowExecutionRequest::default().into()))
 }
 
-/// What workers were offered since: `w` for a workflow task, `a` for an activity.
+/// The tasks dispatched since the last call: `w` for a workflow task, `a` for an activity.
 fn offered(world: &mut World, cluster: usize) -> String {
     let offers = std::mem::take(&mut world.clusters[cluster].offers);
     offers.iter().map(|offer| if matches!(offer.queue, DispatchQueue::Activity(_)) { 'a' } else { 'w' }).collect()
@@ -44,7 +44,7 @@ fn a_paused_workflow_offers_nothing_until_it_goes_on() {
     world.agree();
 }
 
-/// The workflow task that waited for a worker fails, and the next one begins a new streak.
+/// The workflow task that was waiting for a worker is failed, and the next one starts again at attempt 1.
 #[test]
 fn a_task_that_waits_is_withdrawn() {
     let mut world = World::new(2);
@@ -60,7 +60,7 @@ fn a_task_that_waits_is_withdrawn() {
     world.agree();
 }
 
-/// The namespace moves. The new active cluster neither offers anything nor forgets anything.
+/// The namespace fails over. The new active cluster neither dispatches nor loses any task.
 #[test]
 fn a_pause_moves_with_the_namespace() {
     let mut world = World::new(2);

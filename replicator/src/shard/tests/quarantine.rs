@@ -1,4 +1,4 @@
-//! A task that cannot be applied is not lost, and holds up only its own run.
+//! A task that cannot be applied is not lost, and blocks only its own run.
 
 use std::{string::ToString, vec::Vec};
 
@@ -15,7 +15,7 @@ use crate::{
     io::{Frame, Report},
 };
 
-/// What `b` keeps: source task and reason.
+/// The source id and the reason of each task that `b` has quarantined.
 fn kept(world: &World) -> Vec<(i64, std::string::String)> {
     world.clusters[B].shard.quarantined().map(|kept| (kept.source.0, kept.reason)).collect()
 }
@@ -24,7 +24,7 @@ fn key(run: RunId) -> RunKey {
     RunKey { workflow: super::world::workflow(), run }
 }
 
-/// The same task with a second branch under one version, which no cluster can have written.
+/// Changes a task so that it forms a second branch under one version, which no cluster can have written.
 fn impossible(wire: &Wire) -> Wire {
     let mut wire = wire.clone();
     if let Some(Attributes::HistoryTaskAttributes(history)) = &mut wire.task.attributes {
@@ -46,7 +46,7 @@ fn told() -> (World, RunId, Vec<Wire>) {
     (world, run, wires)
 }
 
-/// While the store is full, tasks may be written in another order than they came. And the peer cannot help.
+/// While the store is full, tasks may be written in a different order than they arrived. Fetches from the peer fail.
 #[test]
 fn tasks_are_tried_again_in_the_order_in_which_the_peer_told_them() {
     let (mut world, run, wires) = told();
@@ -58,7 +58,7 @@ fn tasks_are_tried_again_in_the_order_in_which_the_peer_told_them() {
     world.agree();
 }
 
-/// What `a` tells, and nobody has received yet. What others tell is lost.
+/// The undelivered tasks of `a`. Those of other clusters are dropped.
 fn from_a(world: &mut World) -> Vec<Wire> {
     world.flush();
     std::mem::take(&mut world.wires).into_iter().filter(|wire| wire.from == A).collect()
@@ -81,13 +81,13 @@ fn a_second_branch_of_a_version_is_kept_and_later_tasks_of_the_run_wait_behind_i
     let kept: Vec<_> = world.clusters[C].shard.quarantined().collect();
     assert_eq!((kept.len(), kept[0].reason.as_str(), &kept[0].run), (1, reason, &key(run)));
     assert_eq!(world.signals(C, run), "one");
-    // Its stream goes on.
+    // The stream continues.
     world.tick(100);
     assert_eq!(world.clusters[C].acked[&B], to_c.task.source_task_id + 1);
 }
 
-/// `b` continued a run of `a` as new. `a` has tasks of the first run in quarantine, so the second run comes first. `a`
-/// asks for the end of the first run, and does not terminate it.
+/// `b` continued a run of `a` as new. `a` has quarantined tasks of the first run, so the second run arrives first. `a`
+/// fetches the end of the first run, and does not terminate it.
 #[test]
 fn a_run_that_overtakes_what_is_kept_of_the_one_before_does_not_end_it() {
     let mut world = World::new(2);
@@ -103,7 +103,7 @@ fn a_run_that_overtakes_what_is_kept_of_the_one_before_does_not_end_it() {
     let told = std::mem::take(&mut world.wires);
     told.iter().for_each(|wire| world.deliver(wire));
     assert_eq!(world.clusters[A].shard.quarantined().count(), told.len());
-    // Tasks in quarantine are tried again after a second, two, four, eight.
+    // Quarantined tasks are retried after one second, two, four, eight.
     world.tick(10_000);
     world.peers_answer = true;
     world.poll(B);
@@ -119,8 +119,8 @@ fn a_run_that_overtakes_what_is_kept_of_the_one_before_does_not_end_it() {
     assert_eq!(world.clusters[A].reports.iter().find(conflicts), None);
 }
 
-/// Both clusters wrote to a run, and `b` continued it as new. `a` cannot read its own branch for a moment. So the end
-/// of the run is in quarantine, and it does not help to fetch it from `b` again. The next run waits for it.
+/// Both clusters wrote to a run, and `b` continued it as new. `a` temporarily cannot read its own branch. So the end of
+/// the run is quarantined, and fetching it from `b` again does not help. The next run waits for it.
 #[test]
 fn a_run_waits_for_what_is_kept_of_the_one_that_it_would_end() {
     let mut world = World::new(2);
@@ -149,8 +149,8 @@ fn a_run_waits_for_what_is_kept_of_the_one_that_it_would_end() {
     assert_eq!((world.signals(A, run), world.signals(A, current)), ("one".into(), "two own~".into()));
 }
 
-/// The same, but the run's tasks in quarantine were tried for more than two minutes. So its end is fetched, and cannot
-/// be applied either. The next run then goes to quarantine, too, and does not ask again at once.
+/// As above, but the run's quarantined tasks have been retried for more than two minutes. So its end is fetched, and
+/// cannot be applied either. The next run is then quarantined, too, and does not refetch immediately.
 #[test]
 fn an_answer_that_cannot_be_applied_is_not_asked_for_at_once_again() {
     let mut world = World::new(2);
@@ -190,7 +190,7 @@ fn what_cannot_be_fetched_waits_in_order_and_goes_on_when_it_can_be() {
     assert_eq!(reasons, ["the events before it cannot be fetched: the peer is not connected", ""]);
     world.tick(100);
     assert_eq!(world.clusters[B].acked[&A], wires[3].task.source_task_id + 1, "the stream does not wait");
-    // It is tried again by itself, and what waited behind it follows at once.
+    // The task is retried automatically, and the task behind it follows immediately.
     world.peers_answer = true;
     world.tick(5_000);
     assert_eq!(kept(&world), []);
@@ -234,7 +234,7 @@ fn an_operator_lets_a_task_go() {
     let first = world.clusters[B].shard.quarantined().next().unwrap().task;
     assert_eq!(world.skip(B, &[first]), [first]);
     assert_eq!(world.skip(B, &[first]), [], "it is gone");
-    // What waited behind it finds the gap, and fetches what it lacks.
+    // The task behind it detects the gap, and fetches the missing events.
     assert_eq!(kept(&world), []);
     assert_eq!(world.signals(B, run), "one two");
 }
@@ -250,7 +250,7 @@ fn tasks_that_name_no_run_are_kept_too() {
     assert_eq!(kept(&world).len(), 1, "nobody waits behind it");
 }
 
-/// A peer that has lost a run says so, and nothing is deleted.
+/// A peer that has lost a run responds with "not found", and nothing is deleted.
 #[test]
 fn a_peer_that_does_not_know_the_run_deletes_nothing() {
     let (mut world, run, wires) = told();
@@ -261,7 +261,7 @@ fn a_peer_that_does_not_know_the_run_deletes_nothing() {
     assert_eq!(world.phase(B, run), "running");
 }
 
-/// While a peer is asked for events, requests to the same workflow are answered.
+/// Requests to a workflow are served while its events are being fetched from a peer.
 #[test]
 fn callers_do_not_wait_for_peers() {
     let (mut world, run, wires) = told();
@@ -294,7 +294,7 @@ fn a_damaged_branch_holds_back_its_run_alone() {
     assert_eq!(world.tree(A, run).split('|').count(), 2);
 }
 
-/// All named tasks are removed in one write. Those behind them are not tried before that.
+/// All named tasks are removed in one write. Those behind them are not retried before that.
 #[test]
 fn an_operator_lets_a_set_of_tasks_go() {
     let (mut world, run, wires) = told();
@@ -310,7 +310,7 @@ fn an_operator_lets_a_set_of_tasks_go() {
     assert_eq!(kept(&world), []);
     world.tick(5_000);
     assert_eq!(world.signals(B, run), "", "none of them was tried");
-    // The next task finds the gap, and everything is fetched.
+    // The next task detects the gap, and everything is fetched.
     world.signal(A, "four");
     world.deliver_all();
     assert_eq!(world.signals(B, run), "one two three four");
@@ -331,8 +331,8 @@ fn a_run_that_cannot_be_read_holds_back_itself_alone() {
     assert_eq!(world.clusters[B].acked[&A], wires[2].task.source_task_id + 1, "the stream does not wait");
 }
 
-/// The store refuses one of the waiting tasks, so that it ends up behind a later one. When that later one is applied,
-/// the attempt in the first is missing. This is not reported as a difference of states.
+/// The store rejects the write of one blocked task, so that it ends up behind a later one. When that later task is
+/// applied, the first one's activity attempt is missing. This is not reported as a digest mismatch.
 #[test]
 fn tasks_that_changed_places_while_they_were_kept_are_not_compared() {
     let mut world = World::new(2);
@@ -368,8 +368,7 @@ fn is_about_digests(report: &Report) -> bool {
     matches!(report, Report::DigestDiffers { .. })
 }
 
-/// The start itself was lost on the way, so `b` has fetched the run. The caller repeats its start, and gets the same
-/// run.
+/// The start task was lost in transit, so `b` has fetched the run. A caller that retries its start gets the same run.
 #[test]
 fn a_run_that_was_fetched_knows_the_request_that_started_it() {
     let (mut world, run, wires) = told();
@@ -391,8 +390,8 @@ fn a_task_whose_run_the_peer_removes_while_it_answers_waits_for_the_news_of_that
     assert_eq!(kept(&world), [(wires[1].task.source_task_id, "the peer no longer has the run".to_string())]);
 }
 
-/// A run of `a` goes on under a newer version than the one that `b` has open. `b` cannot write what came before that, and asks
-/// meanwhile how its own run ended.
+/// A run of `a` continues under a newer version than that of the run which `b` has open. `b` fails to write the
+/// preceding task, and meanwhile fetches the end of its own run.
 #[test]
 fn what_could_not_be_written_still_comes_before_what_waits_for_a_fetch() {
     let mut world = World::new(2);
@@ -413,7 +412,7 @@ fn what_could_not_be_written_still_comes_before_what_waits_for_a_fetch() {
     assert_eq!(world.fetches, ["2@2..-"], "nothing is fetched that had come");
 }
 
-/// What `b` tells while `a` does not listen.
+/// Delivers all frames except those to `a`, which are returned.
 fn held_from_a(world: &mut World) -> Vec<(usize, usize, Frame)> {
     let mut held = Vec::new();
     for _ in 0..100 {
@@ -426,8 +425,8 @@ fn held_from_a(world: &mut World) -> Vec<(usize, usize, Frame)> {
     held
 }
 
-/// A run of `a` lost to one of `b`, which got its input and was continued as new. `a` is active again. It receives the last run,
-/// and cannot apply what `b` did to the first.
+/// A run of `a` lost to one of `b`, which got its input and was continued as new. `a` is active again. It receives the
+/// last run, and cannot apply the changes of `b` to the first.
 #[test]
 fn an_input_that_a_run_in_quarantine_has_is_not_applied_again() {
     let mut world = wired(2);

@@ -1,4 +1,4 @@
-//! Inputs of losing branches are applied to the winner exactly once and in order, whatever dies in between.
+//! Inputs of losing branches are reapplied to the winner exactly once and in order, despite crashes.
 
 use std::{format, vec, vec::Vec};
 
@@ -25,7 +25,8 @@ fn inputs_keep_their_order() {
     assert_eq!(world.signals(A, run), "won _0~ s1~ _2~ s3~ _4~");
 }
 
-/// `a` owes `b` a full resend, which may show that an input had its effect. But `a` does not support full resends.
+/// `b` is waiting for a resync from `a`, which may show that an input has already taken effect. But `a` does not
+/// support resyncs.
 #[test]
 fn inputs_wait_for_who_tells_everything_and_not_for_ever() {
     let (mut world, run) = parted(2);
@@ -41,7 +42,7 @@ fn inputs_wait_for_who_tells_everything_and_not_for_ever() {
     assert_eq!(world.signals(A, run), "two one~");
 }
 
-/// The namespace fails over to `b` and back to `a` before `b` has received what `a` had written. Temporal loses that.
+/// The namespace fails over to `b` and back to `a` before `b` has received the writes of `a`. Temporal loses those.
 #[test]
 fn from_a_to_b_and_back_to_a_nothing_is_lost() {
     let (mut world, run) = parted(2);
@@ -59,7 +60,7 @@ fn from_a_to_b_and_back_to_a_nothing_is_lost() {
     assert_eq!(world.signals(B, run), "two one~");
 }
 
-/// `b` has applied the input to its run, which continued as new. `a` gets the last run first.
+/// `b` has reapplied the input to its run, which continued as new. `a` receives the last run first.
 #[test]
 fn inputs_wait_for_a_run_that_is_being_fetched() {
     let mut world = World::new(2);
@@ -87,7 +88,7 @@ fn inputs_wait_for_a_run_that_is_being_fetched() {
     assert_eq!((world.signals(A, middle), world.signals(A, last)), ("one~".into(), "two".into()));
 }
 
-/// Applied inputs are known after a restart, and when another cluster is active.
+/// Reapplied inputs are remembered across restarts and failovers.
 #[test]
 fn nothing_is_given_twice_across_restarts_and_failovers() {
     let (mut world, run) = parted(3);
@@ -109,14 +110,14 @@ fn nothing_is_given_twice_across_restarts_and_failovers() {
     assert_eq!(world.signals(A, run), "two _one~ more0 more1 more2 more3");
 }
 
-/// The write that gives the input is the one that notes it; a process that dies before it does it again.
+/// The write that reapplies an input also records that; after a crash before that write, the reapplication is repeated.
 #[test]
 fn a_debt_survives_the_death_of_who_has_to_pay_it() {
     let (mut world, run) = parted(2);
     world.signal(A, "one");
     world.signal(B, "two");
     world.flush();
-    // What lies behind the fork can be read.
+    // The read of the events at the fork succeeds.
     world.clusters[B].store.reads_before_damage = 1;
     world.clusters[B].store.is_damaged = true;
     world.deliver_to(B);
@@ -130,7 +131,7 @@ fn a_debt_survives_the_death_of_who_has_to_pay_it() {
     world.agree();
 }
 
-/// If a caller sent the same request id to both sides, it counts as the same input.
+/// A request id that a caller sent to both sides identifies the same input.
 #[test]
 fn a_signal_that_its_caller_repeated_on_the_winning_side_is_there_once() {
     let (mut world, run) = parted(2);
@@ -141,7 +142,7 @@ fn a_signal_that_its_caller_repeated_on_the_winning_side_is_there_once() {
     assert_eq!(world.signals(A, run), "same");
 }
 
-/// What waits for a started workflow task is written before branches are compared.
+/// Buffered events are flushed before branches are compared.
 #[test]
 fn buffered_events_are_written_before_they_lose() {
     let (mut world, run) = parted(2);
@@ -173,8 +174,8 @@ fn a_request_to_cancel_and_to_terminate_reaches_the_winner() {
     assert_eq!(world.phase(B, run), "terminated");
 }
 
-/// If the server closed a run for a reason of its own, that is not an input. A request to stop is not meant for a run
-/// that was started later.
+/// A close that the server initiated is not an input. A request to stop a run does not apply to a run that was started
+/// later.
 #[test]
 fn the_end_of_another_run_ends_nothing() {
     let mut world = World::new(2);
@@ -189,7 +190,8 @@ fn the_end_of_another_run_ends_nothing() {
     assert_eq!(world.phase(B, newer), "running");
 }
 
-/// No worker saw the input before its run was terminated. So every cluster owes it, `a` too.
+/// No worker saw the input before its run was terminated. So its reapplication is pending in every cluster, including
+/// `a`.
 #[test]
 fn an_input_of_a_losing_end_reaches_the_run_that_was_started_next() {
     let (mut world, _) = parted(2);
@@ -204,7 +206,7 @@ fn an_input_of_a_losing_end_reaches_the_run_that_was_started_next() {
     assert_eq!(world.signals(B, next), "two one~");
 }
 
-/// The workflow went on after the run that had the input, so the input is not applied again.
+/// The workflow continued after the run that had the input, so the input is not reapplied again.
 #[test]
 fn what_was_given_to_a_run_is_not_given_to_the_next() {
     let (mut world, run) = parted(3);
@@ -224,7 +226,7 @@ fn what_was_given_to_a_run_is_not_given_to_the_next() {
 }
 
 /// A losing branch has a copy of an input that is on the winner's own branch. The winner was continued as new
-/// meanwhile. The new run does not get the copy.
+/// meanwhile. The copy is not reapplied to the new run.
 #[test]
 fn what_the_winner_had_itself_is_not_given_to_the_run_that_follows_it() {
     let (mut world, run) = parted(2);
@@ -243,7 +245,7 @@ fn what_the_winner_had_itself_is_not_given_to_the_run_that_follows_it() {
 }
 
 /// A run was continued as new, and lost in another cluster to events that were written to it there. Inputs that both
-/// branches have are not applied to the next run.
+/// branches have are not reapplied to the next run.
 #[test]
 fn what_a_run_had_before_it_went_on_is_not_given_to_the_run_that_follows_it() {
     let mut world = World::new(3);

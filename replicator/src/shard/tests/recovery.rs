@@ -1,4 +1,4 @@
-//! A cluster loses its store, and an older copy replaces it.
+//! A cluster loses its store, which is restored from an older backup.
 
 use std::{format, string::String, vec::Vec};
 
@@ -13,13 +13,13 @@ use crate::{
     namespace::{Federation, Namespace, recovery::resume},
 };
 
-/// The cluster has asked all others, and goes on. Answers the namespace's record there.
+/// Resumes the namespace in a restored cluster that has consulted all its peers. Returns its namespace record.
 fn go_on(world: &mut World, cluster: usize, backup: &(Store, Namespace)) -> Namespace {
     let life = world.clusters[cluster].store.life();
     let federation = Federation::alone(super::world::topology(cluster, world.clusters.len()));
     let known = if world.namespace.failover_version > backup.1.failover_version { &world.namespace } else { &backup.1 };
     let resumed = resume(known, life, world.now, &federation).expect("it rests").namespace;
-    // Peers do not get what concerns only this cluster.
+    // Peers do not receive the fields that are local to this cluster.
     let told = Namespace { resumed_in: None, ..resumed.clone() };
     world.namespace = told;
     let all: Vec<usize> = (0..world.clusters.len()).filter(|other| *other != cluster).collect();
@@ -33,7 +33,7 @@ fn hear(world: &mut World, cluster: usize, namespace: Namespace) {
     world.carry_out(cluster);
 }
 
-/// So many clusters, of which `lost` loses its store. The copy is older than a signal that the others have.
+/// `count` clusters, of which `lost` loses its store. Its backup predates a signal that the others have.
 fn forgetful(count: usize, lost: usize) -> (World, RunId, (Store, Namespace)) {
     let mut world = wired(count);
     let run = world.start(A, 0);
@@ -52,8 +52,8 @@ fn recovered(world: &World, cluster: usize) -> bool {
     !world.clusters[cluster].shard.is_recovering()
 }
 
-/// `b` is a standby. The stream does not send again what `b` had received after the backup, but in the end `b` has all
-/// of it.
+/// `b` is a standby. The stream does not resend what `b` had received after the backup, but `b` eventually has all of
+/// it.
 #[test]
 fn a_standby_is_told_again_what_it_lost() {
     let mut world = wired(2);
@@ -74,8 +74,8 @@ fn a_standby_is_told_again_what_it_lost() {
     assert_eq!(told_of(&world, B, |report| matches!(report, Report::Restored { namespaces: 1 })), 1);
 }
 
-/// `a` is active. It had written `one` as event 3@1 and sent it to `b`, and then lost it. Its next event must have
-/// another version.
+/// `a` is active. It had written `one` as event 3@1 and replicated it to `b`, and then lost it. Its next event must
+/// have a different version.
 #[test]
 fn no_event_is_named_like_one_that_is_forgotten() {
     let (mut world, run, backup) = forgetful(2, A);
@@ -93,7 +93,7 @@ fn no_event_is_named_like_one_that_is_forgotten() {
     assert_eq!(world.story(B, run), "1@1:Started 2@1:TaskScheduled 3@1:!one 4@10001:!two");
 }
 
-/// `a` starts before `b` can be reached. It has only the backup, and waits.
+/// `a` starts before `b` is reachable. It has only the backup, and waits.
 #[test]
 fn a_cluster_that_nobody_tells_what_it_lost_is_not_active() {
     let (mut world, _, backup) = forgetful(2, A);
@@ -124,8 +124,8 @@ fn what_one_peer_has_every_peer_gets() {
     world.agree();
 }
 
-/// `b` has received what `a` wrote after the backup, but its disk takes no write. It sends `a` the full resend when it
-/// has written that, too.
+/// `b` has received what `a` wrote after the backup, but its store rejects writes. It resyncs `a` only once it has
+/// written that, too.
 #[test]
 fn what_a_peer_has_heard_and_not_written_yet_is_told_too() {
     let mut world = wired(2);
@@ -145,7 +145,7 @@ fn what_a_peer_has_heard_and_not_written_yet_is_told_too() {
     world.agree();
 }
 
-/// Both lost their stores at once. Each waits for the other's full resend.
+/// Both clusters lost their stores at the same time. Each waits for the other's resync.
 #[test]
 fn two_clusters_that_were_brought_back_wait_for_each_other_and_go_on() {
     let mut world = wired(2);
@@ -176,9 +176,9 @@ fn what_was_failed_over_meanwhile_stays_there() {
     assert_eq!(world.signals(A, run), "one two");
 }
 
-/// `a` has a second run that no other cluster knows, with a signal behind a started workflow task. `b` takes over while
-/// `a` has no store. So the second run has lost when `a` is back. The signal is not lost, and is not written to a
-/// zombie.
+/// `a` has a second run that no other cluster knows, with a signal buffered behind a started workflow task. `b` takes
+/// over while `a` has no store, so the second run has lost when `a` returns. The signal is not lost, and is not written
+/// to a zombie.
 #[test]
 fn a_run_that_lost_while_its_cluster_caught_up_ends_with_what_waited_in_it() {
     let mut world = wired(2);
@@ -199,8 +199,8 @@ fn a_run_that_lost_while_its_cluster_caught_up_ends_with_what_waited_in_it() {
     assert_eq!(world.signals(B, first), "two kept~");
 }
 
-/// `b` is gone for good. `a` waits for it until an operator removes it from the namespace. Then it goes on, also after
-/// a restart.
+/// `b` is permanently gone. `a` waits for it until an operator removes it from the namespace. Then `a` resumes, also
+/// after a restart.
 #[test]
 fn a_cluster_whose_only_peer_is_gone_goes_on_when_that_is_taken_out() {
     let (mut world, _, backup) = forgetful(2, A);
@@ -225,7 +225,7 @@ fn a_cluster_whose_only_peer_is_gone_goes_on_when_that_is_taken_out() {
     world.signal(A, "three");
 }
 
-/// One of two peers is gone for good. The other one's full resend is still waited for.
+/// One of two peers is permanently gone. The cluster still waits for the other's resync.
 #[test]
 fn a_cluster_that_left_is_not_waited_for_and_the_others_are() {
     let (mut world, run, backup) = forgetful(3, A);
@@ -244,7 +244,7 @@ fn a_cluster_that_left_is_not_waited_for_and_the_others_are() {
     assert_eq!((world.signals(A, run), world.signals(B, run)), ("one two".into(), "one two".into()));
 }
 
-/// An operator disconnects `b`, which is not gone after all. It sends what it has when it is connected again.
+/// An operator disconnects `b`, which is not gone after all. It sends what it has once it is reconnected.
 #[test]
 fn a_cluster_that_is_disconnected_is_not_waited_for_and_tells_later() {
     let (mut world, _, backup) = forgetful(2, A);
@@ -269,7 +269,7 @@ fn awaited(world: &World, cluster: usize) -> Vec<&'static str> {
     standings.map(|standing| super::world::name(usize::try_from(standing.peer.0).unwrap() - 1)).collect()
 }
 
-/// `b` takes over while `a` cannot be reached. Then `a` is back with its backup. All agree afterwards.
+/// `b` takes over while `a` is unreachable. Then `a` returns with its backup, and the clusters converge.
 fn take_over(world: &mut World, backup: &(Store, Namespace)) {
     world.failover(B, &[B]);
     world.signal(B, "two");
@@ -280,7 +280,7 @@ fn take_over(world: &mut World, backup: &(Store, Namespace)) {
     world.agree();
 }
 
-/// Why a signal is refused in `a`.
+/// The error with which `a` rejects a signal.
 fn refusal(world: &mut World) -> String {
     match world.try_signal(A, None, "refused") {
         Err(Failure::Unavailable(text)) => text,
@@ -288,5 +288,5 @@ fn refusal(world: &mut World) -> String {
     }
 }
 
-/// What callers get meanwhile.
+/// The error that callers get during recovery.
 const CATCHES_UP: &str = "the store was brought back from a backup and is catching up";

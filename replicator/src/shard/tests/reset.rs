@@ -1,4 +1,4 @@
-//! Resets: what the new run shares and which inputs it gets, and that every cluster has the same.
+//! Resets: which events the new run shares, which inputs are reapplied to it, and that all clusters converge.
 
 use std::{format, string::String, string::ToString, vec, vec::Vec};
 
@@ -51,8 +51,8 @@ fn a_reset_shares_the_beginning_and_is_given_what_came_after() {
     assert_eq!(world.phase(A, new), "completed");
 }
 
-/// The workflow was continued as new, and the next run was deleted. The run before it is named and reset. The signals
-/// of the deleted run are gone.
+/// The workflow was continued as new, and the next run was deleted. The earlier run is reset by its id. The deleted
+/// run's signals are gone.
 #[test]
 fn an_older_run_is_reset_when_the_last_one_was_deleted() {
     let (mut world, run) = worked(2);
@@ -178,7 +178,7 @@ fn history_that_cannot_be_read_is_an_honest_unavailable() {
     world.reset(A, run, 4);
 }
 
-/// A peer that has the base makes the new run from it, and fetches nothing.
+/// A peer that has the base run builds the new run from it, and fetches nothing.
 #[test]
 fn a_peer_makes_the_new_run_from_the_base_it_has() {
     let (mut world, run) = worked(2);
@@ -190,7 +190,7 @@ fn a_peer_makes_the_new_run_from_the_base_it_has() {
     assert_eq!((world.fetches.len(), world.state(B, run).local.reset_run), (0, Some(new)));
     let [shared, own] = [run, new].map(|run| world.state(B, run).histories.current().branch.clone());
     assert_eq!((own.tree, own.begin()), (shared.tree, EventId(4)));
-    // The run goes on there, and the id of the reset's request is known.
+    // The run continues there, and the reset's request id is known.
     let first = world.state(A, new).reset_request_id;
     world.failover(B, &[A, B]);
     let again = world.try_reset(B, run, 4, &first);
@@ -201,7 +201,7 @@ fn a_peer_makes_the_new_run_from_the_base_it_has() {
     assert_eq!(world.phase(A, new), "completed");
 }
 
-/// A peer that has not heard of the base, or not of all that is shared, fetches the whole new run.
+/// A peer that lacks the base run, or part of the shared events, fetches the whole new run.
 #[test]
 fn a_peer_without_the_base_fetches_the_new_run() {
     let (mut world, run) = worked(2);
@@ -248,7 +248,7 @@ fn tasks_of_a_reset_may_arrive_in_any_order() {
     }
 }
 
-/// The namespace fails over, and the new active cluster goes on with the base. Meanwhile the old one resets it.
+/// The namespace fails over, and the new active cluster continues the base run. Meanwhile the old one resets it.
 #[test]
 fn a_reset_that_lost_gives_its_inputs_back_once() {
     let (mut world, run) = worked(2);
@@ -266,7 +266,8 @@ fn a_reset_that_lost_gives_its_inputs_back_once() {
     }
 }
 
-/// Both clusters reset the run; the later version's new run is current, and what only the other had is in it.
+/// Both clusters reset the run. The new run with the later version is current, and includes the inputs that only the
+/// other had.
 #[test]
 fn two_resets_of_one_run() {
     let (mut world, run) = worked(2);
@@ -285,7 +286,8 @@ fn two_resets_of_one_run() {
     }
 }
 
-/// If a namespace chooses that, a closed workflow is reset for inputs of a losing branch, and only for these.
+/// If a namespace opts in, a closed workflow is reset to reapply the inputs of a losing branch, and only if there are
+/// any.
 #[test]
 fn a_closed_run_begins_again_where_its_namespace_wants_that() {
     for (wants, signals) in [(true, vec!["late"]), (true, vec![]), (false, vec!["late"])] {
@@ -317,7 +319,7 @@ fn a_closed_run_begins_again_where_its_namespace_wants_that() {
     }
 }
 
-/// A caller got no answer to a signal, and sent it again when the next run had begun.
+/// A caller got no reply to a signal, and retried it after the next run had started.
 #[test]
 fn a_signal_that_came_to_two_runs_is_given_once() {
     let mut world = World::new(1);

@@ -1,5 +1,5 @@
-//! Clusters that were disconnected for longer than runs are kept: no run that was closed or deleted meanwhile is open
-//! again in any cluster.
+//! Clusters that were disconnected for longer than the retention period: no run that was closed or deleted meanwhile is
+//! reopened in any cluster.
 
 use std::{string::String, vec, vec::Vec};
 
@@ -14,7 +14,7 @@ use crate::{
     task::Category,
 };
 
-/// Runs are kept for a day after their end.
+/// Runs are retained for a day after they close.
 const LONG_AFTER: u64 = 2 * 86_400;
 
 fn tombstones(world: &World, cluster: usize) -> usize {
@@ -27,20 +27,20 @@ fn removed_while_away(world: &mut World, away: usize, at: usize, run: RunId) {
     assert!(!world.has(at, run) && world.has(away, run));
 }
 
-/// What the other cluster still has to send when this one is back.
+/// What the other cluster has retained to send when this one reconnects.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kept {
     /// All events, in memory.
     Events,
-    /// Tasks whose events are gone.
+    /// Tasks whose events were deleted.
     Tasks,
-    /// None: there is a full resend.
+    /// Nothing, so that a resync is needed.
     Nothing,
 }
 
 const ALL: [Kept; 3] = [Kept::Events, Kept::Tasks, Kept::Nothing];
 
-/// `at` keeps so much from here on.
+/// Limits what `at` retains from here on.
 fn keep_only(world: &mut World, at: usize, kept: Kept) {
     if kept == Kept::Nothing {
         keep(world, 0);
@@ -48,7 +48,7 @@ fn keep_only(world: &mut World, at: usize, kept: Kept) {
     }
 }
 
-/// The cluster is connected again.
+/// Reconnects the cluster.
 fn come_back(world: &mut World, at: usize, kept: Kept) {
     if kept == Kept::Tasks {
         world.restart(at);
@@ -57,7 +57,7 @@ fn come_back(world: &mut World, at: usize, kept: Kept) {
     exchange(world);
 }
 
-/// The run is open nowhere, and no worker got any of its tasks since.
+/// Checks that the run is not open in any cluster, and that none of its tasks has been dispatched since.
 #[track_caller]
 fn check_over(world: &mut World, run: RunId) {
     for cluster in 0..world.clusters.len() {
@@ -72,7 +72,8 @@ fn forget_offers(world: &mut World) {
     world.clusters.iter_mut().for_each(|cluster| cluster.offers.clear());
 }
 
-/// `a` dies, `b` takes over by a forced failover and finishes the workflow. When the run was removed, `a` is back.
+/// `a` goes down, and `b` takes over by a forced failover and completes the workflow. `a` returns after the run was
+/// removed.
 #[test]
 fn a_run_that_another_cluster_finished_stays_over() {
     for kept in ALL {
@@ -95,7 +96,7 @@ fn a_run_that_another_cluster_finished_stays_over() {
     }
 }
 
-/// The standby was disconnected. It is back, and takes over.
+/// The standby was disconnected. It reconnects and takes over.
 #[test]
 fn a_run_that_ended_while_the_standby_was_away_is_not_run_there() {
     for kept in ALL {
@@ -139,7 +140,7 @@ fn the_last_of_a_chain_of_runs_is_told_and_the_first_is_over() {
     }
 }
 
-/// `a` finished a run and removed it. `b` never heard of that, took over and continued the run as new.
+/// `a` completed a run and removed it. `b` never learned of that, took over and continued the run as new.
 #[test]
 fn what_follows_a_run_that_was_removed_here_is_not_dropped_with_it() {
     for kept in ALL {
@@ -159,7 +160,7 @@ fn what_follows_a_run_that_was_removed_here_is_not_dropped_with_it() {
     }
 }
 
-/// `b` continued a run as new and removed it. `a`, which never heard of that, took over and went on with the run.
+/// `b` continued a run as new and removed it. `a`, which never learned of that, took over and continued the same run.
 #[test]
 fn what_followed_a_run_that_was_removed_elsewhere_goes_on() {
     for kept in ALL {
@@ -192,7 +193,7 @@ fn what_followed_a_run_that_was_removed_elsewhere_goes_on() {
     }
 }
 
-/// `b` leaves the namespace, the run is deleted, and `b` joins again with its old copy.
+/// `b` leaves the namespace, the run is deleted, and `b` rejoins with its old copy.
 #[test]
 fn a_run_that_was_deleted_while_a_cluster_had_left_the_namespace_is_not_open_again() {
     for is_deleted in [true, false] {
@@ -215,7 +216,7 @@ fn a_run_that_was_deleted_while_a_cluster_had_left_the_namespace_is_not_open_aga
         exchange(&mut world);
         check_over(&mut world, run);
         assert!(!world.has(B, run));
-        // Every cluster knows, and nothing has to be remembered for long.
+        // Every cluster knows of the removal, so the tombstones expire.
         exchange(&mut world);
         world.tick_far(LONG_AFTER);
         world.tick(3_000);
@@ -234,7 +235,7 @@ fn a_run_that_a_cluster_got_between_two_absences_is_remembered() {
     world.write_another(A);
     set_members(&mut world, &[A, B]);
     let run = world.start(A, 0);
-    // `b` has not asked for a full resend, and the run is on its way there.
+    // `b` has not requested a resync, and the run is in transit to it.
     set_members(&mut world, &[A]);
     world.work(A, vec![done()]);
     exchange(&mut world);
@@ -243,7 +244,7 @@ fn a_run_that_a_cluster_got_between_two_absences_is_remembered() {
     assert!(tasks.any(|((category, _), task)| *category == Category::Tombstone && task.run.run == run));
 }
 
-/// What `a` had acknowledged and not sent is lost, and operators can find it.
+/// A write that `a` had acknowledged but not replicated is lost, and operators can find it.
 #[test]
 fn what_nobody_heard_of_a_run_that_is_over_is_listed() {
     for kept in ALL {
@@ -267,8 +268,8 @@ fn what_nobody_heard_of_a_run_that_is_over_is_listed() {
     }
 }
 
-/// Runs whose end every cluster received leave nothing. Of those whose end one cluster missed, only runs whose start it
-/// had received leave a tombstone.
+/// Runs whose close every cluster received leave no tombstone. Of the runs whose close one cluster missed, only those
+/// whose start it had received leave one.
 #[test]
 fn only_runs_that_a_cluster_left_open_are_remembered() {
     let mut world = wired(3);
@@ -298,7 +299,7 @@ fn only_runs_that_a_cluster_left_open_are_remembered() {
     assert_eq!(world.picture(B), Vec::<String>::new());
 }
 
-/// `b` disconnects before it has answered the first request for a full resend. That request waits for as long as `b` is away.
+/// `b` disconnects before it has served the first resync request. That request stays pending while `b` is disconnected.
 #[test]
 fn a_full_resend_that_waits_for_its_cluster_causes_no_tombstones() {
     let mut world = World::new(2);
@@ -317,7 +318,7 @@ fn a_full_resend_that_waits_for_its_cluster_causes_no_tombstones() {
     assert_eq!(world.picture(B), Vec::<String>::new());
 }
 
-/// `a` began a workflow, `b` took over and finished it, and both removed its runs. Then `a` sends its old tasks again,
+/// `a` started a workflow, `b` took over and completed it, and both removed its runs. Then `a` resends its old tasks,
 /// because it does not know how far `b` had acknowledged them.
 #[test]
 fn old_tasks_do_not_begin_runs_again_that_are_over_everywhere() {
@@ -344,14 +345,14 @@ fn old_tasks_do_not_begin_runs_again_that_are_over_everywhere() {
     check_over(&mut world, first);
     check_over(&mut world, last);
     assert_eq!(world.clusters[B].shard.quarantined().count(), 0);
-    // What is new goes on as ever.
+    // New runs replicate as usual.
     let next = world.start(B, 0);
     exchange(&mut world);
     assert_eq!((world.phase(A, next), world.phase(B, next)), ("running".into(), "running".into()));
 }
 
-/// `a` began a run that nobody heard of, and left the namespace. Meanwhile `b` began another one for the same workflow, and
-/// removed it after its end. Then `a` is back.
+/// `a` started a run that was not replicated, and left the namespace. Meanwhile `b` started another run of the same
+/// workflow, and removed it after it closed. Then `a` rejoins.
 #[test]
 fn a_run_that_lost_to_one_that_was_removed_is_ended_when_its_cluster_is_back() {
     let mut world = wired(2);
@@ -376,7 +377,7 @@ fn a_run_that_lost_to_one_that_was_removed_is_ended_when_its_cluster_is_back() {
     check_over(&mut world, loser);
 }
 
-/// `a` wrote to a run while `b` took over and finished it. What `a` wrote reaches `b` when that has removed the run.
+/// `a` wrote to a run while `b` took over and completed it. The write reaches `b` after `b` has removed the run.
 #[test]
 fn a_late_task_of_a_branch_that_lost_opens_no_run_that_is_over() {
     let mut world = wired(2);
@@ -386,7 +387,7 @@ fn a_late_task_of_a_branch_that_lost_opens_no_run_that_is_over() {
     world.failover(B, &[B]);
     world.work(B, vec![done()]);
     let mut held = Vec::new();
-    // `a` hears of it ten seconds later, and so removes the run later.
+    // `a` receives the close ten seconds later, and so removes the run later.
     world.tick(10_000);
     for _ in 0..100 {
         let is_late = |(_, to, frame): &(usize, usize, Frame)| *to == B && matches!(frame, Frame::Tasks(_));
@@ -404,8 +405,8 @@ fn a_late_task_of_a_branch_that_lost_opens_no_run_that_is_over() {
     check_over(&mut world, run);
 }
 
-/// `b` finished a run, removed it and began the next one. `a`, which had taken over and knew of neither, finished the same run
-/// under a newer version. So the next one has lost, and does not stay open.
+/// `b` completed a run, removed it and started the next one. `a`, which had taken over and knew of neither, completed
+/// the same run under a newer version. So the next run has lost, and does not stay open.
 #[test]
 fn a_run_that_follows_one_which_went_on_elsewhere_is_ended() {
     let mut world = wired(2);
@@ -428,8 +429,8 @@ fn a_run_that_follows_one_which_went_on_elsewhere_is_ended() {
     assert_eq!(world.phase(A, first), "completed");
 }
 
-/// `a` finished a run. `c` heard of that and removed it. `b` was cut off from `a` alone, took over, and told `c` of an attempt of the
-/// run's activity. So `c` has the run again, until `b` hears that it is over.
+/// `a` closed a run. `c` received the close and removed the run. `b` was partitioned from `a` only, took over, and
+/// replicated an attempt of the run's activity to `c`. So `c` has the run again, until `b` learns that it is closed.
 #[test]
 fn a_run_that_came_back_from_a_third_cluster_is_removed_again() {
     let mut world = wired(3);

@@ -1,4 +1,4 @@
-//! A schedule acts at its times, once, whatever fails and wherever its namespace is.
+//! A schedule takes each action exactly once, despite failures and failovers.
 
 use std::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 
@@ -76,7 +76,7 @@ fn remembered(world: &World, cluster: usize) -> State {
     run.kind_state::<SchedulerState>().expect("it remembers something").state
 }
 
-/// What it has started, with the status of each.
+/// The workflows that the schedule has started, with the status of each.
 fn actions(world: &World, cluster: usize) -> Vec<(String, &'static str)> {
     let store = &world.clusters[cluster].store;
     let started = store.current.keys().filter(|workflow| workflow.workflow.as_str().starts_with("w-"));
@@ -140,7 +140,7 @@ fn an_action_whose_answer_was_lost_counts_once() {
     }
 }
 
-/// Both clusters act at the same times. In the end there is one workflow for each.
+/// Both clusters take the same actions. In the end there is one workflow for each scheduled time.
 #[test]
 fn after_a_forced_failover_there_is_one_workflow_for_each_time() {
     let mut world = World::new(2);

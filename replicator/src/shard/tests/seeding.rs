@@ -1,4 +1,4 @@
-//! Clusters that join late or were disconnected get a full resend, and agree with the others afterwards.
+//! Clusters that join late or were disconnected are resynced, and converge with the others.
 
 use std::vec::Vec;
 
@@ -10,7 +10,7 @@ use crate::{
     task::Category,
 };
 
-/// Clusters whose frames go whole, with their acknowledgements.
+/// Clusters that exchange whole frames, including acknowledgements.
 pub(super) fn wired(count: usize) -> World {
     let mut world = World::new(count);
     world.is_wired = true;
@@ -22,7 +22,7 @@ pub(super) fn wired(count: usize) -> World {
     world
 }
 
-/// Deliver frames, and what follows from them, until there are none.
+/// Delivers frames, and those that they cause, until none is left.
 pub(super) fn exchange(world: &mut World) {
     for _ in 0..2000 {
         exchange_some(world, usize::MAX);
@@ -34,7 +34,7 @@ pub(super) fn exchange(world: &mut World) {
     panic!("clusters tell each other things for ever");
 }
 
-/// Deliver so many frames.
+/// Delivers at most `count` frames.
 fn exchange_some(world: &mut World, count: usize) {
     for _ in 0..count {
         if !world.deliver_frame() {
@@ -43,13 +43,13 @@ fn exchange_some(world: &mut World, count: usize) {
     }
 }
 
-/// The streams between a cluster and all others break.
+/// Closes the streams between a cluster and all others.
 pub(super) fn cut(world: &mut World, cluster: usize) {
     world.frames.retain(|(from, to, _)| *from != cluster && *to != cluster);
     tell_streams(world, cluster, &StreamEvent::Closed);
 }
 
-/// They are there again.
+/// Reopens the streams between a cluster and all others.
 pub(super) fn reconnect(world: &mut World, cluster: usize) {
     cut(world, cluster);
     tell_streams(world, cluster, &StreamEvent::Opened);
@@ -66,7 +66,7 @@ fn tell_streams(world: &mut World, cluster: usize, event: &StreamEvent) {
     }
 }
 
-/// The streams between two clusters are there again.
+/// Reopens the streams between two clusters.
 pub(super) fn between(world: &mut World, one: usize, other: usize) {
     for (from, to) in [(one, other), (other, one)] {
         for role in [StreamRole::Source, StreamRole::Target] {
@@ -77,7 +77,7 @@ pub(super) fn between(world: &mut World, one: usize, other: usize) {
     exchange(world);
 }
 
-/// How many tasks clusters keep for a disconnected peer.
+/// Sets how many tasks the clusters retain for a disconnected peer.
 pub(super) fn keep(world: &mut World, rows: u64) {
     for cluster in &mut world.clusters {
         cluster.shard.sender.limit_backlog(BacklogLimit { rows, ..BacklogLimit::default() });
@@ -101,19 +101,19 @@ pub(super) fn told_of(world: &World, cluster: usize, wanted: impl Fn(&Report) ->
     world.clusters[cluster].reports.iter().filter(|report| wanted(report)).count()
 }
 
-/// Tasks that a cluster keeps for its peers.
+/// The number of tasks that a cluster retains for its peers.
 fn kept(world: &World, cluster: usize) -> usize {
     world.clusters[cluster].store.tasks.keys().filter(|(category, _)| *category == Category::Replication).count()
 }
 
-/// The full resends that clusters still wait for: which cluster, and from which one.
+/// The pending resyncs: which cluster is waiting, and for which peer.
 fn seeding(world: &World) -> Vec<(&'static str, i32)> {
     let all = world.clusters.iter().enumerate();
     all.flat_map(|(index, cluster)| cluster.shard.seeding().map(move |(_, from)| (name(index), from.cluster.0)))
         .collect()
 }
 
-/// `b` is disconnected when it is taken out of the namespace, and still when it is added again.
+/// `b` is disconnected both when it is removed from the namespace and when it is added again.
 #[test]
 fn a_cluster_that_never_heard_that_it_had_left_gets_what_it_missed() {
     for is_cut in [true, false] {
@@ -149,7 +149,7 @@ fn a_cluster_that_is_reminded_before_it_knows_the_namespace_asks_all_others() {
     assert_eq!(asked, [A, B].map(|peer| stream(peer, StreamRole::Target)));
 }
 
-/// `b` and `c` are there, and the namespace is in `a` and `b` alone.
+/// Three clusters, of which only `a` and `b` have the namespace.
 fn without_c() -> World {
     let mut world = World::new(3);
     world.namespace.clusters.retain(|cluster| cluster.as_str() != name(C));
@@ -167,8 +167,8 @@ fn join_c(world: &mut World) {
     world.hear(&[A, B, C]);
 }
 
-/// `a` had a run deleted, or it ended there and was removed after its retention. `b` does not know that, and sends its copy to
-/// `c`, which has just joined.
+/// A run was deleted in `a`, or closed there and was removed after its retention. `b` does not know that, and sends its
+/// copy to `c`, which has just joined.
 #[test]
 fn a_cluster_that_joins_does_not_keep_what_was_removed_in_one_of_the_others() {
     for is_deleted in [true, false] {
@@ -198,7 +198,7 @@ fn a_cluster_that_joins_does_not_keep_what_was_removed_in_one_of_the_others() {
     }
 }
 
-/// Tasks that every peer has are deleted in the end, though the disk takes no write at first.
+/// Tasks that every peer has are eventually deleted, although the store rejects writes at first.
 #[test]
 fn what_could_not_be_let_go_is_let_go_later() {
     let mut world = wired(2);
@@ -232,7 +232,7 @@ fn what_cannot_be_read_for_a_moment_is_told_a_moment_later() {
     }
 }
 
-/// The store of `a` cannot be read for a minute. Until then `b` lacks these runs, and operators know it.
+/// The store of `a` cannot be read for a minute. Until then `b` lacks these runs, and that is reported to operators.
 #[test]
 fn what_cannot_be_read_for_long_is_told_when_it_can_be() {
     let mut world = wired(2);
@@ -266,13 +266,13 @@ fn a_cluster_that_joins_a_namespace_is_told_all_of_it() {
     assert_eq!(world.picture(C).len(), 3);
     assert_eq!((seeding(&world), world.complaints()), (Vec::new(), Vec::new()));
     assert_eq!(world.fetches.len(), 0, "whole histories need no fetching");
-    // What is written from now on comes by itself.
+    // Later writes are replicated as usual.
     world.signal(A, "later");
     exchange(&mut world);
     world.agree();
 }
 
-/// What `b` wrote before `c` joined has not reached `a`, which sends `c` the namespace. So `b` sends it.
+/// What `b` wrote before `c` joined has not reached `a`, which resyncs the namespace to `c`. So `b` sends it.
 #[test]
 fn what_the_active_cluster_has_not_heard_is_told_by_whoever_wrote_it() {
     let mut world = without_c();
@@ -365,8 +365,8 @@ fn whoever_restarts_meanwhile_goes_on() {
     }
 }
 
-/// How far a peer has come is in the shard's record. A peer that is connected before the record was read is not a new one,
-/// which would be sent everything.
+/// A peer's progress is in the shard record. A peer that connects before the record is loaded is not treated as new,
+/// and so is not sent everything.
 #[test]
 fn a_peer_that_is_there_before_the_store_is_read_is_told_no_gap() {
     let mut world = wired(2);
@@ -437,14 +437,14 @@ fn a_peer_that_was_away_for_too_long_is_told_everything_when_it_is_back() {
     assert_eq!(told_of(&world, A, |report| matches!(report, Report::GapTold { is_new: false, .. })), 1);
     assert_eq!(told_of(&world, C, |report| matches!(report, Report::Gap { .. })), 0, "who is there is told in order");
     assert_eq!((seeding(&world), world.complaints()), (Vec::new(), Vec::new()));
-    // Afterwards, only tasks that it lacks are kept for it.
+    // Afterwards, only the tasks that it lacks are retained for it.
     world.tick(5_000);
     exchange(&mut world);
     world.tick(5_000);
     assert_eq!(kept(&world, A), 0);
 }
 
-/// `a` has deleted what `b` has, before it knows of `c`. That is no reason to warn anybody.
+/// `a` has deleted the tasks that `b` has before it learns of `c`. That is no reason for a warning.
 #[test]
 fn a_cluster_that_is_added_to_running_ones_is_new_and_was_not_away() {
     let mut world = World::new(3);
@@ -468,8 +468,8 @@ fn a_cluster_that_is_added_to_running_ones_is_new_and_was_not_away() {
     assert_eq!(told_of(&world, C, |report| matches!(report, Report::Gap { is_new: true, .. })), 1);
 }
 
-/// `a` began a run, and `b` continued it as new. When `a` is back, tasks come in the order of their ids, so later runs
-/// come before the end of its own. It fetches that end, and does not terminate the run.
+/// `a` started a run, and `b` continued it as new. When `a` reconnects, runs arrive in id order, so later runs arrive
+/// before the end of its own. It fetches that end, and does not terminate the run.
 #[test]
 fn a_run_whose_end_is_told_late_is_not_ended_by_whoever_began_it() {
     let mut world = wired(2);
@@ -491,7 +491,7 @@ fn a_run_whose_end_is_told_late_is_not_ended_by_whoever_began_it() {
     assert_eq!(world.complaints(), Vec::<&Report>::new());
 }
 
-/// The peer notes that it needs a full resend before it acknowledges the gap.
+/// The peer persists its need for a resync before it acknowledges the gap.
 #[test]
 fn a_gap_that_was_heard_is_not_forgotten() {
     for delivered in 1..8 {
@@ -526,8 +526,8 @@ fn pages_follow_one_another() {
     assert_eq!(runs.len(), 151);
 }
 
-/// Another host takes the shard. It learns of namespaces and peers before it has read which resends are complete. A
-/// peer may even have reported deleted tasks by then.
+/// Another host acquires the shard. It learns of namespaces and peers before it has loaded which resyncs are complete.
+/// A peer may even have announced a gap by then.
 #[test]
 fn a_shard_that_was_told_everything_is_not_told_anew_by_its_next_host() {
     for is_away in [false, true] {

@@ -1,4 +1,4 @@
-//! Clusters that cut their workflows into different numbers of shards.
+//! Clusters with different numbers of shards.
 
 use std::boxed::Box;
 
@@ -11,8 +11,8 @@ use crate::{
     task::Category,
 };
 
-/// A cluster of one shard has a stream to each of the four shards of another one. Only the shard that has the workflow
-/// gets its tasks. If another one gets a task, it ignores it.
+/// A cluster with one shard has a stream to each of another cluster's four shards. Only the shard that owns the
+/// workflow is sent its tasks. Any other shard that receives one ignores it.
 #[test]
 fn a_workflow_goes_to_the_one_shard_that_has_it() {
     assert_ne!(shard_of(workflow().namespace, &workflow().workflow, 4), ShardId(1), "the false world has first shards");
@@ -33,7 +33,7 @@ fn a_workflow_goes_to_the_one_shard_that_has_it() {
     }
 }
 
-/// A task that one shard of a peer has is not deleted before its other shards have theirs, even if these never
+/// A task that one peer shard has is not deleted before the peer's other shards have theirs, even if they have never
 /// connected.
 #[test]
 fn a_shard_of_a_peer_that_was_never_heard_of_holds_everything_back() {
@@ -48,7 +48,8 @@ fn a_shard_of_a_peer_that_was_never_heard_of_holds_everything_back() {
     assert_eq!(kept(&world, Category::Replication), 0);
 }
 
-/// A cluster that leaves a namespace has only what all its shards have acknowledged. It may have the other runs open.
+/// A cluster that leaves a namespace is only known to have what all its shards have acknowledged. It may have the other
+/// runs open.
 #[test]
 fn a_cluster_that_leaves_is_told_of_ends_that_one_of_its_shards_has_not_acknowledged() {
     for (shards, tombstones) in [(&[1][..], 1), (&[1, 2], 0)] {
@@ -75,7 +76,7 @@ fn with_two_shards_in_b() -> World {
     world
 }
 
-/// Something happens on the stream from `a` to a shard of `b`.
+/// Delivers an event on the stream from `a` to a shard of `b`.
 fn hear(world: &mut World, shard: ShardId, event: StreamEvent) {
     let key = StreamKey { shard, ..stream(B, StreamRole::Source) };
     world.clusters[A].shard.handle_stream(world.now, key, event);

@@ -1,4 +1,4 @@
-//! A store in a nutshell, which checks what is written to it.
+//! A minimal in-memory store that checks invariants on every write.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,25 +16,25 @@ use crate::{
     workflow::{MutableState, state::execution::Phase},
 };
 
-/// What one shard of one cluster stored.
+/// The stored data of one shard of one cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Store {
     range: i64,
     record: Bytes,
-    /// How often it was brought back from a copy.
+    /// How often the store has been restored from a backup.
     pub(super) restored: i64,
     pub(super) current: BTreeMap<WorkflowKey, RunId>,
     runs: BTreeMap<RunKey, (RecordVersion, Bytes, BTreeMap<ItemKey, Bytes>)>,
     pub(super) tasks: BTreeMap<(Category, TaskKey), HistoryTask>,
     nodes: BTreeMap<(BranchId, EventId, TaskId), Node>,
-    /// Reads of history fail, after so many more that do not.
+    /// Whether history reads fail, after `reads_before_damage` more have succeeded.
     pub(super) is_damaged: bool,
     pub(super) reads_before_damage: usize,
-    /// Batches that were read back.
+    /// The number of batches that were read.
     pub(super) batches_read: usize,
-    /// Writes that did not succeed.
+    /// The number of rejected writes.
     pub(super) refused: usize,
-    /// So many writes succeed, and then none.
+    /// The number of writes that succeed before all further ones fail.
     pub(super) writes_left: Option<usize>,
 }
 
@@ -46,7 +46,7 @@ struct Node {
 }
 
 impl Store {
-    /// Which life it lives.
+    /// The store incarnation.
     pub(super) fn life(&self) -> Life {
         Life::counted(1 + self.restored)
     }
@@ -85,7 +85,7 @@ impl Store {
             }
             Load::Branch { branch, first, end, .. } => {
                 self.reads_before_damage = self.reads_before_damage.saturating_sub(1);
-                // Small pages, so that reading on is tested.
+                // Small pages, so that pagination is tested.
                 let mut batches = self.history(&branch, first, end);
                 let next = batches.get(PAGE).map(|bytes| HistoryBatch::received(bytes.clone()).unwrap().first());
                 batches.truncate(PAGE);
@@ -125,7 +125,7 @@ impl Store {
         batches
     }
 
-    /// A bad disk makes a run unreadable.
+    /// Corrupts a run, as a bad disk would.
     pub(super) fn damage(&mut self, run: &RunKey) {
         self.runs.get_mut(run).expect("the run is here").1 = Bytes::from_static(b"\xff");
     }
@@ -191,8 +191,9 @@ impl Store {
         CommitOutcome::Committed
     }
 
-    /// At every durable moment: at most one run runs, and it is the current one; a run's tasks are those in the queues;
-    /// every branch can be read, and is what is said to stand for it; and a zombie has nothing that a worker could get.
+    /// Checks the invariants of every durable state: at most one run is running, and it is the current one; a run's
+    /// tasks match those in the queues; every branch is readable and matches its content hash; and a zombie has no task
+    /// for a worker.
     fn check(&self, workflow: &WorkflowKey) {
         let mut known: BTreeSet<(Category, TaskKey)> = BTreeSet::new();
         for state in self.states(workflow) {
@@ -235,28 +236,28 @@ impl Store {
         assert_eq!(known, rest, "the runs know the tasks that are in the queues");
     }
 
-    /// After so many writes no other succeeds.
+    /// Fails all writes after this many more.
     pub(super) fn fails_after(&mut self, writes: usize) {
         self.writes_left = Some(writes);
     }
 
-    /// Writes succeed again.
+    /// Lets writes succeed again.
     pub(super) fn works(&mut self) {
         self.writes_left = None;
     }
 
-    /// The events of all runs are lost.
+    /// Loses the events of all runs.
     pub(super) fn forget_events(&mut self) {
         self.nodes.clear();
     }
 
-    /// The run is lost.
+    /// Loses a run.
     pub(super) fn forget(&mut self, run: &RunKey) {
         self.runs.remove(run);
         self.current.remove(&run.workflow);
     }
 
-    /// Events that no other run reads are gone.
+    /// Deletes the events that no other run references.
     fn remove_branches(&mut self, workflow: &WorkflowKey, branches: &[Branch]) {
         let states = self.states(workflow);
         let read = states.iter().flat_map(|state| state.histories.all());

@@ -1,5 +1,5 @@
-//! What becomes of runs when a peer's events create, update or backfill them, between whole clusters. After every write the
-//! store of these tests checks that the states of the runs are allowed.
+//! How a peer's events create, update or backfill runs, tested between whole clusters. After every write, the test
+//! store checks that the runs' states are valid.
 
 use std::vec::Vec;
 
@@ -15,7 +15,7 @@ fn parted() -> (World, RunId) {
     (world, run)
 }
 
-/// Two runs of the workflow that were started apart: one in `a` under version 1, one in `b` under version 2.
+/// Two runs of the workflow that were started independently: one in `a` under version 1, one in `b` under version 2.
 fn started_apart() -> (World, RunId, RunId) {
     let mut world = World::new(2);
     let older = world.start(A, 0);
@@ -26,7 +26,7 @@ fn started_apart() -> (World, RunId, RunId) {
     (world, older, newer)
 }
 
-// The events are of a run that is not here.
+// The events belong to a run that does not exist here.
 
 #[test]
 fn create_the_first_run_as_current() {
@@ -56,7 +56,7 @@ fn create_an_older_run_as_a_zombie() {
     assert_eq!((world.phase(B, older), world.phase(B, newer)), ("zombie".into(), "running".into()));
     assert!(world.try_signal(B, Some(older), "no").is_err(), "it is changed by replication alone");
     world.deliver_all();
-    // The cluster that wrote its last event terminates it, and sends that.
+    // The cluster that wrote the run's last event terminates it, and replicates that.
     assert_eq!((world.phase(B, older), world.phase(B, newer)), ("terminated".into(), "running".into()));
     world.agree();
 }
@@ -97,7 +97,7 @@ fn create_a_newer_run_and_keep_another_clusters_that_is_open_as_a_zombie() {
     world.agree();
 }
 
-// The events are of a run that is here.
+// The events belong to a run that exists here.
 
 #[test]
 fn update_the_current_run() {
@@ -187,7 +187,7 @@ fn resolve_a_zombie() {
     world.agree();
 }
 
-/// A run that was continued as new in one cluster, and went on in the other: its successor gives way.
+/// A run was continued as new in one cluster and kept running in the other: its successor is suppressed.
 #[test]
 fn suppress_the_current_run_and_revive_an_older_one() {
     let (mut world, run) = parted();
@@ -216,14 +216,14 @@ fn without_a_current_run_one_that_ends_is_over() {
     assert_eq!((world.phase(B, older), world.current(B).map(|state| state.run.run)), ("terminated".into(), None));
 }
 
-/// Temporal fails the task; here the run stays what it is.
+/// Temporal fails the task; here the run stays a zombie.
 #[test]
 fn without_a_current_run_a_zombie_stays_one() {
     let (mut world, older, newer) = started_apart();
     world.deliver_to(B);
     world.terminate(B);
     assert_eq!((world.phase(B, older), world.phase(B, newer)), ("zombie".into(), "terminated".into()));
-    // Its retention is over, and it is deleted.
+    // The newer run's retention expires, and it is deleted.
     world.tick_far(2 * 86_400);
     assert_eq!(world.current(B).map(|state| state.run.run), None);
     world.signal(A, "late");
@@ -231,7 +231,7 @@ fn without_a_current_run_a_zombie_stays_one() {
     assert_eq!(world.phase(B, older), "zombie");
 }
 
-// The events are of a branch that is not the current one.
+// The events belong to a branch that is not the current one.
 
 #[test]
 fn backfill_where_the_run_is_current_active_and_open_gives_inputs_in_place() {
@@ -245,7 +245,7 @@ fn backfill_where_the_run_is_current_active_and_open_gives_inputs_in_place() {
     world.agree();
 }
 
-/// Temporal runs the workflow again, even when there are no inputs to apply. Here a namespace has to choose that:
+/// Temporal reruns the workflow even when there are no inputs to reapply. Here a namespace has to opt in:
 /// `reset::a_closed_run_begins_again_where_its_namespace_wants_that`.
 #[test]
 fn backfill_where_the_run_is_over_runs_nothing_again_and_says_what_is_lost() {

@@ -1,4 +1,4 @@
-//! What becomes of tasks and attempts when another branch wins, and when a cluster is promoted; and what that costs.
+//! What happens to tasks and attempts when another branch wins and when a cluster is promoted, and what that costs.
 
 use std::{string::String, vec, vec::Vec};
 
@@ -9,7 +9,7 @@ use crate::{
     workflow::tasks::dispatch::dispatch,
 };
 
-/// Timers of `cluster`, as `UserTimer` and the like, in order.
+/// The kinds of the user timers and activity timeouts of `cluster`, in order.
 fn timers(world: &World, cluster: usize) -> Vec<String> {
     let tasks = world.clusters[cluster].store.tasks.values();
     let timers = tasks.filter_map(|task| match &task.kind {
@@ -20,7 +20,7 @@ fn timers(world: &World, cluster: usize) -> Vec<String> {
     timers.collect()
 }
 
-/// No task of the losing branch has an effect: a worker that has one finds that it is gone, and a timer finds nothing
+/// No task of the losing branch has an effect: a worker that holds one finds that it is gone, and a timer finds nothing
 /// due.
 #[test]
 fn tasks_of_a_losing_branch_have_no_effect() {
@@ -40,11 +40,11 @@ fn tasks_of_a_losing_branch_have_no_effect() {
     drop(late);
     world.deliver_all();
     world.agree();
-    // The winner goes on.
+    // The winning branch continues.
     world.complete(B, &held, vec![]).expect("its own task is whole");
 }
 
-/// An attempt that was sent before the branches diverged is kept. One that was made on the losing branch is not.
+/// An attempt that was replicated before the branches diverged is kept. One that was made on the losing branch is not.
 #[test]
 fn attempts_of_activities_go_with_their_branch() {
     let mut world = World::new(2);
@@ -63,7 +63,7 @@ fn attempts_of_activities_go_with_their_branch() {
     assert_eq!(started, [true, false]);
 }
 
-/// The active cluster dies; its timers and timeouts are due long since when the other is promoted.
+/// The active cluster goes down; its timers and timeouts are long overdue when the other cluster is promoted.
 #[test]
 fn a_promoted_cluster_does_all_that_was_due_meanwhile() {
     let mut world = World::new(2);

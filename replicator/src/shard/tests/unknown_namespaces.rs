@@ -1,4 +1,4 @@
-//! Tasks of a namespace whose record is not here.
+//! Tasks of a namespace whose record has not arrived.
 
 use super::world::{A, B, World, activity, topology};
 use crate::{ids::ShardId, io::Report, shard::Shard};
@@ -14,7 +14,7 @@ fn without_namespace() -> World {
     world
 }
 
-/// `b` knows no namespace, and `a` has sent it so many tasks.
+/// `b` knows no namespace, and `a` has sent it a run with this many signals.
 fn told(signals: usize) -> World {
     let mut world = without_namespace();
     world.start(A, 0);
@@ -47,7 +47,7 @@ fn they_do_not_hold_back_others_for_ever() {
     world.tick(6_000);
     assert!(world.clusters[B].acked[&A] > 0, "the stream goes on");
     assert_eq!(dropped(&world), 1, "and operators know");
-    // When the namespace is known, it gets a full resend.
+    // Once the namespace is known, it is resynced.
     world.hear(&[B]);
     assert_eq!(world.clusters[B].shard.seeding().count(), 1);
 }
@@ -58,7 +58,7 @@ fn they_do_not_fill_the_memory() {
     assert_eq!(dropped(&world), 1);
 }
 
-/// An earlier task may have been an attempt of an activity, which has no event.
+/// An earlier task may have been an activity attempt, which has no event.
 #[test]
 fn what_they_make_of_a_run_is_not_compared() {
     let mut world = without_namespace();

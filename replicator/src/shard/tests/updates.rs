@@ -1,4 +1,5 @@
-//! Updates across failovers, resets and restarts: what a worker accepted is there once, wherever the workflow goes on.
+//! Updates across failovers, resets and restarts: an update that a worker accepted is recorded exactly once, wherever
+//! the workflow continues.
 
 use std::{
     format,
@@ -26,7 +27,7 @@ fn wait(stage: Stage) -> Option<WaitPolicy> {
     Some(WaitPolicy { lifecycle_stage: stage.into() })
 }
 
-/// Send an update. The answer comes when a worker has accepted it.
+/// Sends an update. The reply comes once a worker has accepted it.
 fn update(world: &mut World, cluster: usize, id: &str) -> RequestId {
     let asked = Asked {
         meta: Some(Meta { update_id: id.to_string(), ..Default::default() }),
@@ -41,7 +42,7 @@ fn update(world: &mut World, cluster: usize, id: &str) -> RequestId {
     world.ask(cluster, Request { workflow: workflow(), run: None, call: Call::Update(request.into()) })
 }
 
-/// How far an update has come.
+/// The lifecycle stage of an update.
 fn stage(world: &mut World, cluster: usize, id: &str) -> Option<UpdateStage> {
     let update_ref = Some(UpdateRef { update_id: id.to_string(), ..Default::default() });
     let request = api::PollWorkflowExecutionUpdateRequest { update_ref, ..Default::default() };
@@ -51,7 +52,7 @@ fn stage(world: &mut World, cluster: usize, id: &str) -> Option<UpdateStage> {
     }
 }
 
-/// A worker accepts the updates that come with its task, and completes them if `completes`. Answers their ids.
+/// A worker accepts the updates that come with its task, and completes them if `completes`. Returns their ids.
 fn work(world: &mut World, cluster: usize, completes: bool) -> String {
     let task = world.poll(cluster);
     let ids = asked_in(world, cluster, &task);
@@ -91,7 +92,7 @@ fn answer(world: &mut World, cluster: usize, task: &StartedWorkflowTask, complet
     world.call(cluster, Some(task.view.run.run), call)
 }
 
-/// A workflow that has done its first task, in so many clusters. It is active in `a`.
+/// `clusters` clusters with a workflow that has completed its first task. It is active in `a`.
 fn idle(clusters: usize) -> (World, RunId) {
     let mut world = World::new(clusters);
     let run = world.start(A, 0);
@@ -115,7 +116,7 @@ fn every_cluster_knows_an_update_that_was_accepted() {
     }
 }
 
-/// `b` never heard of the update that `a` had accepted, and takes over.
+/// `b` takes over without having received the update that `a` accepted.
 #[test]
 fn what_a_losing_branch_accepted_is_given_to_the_winner() {
     for completes in [false, true] {
@@ -136,7 +137,7 @@ fn what_a_losing_branch_accepted_is_given_to_the_winner() {
     }
 }
 
-/// The caller got no answer from `a`, and sent the same update to `b`.
+/// The caller got no reply from `a`, and sent the same update to `b`.
 #[test]
 fn an_update_that_both_sides_had_counts_once() {
     let (mut world, run) = idle(2);
@@ -149,7 +150,7 @@ fn an_update_that_both_sides_had_counts_once() {
     world.agree();
     assert!(!world.story(B, run).contains("UpdateAdmitted"), "{}", world.story(B, run));
 
-    // The worker of `b` has it when what `a` had accepted arrives.
+    // The worker of `b` holds the update when the acceptance from `a` arrives.
     let (mut world, run) = idle(2);
     world.failover(B, &[B]);
     world.signal(B, "won");
@@ -165,7 +166,7 @@ fn an_update_that_both_sides_had_counts_once() {
     assert_eq!(world.story(B, run).matches("UpdateAccepted").count(), 1, "{}", world.story(B, run));
 }
 
-/// `b` takes over before it hears what `a` had accepted, and nothing of its own is in the way.
+/// `b` takes over before it receives what `a` accepted, and has no conflicting events of its own.
 #[test]
 fn late_events_answer_those_who_wait() {
     let (mut world, run) = idle(2);

@@ -1,4 +1,4 @@
-//! Clusters of one shard each, a false network between them, and a small language for what happens.
+//! Single-shard clusters, a fake network between them, and a small scenario language.
 
 mod looking;
 mod namespaces;
@@ -53,13 +53,13 @@ pub(super) struct World {
     pub(super) clusters: Vec<Cluster>,
     pub(super) namespace: Namespace,
     topology: Topology,
-    /// Whether frames go whole, as they do on streams, and acknowledgements with them.
+    /// Whether whole frames are delivered, including acknowledgements, as on real streams.
     pub(super) is_wired: bool,
-    /// Frames on their way, if they go whole: from, to, frame.
+    /// Whole frames in transit: from, to, frame.
     pub(super) frames: VecDeque<(usize, usize, Frame)>,
-    /// Tasks on their way, in the order in which they were sent.
+    /// Tasks in transit, in the order in which they were sent.
     pub(super) wires: Vec<Wire>,
-    /// Whether peers answer when they are asked for missing events.
+    /// Whether peers respond to fetches of missing events.
     pub(super) peers_answer: bool,
     /// Fetches so far, as `from run after..before`.
     pub(super) fetches: Vec<String>,
@@ -71,33 +71,33 @@ pub(super) struct Cluster {
     pub(super) shard: Shard,
     pub(super) store: Store,
     pub(super) reports: Vec<Report>,
-    /// Tasks that were offered to workers.
+    /// Tasks that were dispatched to matching.
     pub(super) offers: Vec<Dispatch>,
     /// While this is set, writes wait here and have no outcome.
     pub(super) held: Option<Vec<Transaction>>,
     replies: BTreeMap<RequestId, Reply>,
     /// Requests of workflows to others.
     calls: BTreeMap<RequestId, CallId>,
-    /// Whether such requests are carried out, and their answers are lost.
+    /// Whether such requests are executed but their responses are lost.
     pub(super) loses_answers: bool,
-    /// Requests to Nexus handlers and to the receivers of callbacks that nobody has taken.
+    /// Unhandled requests to Nexus handlers and callback receivers.
     pub(super) outbound: Vec<(OutboundId, Outbound)>,
-    /// Runs that it wants archived.
+    /// Pending archival attempts.
     pub(super) archiving: Vec<crate::task::TaskKey>,
     loads: VecDeque<(crate::io::LoadId, Load)>,
-    /// Fetches of this run are not answered, and those that wait.
+    /// The run whose fetches are delayed, and the delayed fetches.
     slow_fetches: (Option<RunId>, Vec<(crate::io::LoadId, Load)>),
-    /// Highest watermark that it acknowledged, by peer.
+    /// The highest watermark acknowledged to each peer.
     pub(super) acked: BTreeMap<usize, i64>,
-    /// Whether writes take long, and those that do.
+    /// Whether writes are delayed, and the delayed writes.
     slow: (bool, Vec<Transaction>),
-    /// What it reported of handovers.
+    /// The reported handover progress.
     progress: Vec<HandoverProgress>,
-    /// Clusters whose records of namespaces it has got since its restore.
+    /// The clusters from which the shard has requested a namespace record.
     pub(super) asked: Vec<ClusterId>,
 }
 
-/// A task on its way from one cluster to another.
+/// A task in transit from one cluster to another.
 #[derive(Clone, Debug)]
 pub(super) struct Wire {
     pub(super) from: usize,
@@ -110,7 +110,7 @@ pub(super) const B: usize = 1;
 pub(super) const C: usize = 2;
 
 impl World {
-    /// So many clusters; the namespace is active in `a`.
+    /// Creates `count` clusters; the namespace is active in `a`.
     pub(super) fn new(count: usize) -> Self {
         let namespace = namespace(count);
         let mut world = Self {
@@ -157,7 +157,7 @@ impl World {
         self.clusters[index].shard.acquire();
         self.carry_out(index);
         let namespace = self.namespace.clone();
-        // Only clusters with open streams send each other everything.
+        // Only clusters with open streams resync each other.
         if !self.is_wired {
             self.clusters[index].shard.failover.limit_reapplications(Duration::ZERO);
         }
@@ -167,7 +167,7 @@ impl World {
 
     pub(super) fn open_streams(&mut self, index: usize) {
         for peer in (0..self.count()).filter(|peer| *peer != index) {
-            // Acknowledgements say it, and not all of them are delivered.
+            // Acknowledgements announce features, and not all of them are delivered.
             self.clusters[index]
                 .shard
                 .sender
@@ -184,14 +184,14 @@ impl World {
         self.topology.clusters().count()
     }
 
-    /// The process dies and comes back with what it stored. Tasks that were on their way to it come again.
+    /// Crashes and restarts the process from its store. Tasks that were in transit to it are redelivered.
     pub(super) fn restart(&mut self, index: usize) {
         self.replace(index);
         self.open(index);
         self.reopen_to(index);
     }
 
-    /// The same, and its peers are connected before it has read what it stored.
+    /// Restarts the process; its peers connect before it has loaded its state.
     pub(super) fn restart_with_peers(&mut self, index: usize) {
         self.replace(index);
         self.open_streams(index);
@@ -199,7 +199,7 @@ impl World {
         self.reopen_to(index);
     }
 
-    /// The same, and it knows its namespaces before its record is read.
+    /// Restarts the process; it learns of its namespaces before its record is loaded.
     pub(super) fn restart_before_it_has_read(&mut self, index: usize) {
         self.replace(index);
         let namespace = self.namespace.clone();
@@ -209,7 +209,7 @@ impl World {
         self.reopen_to(index);
     }
 
-    /// The store is lost and replaced by a copy. The cluster knows the namespace as it was at that time.
+    /// Replaces the store with a backup. The cluster has the namespace record from that time.
     pub(super) fn restore(&mut self, index: usize, backup: &(Store, Namespace)) {
         let (mut copy, namespace) = backup.clone();
         copy.restored = self.clusters[index].store.restored + 1;
@@ -220,14 +220,14 @@ impl World {
         self.carry_out(index);
     }
 
-    /// A copy of what a cluster has.
+    /// Takes a backup of a cluster.
     pub(super) fn back_up(&self, index: usize) -> (Store, Namespace) {
         (self.clusters[index].store.clone(), self.namespace.clone())
     }
 
-    /// A new process replaces the one that died.
+    /// Replaces the crashed process with a new one.
     fn replace(&mut self, index: usize) {
-        // No start of a process draws the ids of another.
+        // Each process incarnation generates different ids.
         self.requests += 1;
         self.clusters[index].shard =
             Shard::new(ShardId(1), topology(index, self.count()), 1000 * self.requests + index as u64);
@@ -245,7 +245,7 @@ impl World {
         self.tick(300);
     }
 
-    /// Carry out all outputs of a cluster until there are none.
+    /// Executes a cluster's outputs until none is left.
     pub(super) fn carry_out(&mut self, index: usize) {
         for _ in 0..100_000 {
             let cluster = &mut self.clusters[index];
@@ -335,7 +335,7 @@ impl World {
         }))
     }
 
-    /// Decide the writes that were held.
+    /// Commits the writes that were held.
     pub(super) fn release(&mut self, index: usize) {
         for transaction in self.clusters[index].held.take().unwrap_or_default() {
             let id = transaction.id;
@@ -345,12 +345,12 @@ impl World {
         }
     }
 
-    /// From now on frames arrive whole and in order, acknowledgements too, whenever [`World::exchange`] is called.
+    /// Delivers whole frames in order from here on, including acknowledgements, when [`World::exchange`] is called.
     pub(super) fn stream(&mut self) {
         self.is_wired = true;
     }
 
-    /// Let frames arrive until none is on its way.
+    /// Delivers frames until none is in transit.
     pub(super) fn exchange(&mut self) {
         for _ in 0..1_000 {
             self.tick(20);
@@ -362,7 +362,7 @@ impl World {
         }
     }
 
-    /// Let the frame arrive that has been on its way for the longest. Whether there was one.
+    /// Delivers the oldest frame in transit. Returns whether there was one.
     pub(super) fn deliver_frame(&mut self) -> bool {
         let Some((from, to, frame)) = self.frames.pop_front() else { return false };
         let role = if matches!(frame, Frame::Ack(_)) { StreamRole::Source } else { StreamRole::Target };
@@ -372,7 +372,7 @@ impl World {
         true
     }
 
-    /// Frames on their way which say that a namespace is settled.
+    /// The number of frames in transit that announce a namespace as quiesced.
     pub(super) fn settled_on_the_way(&self) -> usize {
         let says_so = |frame: &Frame| match frame {
             Frame::Tasks(messages) => messages.meridian.as_ref().is_some_and(|ours| !ours.settled.is_empty()),
@@ -381,7 +381,7 @@ impl World {
         self.frames.iter().filter(|(_, _, frame)| says_so(frame)).count()
     }
 
-    /// The link between all clusters breaks, or comes back.
+    /// Breaks or restores the links between all clusters.
     pub(super) fn link(&mut self, is_up: bool) {
         self.frames.clear();
         let count = self.count();
@@ -396,12 +396,12 @@ impl World {
         }
     }
 
-    /// Whether writes of a cluster take until [`World::written`] is called, from now on.
+    /// Sets whether a cluster's writes are delayed until [`World::written`] is called.
     pub(super) fn slow(&mut self, cluster: usize, is_slow: bool) {
         self.clusters[cluster].slow.0 = is_slow;
     }
 
-    /// From now on a cluster's fetches of this run wait. Those that waited so far are answered.
+    /// Delays a cluster's fetches of this run, and serves those that were delayed so far.
     pub(super) fn delay_fetches(&mut self, index: usize, run: Option<RunId>) {
         let cluster = &mut self.clusters[index];
         let (_, waited) = std::mem::replace(&mut cluster.slow_fetches, (run, Vec::new()));
@@ -409,7 +409,7 @@ impl World {
         self.carry_out(index);
     }
 
-    /// Writes that took long are durable, the last first.
+    /// Commits the delayed writes, in reverse order.
     pub(super) fn written(&mut self, cluster: usize) {
         self.slow(cluster, false);
         for transaction in core::mem::take(&mut self.clusters[cluster].slow.1).into_iter().rev() {
@@ -420,7 +420,7 @@ impl World {
         }
     }
 
-    /// Milliseconds pass.
+    /// Advances the clock in small steps.
     pub(super) fn tick(&mut self, milliseconds: u64) {
         for _ in 0..milliseconds.div_ceil(20) {
             self.now = self.now + Duration::from_millis(20);
@@ -431,13 +431,13 @@ impl World {
         }
     }
 
-    /// Let many seconds pass at once.
+    /// Advances the clock by many seconds in one step.
     pub(super) fn tick_far(&mut self, seconds: u64) {
         self.now = self.now + Duration::from_secs(seconds);
         self.tick(100);
     }
 
-    /// An operator has a run tried again.
+    /// Retries a quarantined run, as an operator would.
     pub(super) fn retry(&mut self, cluster: usize, run: &RunKey) -> bool {
         let (now, shard) = (self.now, &mut self.clusters[cluster].shard);
         let first = shard.quarantined().find(|kept| kept.run == *run).map(|kept| kept.task);
@@ -446,7 +446,7 @@ impl World {
         found
     }
 
-    /// An operator lets tasks go. Answers those that were there.
+    /// Skips quarantined tasks, as an operator would. Returns those that were found.
     pub(super) fn skip(&mut self, cluster: usize, tasks: &[TaskId]) -> Vec<TaskId> {
         self.requests += 1;
         let id = RequestId(self.requests);
@@ -458,12 +458,12 @@ impl World {
         }
     }
 
-    /// Deliver one task.
+    /// Delivers one task.
     pub(super) fn deliver(&mut self, wire: &Wire) {
         self.deliver_together(std::slice::from_ref(wire));
     }
 
-    /// Tasks of one stream arrive in one frame.
+    /// Delivers tasks of one stream in one frame.
     pub(super) fn deliver_together(&mut self, wires: &[Wire]) {
         let Some(Wire { from, to, task }) = wires.last() else { return };
         let messages = wire::WorkflowReplicationMessages {
@@ -476,17 +476,18 @@ impl World {
         self.carry_out(*to);
     }
 
-    /// Let replication tasks be sent.
+    /// Advances the clock so that replication tasks are sent.
     pub(super) fn flush(&mut self) {
         self.tick(40);
     }
 
-    /// Deliver everything that is on its way, and what follows from it, until nothing is left.
+    /// Delivers all tasks in transit, and those that they cause, until none is left.
     pub(super) fn deliver_all(&mut self) {
         self.deliver_in(true, |_| 0);
     }
 
-    /// The same, each time the task that `pick` chooses of so many; `in_order`: of the first ones of each stream.
+    /// Delivers all tasks in the order that `pick` chooses. With `in_order`, it chooses among the first task of each
+    /// stream.
     pub(super) fn deliver_in(&mut self, in_order: bool, mut pick: impl FnMut(usize) -> usize) {
         self.flush();
         for _ in 0..10_000 {
@@ -498,7 +499,7 @@ impl World {
         panic!("clusters tell each other things for ever");
     }
 
-    /// The place of a task that may arrive next.
+    /// The index of a task that may be delivered next.
     pub(super) fn pick(&self, in_order: bool, pick: impl FnOnce(usize) -> usize) -> Option<usize> {
         let is_first = |(index, wire): &(usize, &Wire)| {
             let stream = |wire: &Wire| (wire.from, wire.to);
@@ -508,7 +509,7 @@ impl World {
         (!next.is_empty()).then(|| next[pick(next.len()) % next.len()])
     }
 
-    /// Deliver to one cluster only, in order.
+    /// Delivers to one cluster only, in order.
     pub(super) fn deliver_to(&mut self, to: usize) {
         self.flush();
         while let Some(index) = self.wires.iter().position(|wire| wire.to == to) {
@@ -526,7 +527,7 @@ impl World {
         self.reply(cluster, id).expect("every request is answered")
     }
 
-    /// Send a request without waiting for the reply.
+    /// Sends a request without waiting for the reply.
     pub(super) fn ask(&mut self, cluster: usize, request: Request) -> RequestId {
         self.requests += 1;
         let id = RequestId(self.requests);
@@ -535,12 +536,12 @@ impl World {
         id
     }
 
-    /// The reply, if there is one by now.
+    /// The reply, if it has been emitted.
     pub(super) fn reply(&mut self, cluster: usize, id: RequestId) -> Option<Reply> {
         self.clusters[cluster].replies.remove(&id)
     }
 
-    /// Start the workflow; its first workflow task after so many seconds. Answers the run.
+    /// Starts the workflow, with a start delay in seconds. Returns the run.
     pub(super) fn start(&mut self, cluster: usize, delay: u64) -> RunId {
         match self.call_start(cluster, delay) {
             Ok(Response::Started(started)) => RunId::parse(&started.run_id).unwrap(),
@@ -548,7 +549,7 @@ impl World {
         }
     }
 
-    /// The same, if it can be.
+    /// Starts the workflow, if possible.
     pub(super) fn try_start(&mut self, cluster: usize) -> Option<RunId> {
         match self.call_start(cluster, 0) {
             Ok(Response::Started(started)) => RunId::parse(&started.run_id).ok(),
@@ -561,7 +562,7 @@ impl World {
         self.call(cluster, None, call)
     }
 
-    /// To start the workflow.
+    /// The call that starts the workflow.
     pub(super) fn start_call(&self, delay: u64) -> Call {
         let request = api::StartWorkflowExecutionRequest {
             workflow_id: WORKFLOW.to_string(),
@@ -574,12 +575,12 @@ impl World {
         Call::Start(request.into())
     }
 
-    /// Signal the current run; the name is also the request id, unless it begins with `_`.
+    /// Signals the current run; the name is also the request id, unless it begins with `_`.
     pub(super) fn signal(&mut self, cluster: usize, name: &str) {
         self.try_signal(cluster, None, name).expect("the signal is taken");
     }
 
-    /// A workflow beside the usual one is started and ended.
+    /// Starts and terminates an unrelated workflow.
     pub(super) fn write_another(&mut self, cluster: usize) {
         let other = WorkflowKey { namespace: workflow().namespace, workflow: "another".into() };
         let call = self.start_call(0);
@@ -605,17 +606,17 @@ impl World {
         self.call(cluster, None, Call::Terminate(request.into())).expect("the run is terminated");
     }
 
-    /// Delete a run, or the current one.
+    /// Deletes a run, or the current one.
     pub(super) fn delete(&mut self, cluster: usize, run: Option<RunId>) {
         self.call(cluster, run, Call::Delete).expect("the run is deleted");
     }
 
-    /// Whether a cluster has anything of a run.
+    /// Whether a cluster has the run.
     pub(super) fn has(&self, cluster: usize, run: RunId) -> bool {
         self.clusters[cluster].store.state(&RunKey { workflow: workflow(), run }).is_some()
     }
 
-    /// Begin a run again where this event is. Answers the new run.
+    /// Resets a run to this event. Returns the new run.
     pub(super) fn reset(&mut self, cluster: usize, run: RunId, finish: i64) -> RunId {
         match self.try_reset(cluster, run, finish, &format!("reset {}", self.requests)) {
             Ok(Response::Reset(reset)) => RunId::parse(&reset.run_id).unwrap(),
@@ -633,12 +634,12 @@ impl World {
         self.call(cluster, Some(run), Call::Reset(request.into()))
     }
 
-    /// A worker takes the current run's workflow task.
+    /// A worker starts the current run's workflow task.
     pub(super) fn poll(&mut self, cluster: usize) -> StartedWorkflowTask {
         self.try_poll(cluster).expect("a task waits")
     }
 
-    /// The same, if one waits.
+    /// A worker starts the current run's workflow task, if one is scheduled.
     pub(super) fn try_poll(&mut self, cluster: usize) -> Option<StartedWorkflowTask> {
         let stored = self.current(cluster)?;
         // A speculative task is only in memory.
@@ -663,7 +664,7 @@ impl World {
         }
     }
 
-    /// A worker takes the current run's first activity, if one waits.
+    /// A worker starts the current run's first scheduled activity, if there is one.
     pub(super) fn try_start_activity(&mut self, cluster: usize) -> Option<Reply> {
         let state = self.current(cluster)?;
         let (scheduled, activity) = state.activities.table.iter().find(|(_, activity)| activity.started.is_none())?;
@@ -683,7 +684,7 @@ impl World {
         self.reply(cluster, id).expect("the shard answers")
     }
 
-    /// A worker completes a workflow task; the answer may have to wait.
+    /// A worker completes a workflow task, without waiting for the reply.
     pub(super) fn ask_to_complete(
         &mut self,
         cluster: usize,
@@ -699,7 +700,7 @@ impl World {
         self.ask(cluster, Request { workflow: workflow(), run: Some(task.view.run.run), call })
     }
 
-    /// A worker takes the workflow task and completes it.
+    /// A worker starts the workflow task and completes it.
     pub(super) fn work(&mut self, cluster: usize, commands: Vec<Command>) {
         let task = self.poll(cluster);
         self.complete(cluster, &task, commands).expect("the completion is taken");
@@ -725,7 +726,7 @@ impl World {
     }
 }
 
-/// To signal the workflow; the name is also the request id, unless it begins with `_`.
+/// The call that signals the workflow; the name is also the request id, unless it begins with `_`.
 pub(super) fn signal_call(name: &str) -> Call {
     let request = api::SignalWorkflowExecutionRequest {
         signal_name: name.to_string(),
@@ -740,19 +741,19 @@ pub(super) fn command(kind: CommandType, attributes: command::Attributes) -> Com
     Command { command_type: kind.into(), attributes: Some(attributes), ..Command::default() }
 }
 
-/// The workflow is done.
+/// The command that completes the workflow.
 pub(super) fn done() -> Command {
     let attributes = command::Attributes::CompleteWorkflowExecutionCommandAttributes(Default::default());
     command(CommandType::CompleteWorkflowExecution, attributes)
 }
 
-/// The workflow continues as new.
+/// The command that continues the workflow as new.
 pub(super) fn go_on() -> Command {
     let attributes = command::Attributes::ContinueAsNewWorkflowExecutionCommandAttributes(Default::default());
     command(CommandType::ContinueAsNewWorkflowExecution, attributes)
 }
 
-/// A timer of so many seconds.
+/// The command that starts a timer.
 pub(super) fn timer(id: &str, seconds: u64) -> Command {
     use proto::temporal::api::command::v1::StartTimerCommandAttributes;
     let attributes = command::Attributes::StartTimerCommandAttributes(StartTimerCommandAttributes {
@@ -762,7 +763,7 @@ pub(super) fn timer(id: &str, seconds: u64) -> Command {
     command(CommandType::StartTimer, attributes)
 }
 
-/// An activity.
+/// The command that schedules an activity.
 pub(super) fn activity(id: &str) -> Command {
     use proto::temporal::api::{command::v1::ScheduleActivityTaskCommandAttributes, common::v1::ActivityType};
     let attributes =
@@ -776,7 +777,7 @@ pub(super) fn activity(id: &str) -> Command {
     command(CommandType::ScheduleActivityTask, attributes)
 }
 
-/// Every order of so many things.
+/// All permutations of `count` indices.
 pub(super) fn permutations(count: usize) -> Vec<Vec<usize>> {
     if count == 0 {
         return vec![Vec::new()];

@@ -1,4 +1,4 @@
-//! Removes the tombstones that nothing needs any more.
+//! Removes expired tombstones that are not needed any more.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Remove tombstones that are due.
+    /// Removes the tombstones that have expired.
     pub(in crate::shard) fn remove_tombstones(&mut self, now: Timestamp) {
         if self.tombstones.again.is_some_and(|again| again <= now) {
             self.tombstones.again = None;
@@ -38,7 +38,7 @@ impl Shard {
         self.storage.write(Transaction { completed, ..transaction }, flight);
     }
 
-    /// Whether nothing can bring a removed run back: no task in quarantine does, and every cluster that may have a copy has
+    /// Whether nothing can resurrect a removed run: no quarantined task can, and every cluster that may have a copy has
     /// received the removal.
     fn is_over_everywhere(&self, key: TaskKey) -> bool {
         let Some(run) = self.tombstones.due.get(&key) else { return true };
@@ -49,7 +49,7 @@ impl Shard {
         tombstone.awaits.iter().all(|cluster| self.has_heard(*cluster, &run.workflow, key.id))
     }
 
-    /// Tombstones could not be removed; they are tried again.
+    /// Requeues tombstones whose removal failed.
     pub(in crate::shard) fn keep_tombstones(&mut self, completed: &[(Category, TaskKey)]) {
         for (category, key) in completed {
             if *category == Category::Tombstone {
@@ -59,5 +59,5 @@ impl Shard {
     }
 }
 
-/// How long until those that wait for a cluster are looked at again.
+/// How often expired tombstones that wait for a cluster are rechecked.
 const AGAIN: Duration = Duration::from_secs(600);

@@ -1,16 +1,16 @@
-//! Tombstones of removed runs, so that late tasks of peers do not bring the runs back.
+//! Tombstones of removed runs, which keep peers' late tasks from resurrecting the runs.
 //!
-//! Each run that a caller deleted leaves a tombstone. So does each run that retention removed, while another cluster may still
-//! have it open (`sender/memberships.rs` says which), while peers' tasks of its workflow wait here, or while a connected cluster sends
-//! a full resend. So does a run to which several clusters wrote.
+//! Every run that a caller deleted leaves a tombstone. So does a run that retention removed while another cluster may
+//! still have it open (`sender/memberships.rs` determines which), while peers' tasks of its workflow are pending here,
+//! or while a connected cluster is sending a resync. So does a run to which several clusters wrote.
 //!
-//! A tombstone says how far the run had come. A peer's task that goes no further is late, and is dropped. One that
-//! goes further was written by a cluster that did not know of the deletion: then the whole run is fetched again, from its
-//! first event. Only a run that had closed by itself stays removed, even if a peer has more of it, and only if that peer
-//! may not know of the end.
+//! A tombstone records how far the run had progressed. A peer's task that goes no further is stale, and is dropped. One
+//! that goes further was written by a cluster that did not know of the deletion; the whole run is then fetched again,
+//! from its first event. Only a run that had closed on its own stays removed even if a peer has more of it, and only if
+//! that peer may not know that it closed.
 //!
-//! A tombstone stays for as long as the run would have been kept, and until every cluster that may have a copy has
-//! received the removal. It has a queue of its own.
+//! A tombstone is kept for as long as the run would have been retained, and until every cluster that may have a copy
+//! has received the removal. Tombstones have their own queue.
 
 mod expiring;
 
@@ -35,14 +35,14 @@ use crate::{
 pub(crate) struct Tombstones {
     by_run: BTreeMap<WorkflowKey, BTreeMap<RunId, (TaskKey, Box<Tombstone>)>>,
     due: BTreeMap<TaskKey, RunKey>,
-    /// Those that are being removed, and those that are due and wait for a cluster to receive the removal.
+    /// Tombstones that are being removed, or have expired and wait for a cluster to receive the removal.
     leaving: BTreeSet<TaskKey>,
-    /// When to look again at those that wait.
+    /// When the waiting tombstones are rechecked.
     again: Option<Timestamp>,
 }
 
 impl Tombstones {
-    /// A tombstone was written or read. Of several for one run, the one that covers more counts.
+    /// Adds a tombstone that was written or loaded. Of several for one run, the one that covers more takes effect.
     pub(crate) fn add(&mut self, task: &HistoryTask) {
         let TaskKind::Tombstone(tombstone) = &task.kind else { return };
         let runs = self.by_run.entry(task.run.workflow.clone()).or_default();
@@ -53,7 +53,7 @@ impl Tombstones {
         self.due.insert(task.key, task.run.clone());
     }
 
-    /// A tombstone is gone from the store.
+    /// Removes a tombstone that was deleted from the store.
     pub(crate) fn remove(&mut self, key: TaskKey) {
         self.leaving.remove(&key);
         let Some(run) = self.due.remove(&key) else { return };
@@ -66,12 +66,12 @@ impl Tombstones {
         }
     }
 
-    /// The highest version that removed runs of a workflow had.
+    /// The highest version among the workflow's removed runs.
     pub(crate) fn highest(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
         self.by_run.get(key)?.values().map(|(_, tombstone)| tombstone.removal.last().version).max()
     }
 
-    /// How far the newest run of a workflow had come that a caller deleted while it was current.
+    /// The clock of the workflow's newest run that a caller deleted while it was current.
     pub(crate) fn deleted(&self, key: &WorkflowKey) -> Option<RunClock> {
         self.by_run.get(key)?.values().filter_map(|(_, tombstone)| RunClock::of_deleted(&tombstone.removal)).max()
     }
@@ -84,18 +84,18 @@ impl Tombstones {
         })
     }
 
-    /// Whether a task of a run is late: the run had come at least as far when it was removed.
+    /// Whether a task of a run is stale: the run had progressed at least as far when it was removed.
     pub(crate) fn covers(&self, workflow: &WorkflowKey, run: RunId, last: VersionHistoryItem) -> bool {
         self.of(workflow, run).is_some_and(|tombstone| tombstone.removal.covers(last))
     }
 
-    /// Whether a run that was removed after its end was not followed by another one in the same chain.
+    /// Whether a run that was removed after it closed had no successor in the same chain.
     pub(crate) fn was_last(&self, workflow: &WorkflowKey, run: RunId) -> bool {
         self.of(workflow, run)
             .is_some_and(|tombstone| tombstone.removal.is_over && tombstone.removal.successor.is_none())
     }
 
-    /// The removal that a cluster gets instead of a run's events, which are gone.
+    /// The removal that is sent to a cluster in place of a run's deleted events.
     pub(crate) fn instead(&self, run: &RunKey, cluster: ClusterId) -> Option<&Removal> {
         let tombstone = self.of(&run.workflow, run.run)?;
         tombstone.awaits.contains(&cluster).then_some(&tombstone.removal)
@@ -106,7 +106,8 @@ impl Tombstones {
         self.of(&run.workflow, run.run).map(|tombstone| &tombstone.removal)
     }
 
-    /// The run that goes on after one, past those that were removed here.
+    /// Follows the chain of successors from a run, and returns the first run that was not removed here or has no
+    /// successor.
     pub(crate) fn follower(&self, workflow: &WorkflowKey, run: RunId) -> RunId {
         let next = |run: &RunId| self.of(workflow, *run)?.removal.successor;
         core::iter::successors(Some(run), next).take(LONGEST_CHAIN).last().unwrap_or(run)
@@ -116,7 +117,7 @@ impl Tombstones {
         self.by_run.get(workflow)?.get(&run).map(|(_, tombstone)| &**tombstone)
     }
 
-    /// Removed runs of a namespace after a place, in their order.
+    /// The namespace's removed runs after a position, in key order.
     pub(crate) fn of_namespace(
         &self,
         namespace: NamespaceId,
@@ -135,13 +136,13 @@ impl Tombstones {
         })
     }
 
-    /// When the next one is due, or those that wait are looked at again.
+    /// When the next tombstone expires, or the waiting ones are rechecked.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         let next = self.due.keys().find(|key| !self.leaving.contains(key)).map(|key| key.fire_time);
         next.into_iter().chain(self.again).min()
     }
 
-    /// Those that are due. They are not answered again, unless `keep_tombstones` puts them back.
+    /// Takes the expired tombstones. They are not returned again unless `keep_tombstones` puts them back.
     fn take_due(&mut self, now: Timestamp) -> Vec<TaskKey> {
         let due = self.due.keys().take_while(|key| key.fire_time <= now).filter(|key| !self.leaving.contains(key));
         let due: Vec<TaskKey> = due.take(AT_ONCE).copied().collect();
@@ -149,13 +150,13 @@ impl Tombstones {
         due
     }
 
-    /// Forget everything, because the store is about to be read again.
+    /// Drops all tombstones, which are about to be reloaded.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 }
 
-/// How many removed runs in a row are passed over. Peers say which run followed another, and might name a circle.
+/// The maximum number of consecutive removed runs that are skipped. Successors come from peers, and might form a cycle.
 const LONGEST_CHAIN: usize = 1000;
-/// How many are removed with one write.
+/// The maximum number of tombstones that one write removes.
 const AT_ONCE: usize = 256;

@@ -1,4 +1,4 @@
-//! What happens to a peer's task: it is applied, dropped, or waits.
+//! Admission of a peer's task: it is applied, dropped, or made to wait.
 
 use crate::{
     ids::{RunId, RunKey},
@@ -8,41 +8,41 @@ use crate::{
     },
 };
 
-/// What happens to a peer's task.
+/// The admission decision for a peer's task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Admission {
     Apply,
-    /// An operator skipped it while it was retried. Nothing is left to do.
+    /// An operator skipped the task while it was being retried. Nothing is left to do.
     Skipped,
-    /// Its run was removed, and the task adds nothing to it. It is acknowledged.
+    /// The run was removed, and the task adds nothing to it. The task is acknowledged.
     Late,
-    /// Tasks of a run are applied in order.
+    /// The task waits, because the tasks of a run are applied in order.
     Wait(Earlier),
 }
 
-/// Where earlier tasks of a run wait.
+/// What blocks the earlier tasks of a run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Earlier {
-    /// For the events of this run, which are being fetched.
+    /// A fetch of this run's events.
     Fetch(RunId),
     Quarantine,
 }
 
-/// What the shard knows that bears on a task.
+/// The shard's state that is relevant to admitting a task.
 pub(super) struct Facts<'a> {
-    /// It is retried from quarantine, and is no longer there.
+    /// The task is a retry from quarantine, and has been removed from there meanwhile.
     pub(super) was_skipped: bool,
-    /// It was acknowledged before, and the peer sends it again.
+    /// The task was already acknowledged, and the peer has sent it again.
     pub(super) is_repeated: bool,
-    /// Its run exists here.
+    /// The task's run exists here.
     pub(super) is_loaded: bool,
     pub(super) tombstones: &'a Tombstones,
-    /// Where earlier tasks of a run wait, if any do.
+    /// Returns what blocks the earlier tasks of a run, if anything.
     pub(super) earlier: &'a dyn Fn(&RunKey) -> Option<Earlier>,
 }
 
-/// Decide what happens to a task. The part of it that is about removed runs is cut off: a task that ends a removed run
-/// and starts the next one becomes a task of the next one.
+/// Decides whether a task is admitted. Its parts that concern removed runs are stripped: a task that closes a removed
+/// run and starts the next one becomes a task of the next run.
 pub(super) fn admit(arrival: &mut Arrival, facts: &Facts<'_>) -> Admission {
     if facts.was_skipped {
         return Admission::Skipped;
@@ -51,14 +51,14 @@ pub(super) fn admit(arrival: &mut Arrival, facts: &Facts<'_>) -> Admission {
     let workflow = incoming.run.workflow.clone();
     let adds = tombstones.learns_from(incoming);
     let is_late = |run, last| facts.is_repeated || !adds && tombstones.covers(&workflow, run, last);
-    // A deletion does not wait for tasks in quarantine: it makes them pointless.
+    // A deletion does not wait for quarantined tasks: it makes them obsolete.
     let keeps_order = matches!(arrival.how, How::Streamed(_)) && !incoming.is_deletion();
-    // An earlier task may bring the run back. Then this one is not late, and waits behind it.
+    // An earlier task may resurrect the run. This task is then not stale, and waits behind it.
     let may_return = keeps_order
         && !facts.is_repeated
         && tombstones.removal(&incoming.run).is_some_and(|removal| !removal.is_over)
         && (facts.earlier)(&incoming.run).is_some();
-    // Fetched events are needed for something that is not late.
+    // Fetched events are needed by a task that is not stale.
     let is_fetched = matches!(arrival.how, How::Fetched(_));
     if !is_fetched && incoming.forget_deleted(may_return || facts.is_loaded, is_late) {
         return Admission::Late;
@@ -86,8 +86,8 @@ mod tests {
 
     const KEY: TaskKey = TaskKey { fire_time: Timestamp::ZERO, id: TaskId(1) };
 
-    /// Each row: the task, the last event that it has, what is known of its run, where earlier tasks wait, the result.
-    /// A run that was removed had five events.
+    /// Each row: the task, its last event, what is known of its run, what blocks earlier tasks, and the expected
+    /// decision. A removed run had five events.
     #[test]
     fn a_task_is_applied_dropped_or_waits() {
         let fetch = Earlier::Fetch(run().run);

@@ -1,4 +1,4 @@
-//! What each kind of work does to the draft of a turn, and what the turn collects beside the draft.
+//! How each kind of work changes the draft of a turn, and what the turn collects besides the draft.
 
 use alloc::{
     boxed::Box,
@@ -45,103 +45,103 @@ use crate::{
     },
 };
 
-/// What a draft does.
+/// The kind of changes that a draft contains.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Mode {
-    /// Nothing yet.
+    /// None yet.
     #[default]
     Open,
-    /// It decides.
+    /// This cluster's own decisions.
     Own,
-    /// It follows a peer.
+    /// Changes replicated from a peer.
     Following,
 }
 
-/// What stops a turn.
+/// Why a turn stops early.
 pub(super) enum Stop {
-    /// This turn has to be written before the work.
+    /// This turn must be written before the work can be decided.
     AfterWrite(Work),
-    /// Something has to be read before the work.
+    /// The work needs data that must be read first.
     Needs(Work, Need),
-    /// Missing events have to be fetched first: those between the two ends of the gap.
+    /// The missing events between the two ends of the gap must be fetched first.
     Missing(Box<Arrival>, Gap),
-    /// The end of another run of the workflow has to be fetched first: what follows the event.
+    /// The end of another run of the workflow, following this event, must be fetched first.
     Unheard(Box<Arrival>, RunId, VersionHistoryItem),
-    /// A peer's task broke the draft: decide everything else again without it.
+    /// A peer's task left the draft inconsistent. All other work is decided again without it.
     Refused(Box<Arrival>, String),
 }
 
 /// A run that is to be removed.
 pub(super) struct Deletion {
     pub(super) run: RunId,
-    /// The task that removes it, unless the run knows it.
+    /// The task that triggered the removal and completes with it, unless the run tracks that task itself.
     pub(super) done: Option<(Category, TaskKey)>,
-    /// The run, as it was; `None`: as it is.
+    /// The removal to record; `None` derives it from the run's current state.
     pub(super) removal: Option<Removal>,
-    /// Why.
+    /// Why the run is removed.
     pub(super) why: Why,
 }
 
 /// Why a run is removed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Why {
-    /// A caller asked for it, here.
+    /// A caller of this cluster deleted the run.
     Deleted,
-    /// A peer sent the deletion.
+    /// A peer replicated the deletion.
     Peer(ClusterId),
-    /// Its retention is over. It had closed when this id was drawn.
+    /// The run's retention has expired. It had closed when this task id was allocated.
     Retention(TaskId),
-    /// Its namespace was removed. No peer can bring it back.
+    /// The run's namespace was removed. No peer can resurrect the run.
     Removed,
 }
 
-/// The parts that know what came before a peer's task.
+/// The components that are consulted to admit a peer's task.
 pub(super) struct Inbound<'a> {
     pub(super) receiver: &'a Receiver,
     pub(super) quarantine: &'a Quarantine,
     pub(super) tombstones: &'a Tombstones,
 }
 
-/// What a turn produces beside the draft.
+/// What a turn produces besides the draft.
 #[derive(Default)]
 pub(super) struct Turn {
-    /// Answers to the requests that were decided.
+    /// Replies to the requests that were decided.
     pub(super) replies: Vec<(RequestId, Reply)>,
-    /// Offers to matching.
+    /// Tasks to dispatch to matching.
     pub(super) dispatches: Vec<Dispatch>,
-    /// Peers' tasks that were applied or need nothing: they are acknowledged afterwards.
+    /// Peers' tasks that were applied or needed no change. They are acknowledged afterwards.
     pub(super) applied: Vec<(StreamKey, TaskId)>,
-    /// Happenings.
+    /// Reports for operators.
     pub(super) reports: Vec<Report>,
-    /// What was decided, to be decided again if the write fails. Requests are not among it.
+    /// The work to decide again if the write fails. Requests are not included.
     pub(super) works: Vec<Work>,
-    /// Timers that fired: they leave their queue with what they led to.
+    /// Timers that fired. They are removed from their queue in the same transaction as their effects.
     pub(super) fired: Vec<TaskKey>,
     /// Runs to be removed.
     pub(super) deleted: Vec<Deletion>,
-    /// Whether the draft decides or follows peers; it never does both. So what a peer wrote is not sent on to others,
-    /// and when a peer's task breaks the draft, no reply is lost with it.
+    /// Whether the draft holds local decisions or replicated changes; it never holds both. So a peer's writes are not
+    /// forwarded to other peers, and no reply is lost when a peer's task invalidates the draft.
     mode: Mode,
     /// Tasks that leave quarantine.
     pub(super) released: Vec<TaskKey>,
-    /// Peers' tasks whose run has tasks in quarantine: they go there, too.
+    /// Peers' tasks whose run has quarantined tasks. They are quarantined, too.
     pub(super) behind: Vec<Arrival>,
-    /// Replication tasks that send events again, with those events.
+    /// Replication tasks that resend events, with those events.
     pub(super) seeds: Vec<BacklogTask>,
-    /// Runs for full resends that are written with this, or need no tasks.
+    /// Runs whose resync tasks this turn writes, or that need none.
     pub(super) seeded: Vec<(StreamKey, RunKey)>,
-    /// Calls of the workflow's runs that were answered.
+    /// Calls of the workflow's runs that have completed.
     pub(super) called: Vec<CallId>,
-    /// The same of requests to Nexus handlers and to the receivers of callbacks.
+    /// Requests to Nexus handlers and callback receivers that have completed.
     pub(super) delivered: Vec<OutboundId>,
-    /// Calls and requests of both kinds that begin.
+    /// New outbound calls and requests of both kinds.
     pub(super) calls: Vec<Output>,
-    /// What stops the turn.
+    /// Why the turn stopped early, if it did.
     pub(super) stop: Option<Stop>,
 }
 
 impl Turn {
-    /// Decide parked work in its order, until something has to be read or written first.
+    /// Decides parked work in order, until an item needs a read or a write first.
     pub(super) fn decide_parked(
         &mut self,
         draft: &mut Draft<'_>,
@@ -165,14 +165,14 @@ impl Turn {
                 }
                 (work, _) => self.decide(draft, work),
             }
-            // The rest of the work is decided after the removal was written.
+            // The remaining work is decided after the removal has been written.
             if self.stop.is_some() || !self.deleted.is_empty() {
                 return;
             }
         }
     }
 
-    /// Carry out what [`admit`] says of a peer's task.
+    /// Acts on the decision of [`admit`] for a peer's task.
     fn receive(
         &mut self,
         draft: &mut Draft<'_>,
@@ -199,7 +199,7 @@ impl Turn {
             Admission::Wait(Earlier::Quarantine) => self.behind.push(*arrival),
             Admission::Late => {
                 let (incoming, is_own) = (&arrival.incoming, self.mode == Mode::Own);
-                // Another run that followed it goes on, whether that was here or at the peer.
+                // A successor of the run continues, whether it was started here or at the peer.
                 let was_last = inbound.tombstones.was_last(draft.key, incoming.run.run);
                 if was_last && (is_own || receive::outlives(draft, incoming))
                     || incoming.successor().is_some_and(|next| is_own || receive::follow(draft, next).is_some())
@@ -212,7 +212,7 @@ impl Turn {
         }
     }
 
-    /// Decide one piece of work, or note what has to be done first.
+    /// Decides one item of work, or records what must happen first.
     fn decide(&mut self, draft: &mut Draft<'_>, work: Work) {
         let mode = if matches!(work, Work::Incoming(_)) { Mode::Following } else { Mode::Own };
         if self.mode != Mode::Open && self.mode != mode {
@@ -257,7 +257,7 @@ impl Turn {
                 self.delivered.push(id.clone());
                 self.works.push(Work::Delivered(id, delivery));
             }
-            // What it wants is looked at after every turn.
+            // Outbound requests are checked after every turn.
             Work::Call(_) | Work::Look => {}
             Work::Seed(run, to) => {
                 placement::end_forgotten(draft, run.run);
@@ -266,7 +266,7 @@ impl Turn {
         }
     }
 
-    /// Write the tasks that send all of a run to a peer.
+    /// Generates the tasks that send a whole run to a peer.
     fn seed(&mut self, draft: &mut Draft<'_>, run: RunKey, to: StreamKey, mode: Mode) {
         match whole_run::seed(draft, run.run, to.cluster) {
             Seed::Tasks(tasks) => {
@@ -284,7 +284,7 @@ impl Turn {
     }
 
     fn decide_task(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
-        // Each cluster removes runs by its own clock, when their retention is over.
+        // Each cluster removes runs by its own clock when their retention expires.
         let is_local = matches!(
             task.kind,
             TaskKind::Timer(TimerTask::Retention | TimerTask::Archive) | TaskKind::Transfer(TransferTask::Delete)
@@ -306,7 +306,7 @@ impl Turn {
             TaskKind::Transfer(_) => {
                 let run = draft.runs.get(&task.run.run);
                 self.dispatches.extend(run.and_then(|run| dispatch::dispatch(&run.state, &task)));
-                // If the write of this turn fails, the task has to be offered again.
+                // If this turn's write fails, the task must be dispatched again.
                 self.works.push(Work::Task(task));
             }
             TaskKind::Timer(_) => {
@@ -357,8 +357,8 @@ impl Turn {
             Received::Applied { digest_differs, conflict, lost } => {
                 self.mode = Mode::Following;
                 let run = || arrival.incoming.run.clone();
-                // Tasks that leave quarantine may be applied in another order than they came, and the state of an
-                // activity may still be missing.
+                // Tasks that leave quarantine may be applied in a different order than they arrived, so an activity's
+                // state may still be missing.
                 if digest_differs && !matches!(arrival.how, How::Quarantined(_)) {
                     self.reports.push(Report::DigestDiffers { run: run(), from });
                 }
@@ -395,7 +395,7 @@ impl Turn {
         }
     }
 
-    /// A peer's deletion is acknowledged with the write that sends its run back.
+    /// Sends a run that survives a peer's deletion back to the peers. The deletion is acknowledged with that write.
     fn send_back(&mut self, draft: &mut Draft<'_>, arrival: Box<Arrival>, last: VersionHistoryItem) {
         match survivor::send_back(draft, arrival.incoming.run.run, last) {
             Seed::Tasks(tasks) => {
@@ -413,14 +413,15 @@ impl Turn {
         if let How::Quarantined(key) = arrival.how {
             self.released.push(key);
         }
-        // A duplicate may repeat what this very turn applied. If the write fails, it has to be decided again.
+        // A duplicate may repeat what this same turn applied. If the write fails, it must be decided again.
         self.works.push(Work::Incoming(arrival));
     }
 }
 
-/// The namespace became active elsewhere while a workflow task was started. Write the events that were buffered behind
-/// that task under the version that the namespace had then, so that the new active cluster gets them. If the run has
-/// events of a later version since, the buffered ones stay, and this cluster writes them when it is active again.
+/// Handles a namespace that became active elsewhere while a workflow task was started. Flushes the events that were
+/// buffered behind that task under the version that the namespace had then, so that the new active cluster receives
+/// them. If the run has since received events of a later version, the events stay buffered until this cluster is active
+/// again.
 fn decide_moved(draft: &mut Draft<'_>, run: RunId) {
     let stays = draft.require_active().is_ok() && draft.namespace.replication_state.pause().is_none();
     let Some(mut transition) = draft.transition(run).filter(|_| !stays) else { return };
@@ -435,7 +436,7 @@ fn decide_moved(draft: &mut Draft<'_>, run: RunId) {
     failover::demote(&mut transition);
 }
 
-/// The run of the fetch behind which a run's tasks wait.
+/// The run of the fetch that blocks a run's tasks, if any.
 fn fetch_for(fetching: &BTreeMap<RunId, Fetch>, run: &RunKey) -> Option<RunId> {
     let holds = |fetch: &Fetch| fetch.waiting.iter().any(|arrival| arrival.incoming.run == *run);
     fetching.iter().find(|(fetched, fetch)| **fetched == run.run || holds(fetch)).map(|(fetched, _)| *fetched)

@@ -1,4 +1,4 @@
-//! Fetches from a peer the events that are missing before its task, and gives up on tasks that cannot be applied.
+//! Fetches from a peer the events that are missing before its task, and rejects tasks that cannot be applied.
 
 use alloc::{
     boxed::Box,
@@ -31,8 +31,8 @@ use crate::{
 };
 
 impl Shard {
-    /// Events are missing: fetch them from the peer that sent what follows them. Later tasks of the run wait meanwhile,
-    /// and the rest of the workflow goes on.
+    /// Fetches missing events from the peer that sent the events after them. Later tasks of the run wait meanwhile, and
+    /// the workflow's other work proceeds.
     pub(super) fn fetch(&mut self, now: Timestamp, workflow: &WorkflowKey, arrival: Arrival, gap: Gap) {
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
         let run = arrival.incoming.run.run;
@@ -42,8 +42,8 @@ impl Shard {
         self.ask_peer(workflow, arrival, run, gap);
     }
 
-    /// A peer's run is newer than an open one of ours, and the end of ours has not arrived yet: fetch it. Later tasks
-    /// of the workflow wait meanwhile.
+    /// Fetches the end of a run that is open here, because a peer's run is newer and that end has not arrived yet.
+    /// Later tasks of the workflow wait meanwhile.
     pub(super) fn fetch_end(
         &mut self,
         workflow: &WorkflowKey,
@@ -64,12 +64,13 @@ impl Shard {
         slot.fetching.insert(run, Fetch { gap, waiting: [arrival].into(), reapplications: Vec::new() });
         let wanted = Wanted::PeerHistory(workflow.clone(), run);
         let (run, (after, before)) = (RunKey { workflow: workflow.clone(), run }, gap);
-        // Of a run that is not here, the branch that won has to come first. The task may belong to another one.
+        // For a run that does not exist here, the winning branch must come first. The task may belong to another
+        // branch.
         let before = before.filter(|_| after.is_some());
         self.storage.read(wanted, Load::PeerHistory { from, run, after, before });
     }
 
-    /// A peer answered, or will not. What waited for the answer goes on.
+    /// Handles the result of a fetch, successful or not, and resumes the work that waited for it.
     pub(in crate::shard) fn on_fetched(&mut self, now: Timestamp, workflow: &WorkflowKey, run: RunId, loaded: Loaded) {
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
         let Some(Fetch { gap, mut waiting, reapplications }) = slot.fetching.remove(&run) else { return };
@@ -77,18 +78,19 @@ impl Shard {
         let Some(first) = waiting.front() else { return };
         let waits = first.incoming.run.run;
         let is_other = waits != run;
-        // It may answer later. But if it does not, the newer run is worth more than the end of the older one.
+        // The peer may respond later. But if it does not, the newer run matters more than the end of the older one.
         let is_patient = matches!(first.how, How::Streamed(_)) || self.quarantine.recent(workflow).contains(&waits);
-        // A restored peer answers only after its full resend, and that waits for this task.
+        // A restored peer responds only after its resync, which is waiting for this task.
         let is_patient = is_patient && !self.sender.is_awaited_by_restored(first.stream.cluster, workflow.namespace);
         let is_void = !is_other && gap.0.is_some() && is_of_forgotten_branch(&first.incoming, gap, &loaded);
         let missing = match loaded {
             _ if is_void => Err(String::new()),
-            // The peer has no later events of the run, or cannot be asked for a while.
+            // The peer has no later events of the run, or has been unreachable for a while.
             Loaded::PeerHistory(history) if is_other && history.history_batches.is_empty() => Ok(None),
             Loaded::PeerNotFound if is_other => Ok(None),
             Loaded::Failed(_) if is_other && !is_patient => Ok(None),
-            // Nothing is deleted because the peer does not have it. It may have removed the run while it answered.
+            // Never delete anything because the peer does not have it. It may have removed the run while serving the
+            // fetch.
             Loaded::PeerNotFound => Err(GONE.to_string()),
             Loaded::PeerHistory(history) if history.history_batches.is_empty() => Err(GONE.to_string()),
             Loaded::PeerHistory(history) => read(&history).map(Some).map_err(|malformed| malformed.0.to_string()),
@@ -106,7 +108,7 @@ impl Shard {
                     ..first.incoming.clone()
                 };
                 let stream = first.stream;
-                // Fetched events come without the attempts of activities, so the states may rightly differ.
+                // Fetched events do not include activity attempts, so the states may legitimately differ.
                 waiting.iter_mut().for_each(|arrival| arrival.incoming.forget_digests());
                 waiting.push_front(Arrival { stream, incoming, how: How::Fetched(waits) });
             }
@@ -127,7 +129,7 @@ impl Shard {
         self.advance(now, workflow);
     }
 
-    /// A task counts as done, though it was not applied.
+    /// Treats a task as done without applying it.
     fn pass_over(&mut self, now: Timestamp, arrival: &Arrival) {
         match &arrival.how {
             How::Streamed(_) => self.on_applied(now, &[(arrival.stream, arrival.incoming.task)]),
@@ -136,8 +138,8 @@ impl Shard {
         }
     }
 
-    /// A task cannot be applied as things are: put it into quarantine. The state of an activity is not worth that:
-    /// events report how it ends, and the active cluster sends its state again.
+    /// Rejects a task that cannot currently be applied, and quarantines it. An activity's state is not worth
+    /// quarantining: events record how the activity ends, and the active cluster sends its state again.
     pub(super) fn give_up(&mut self, now: Timestamp, arrival: Arrival, reason: String) {
         match (&arrival.incoming.kind, &arrival.how) {
             (IncomingKind::Activity { .. } | IncomingKind::Deletion { .. }, How::Streamed(_) | How::Quarantined(_)) => {
@@ -149,13 +151,13 @@ impl Shard {
             (IncomingKind::History(_) | IncomingKind::Reference { .. }, How::Streamed(_)) => {
                 self.quarantine_arrival(now, arrival, reason)
             }
-            // It stays where it is, and is tried again.
+            // The task stays in quarantine and is retried.
             (IncomingKind::History(_) | IncomingKind::Reference { .. }, How::Quarantined(key)) => {
                 self.quarantine.note(*key, reason)
             }
-            // A full resend of the namespace brings it again, if it is needed.
+            // A resync of the namespace delivers it again if it is needed.
             (_, How::Ahead) => {}
-            // What waits for it cannot be applied either.
+            // The task that waits for the fetched events cannot be applied either.
             (_, How::Fetched(waits)) => {
                 let Some(slot) = self.workflows.get_mut(&arrival.incoming.run.workflow) else { return };
                 let is_next = |work: &Work| matches!(work, Work::Incoming(next) if next.incoming.run.run == *waits);
@@ -167,7 +169,7 @@ impl Shard {
         }
     }
 
-    /// Put a task from a stream into quarantine: it cannot be applied, or waits behind one that cannot.
+    /// Quarantines a task from a stream that cannot be applied, or is blocked behind one that cannot.
     pub(super) fn quarantine_arrival(&mut self, now: Timestamp, arrival: Arrival, reason: String) {
         if let How::Streamed(task) = arrival.how {
             let (stream, source, run) = (arrival.stream, arrival.incoming.task, arrival.incoming.run);
@@ -176,8 +178,9 @@ impl Shard {
     }
 }
 
-/// Whether a task is of a branch that has lost, and that its sender has forgotten: it deleted the run, and got it back
-/// without that branch. So it cannot fill the gap. A task with inputs or a next run does not count: operators should see it.
+/// Whether a task belongs to a losing branch that its sender no longer has: the sender deleted the run and got it back
+/// without that branch, so it cannot fill the gap. Tasks with inputs or a new run are excluded, because operators
+/// should see them.
 fn is_of_forgotten_branch(task: &Incoming, (_, before): Gap, answer: &Loaded) -> bool {
     let (IncomingKind::History(history), Loaded::PeerHistory(answer)) = (&task.kind, answer) else { return false };
     let theirs = answer.version_history.as_ref().and_then(|theirs| incoming::versions(&theirs.items).ok());
@@ -188,7 +191,7 @@ fn is_of_forgotten_branch(task: &Incoming, (_, before): Gap, answer: &Loaded) ->
     is_forgotten && history.new_run.is_none() && !events.any(|event| event.attributes.as_ref().is_some_and(is_input))
 }
 
-/// Events that a peer had.
+/// Parses the events that a peer returned.
 fn read(history: &GetWorkflowExecutionRawHistoryV2Response) -> Result<IncomingHistory, incoming::Malformed> {
     let items = history.version_history.as_ref().map(|history| history.items.as_slice()).unwrap_or_default();
     let versions = incoming::versions(items)?;
@@ -206,5 +209,5 @@ fn read(history: &GetWorkflowExecutionRawHistoryV2Response) -> Result<IncomingHi
     })
 }
 
-/// Why a task is kept that waits for events of a run which the peer has removed.
+/// The quarantine reason of a task that needs events of a run which the peer has removed.
 const GONE: &str = "the peer no longer has the run";

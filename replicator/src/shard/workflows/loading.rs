@@ -1,4 +1,4 @@
-//! Reads the runs and the history that a workflow needs for its next work.
+//! Loads the runs and the history that a workflow needs for its next work item.
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
@@ -22,7 +22,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Ask for what a slot needs.
+    /// Starts a read for a slot.
     pub(super) fn load_slot(&mut self, key: &WorkflowKey, load: Load) {
         let id = self.storage.read(Wanted::Slot(key.clone()), load);
         if let Some(slot) = self.workflows.get_mut(key) {
@@ -30,7 +30,7 @@ impl Shard {
         }
     }
 
-    /// What a slot asked for was read.
+    /// Handles the result of a slot's read.
     pub(in crate::shard) fn on_slot_loaded(&mut self, now: Timestamp, id: LoadId, key: &WorkflowKey, loaded: Loaded) {
         let Some(slot) = self.workflows.get_mut(key).filter(|slot| slot.phase == Phase::Loading(id)) else { return };
         let problem = match loaded {
@@ -47,7 +47,7 @@ impl Shard {
                 None
             }
             Loaded::Run(Some(stored)) => match decode(stored) {
-                // What was read earlier is out of date: another host has had the shard since.
+                // The state that was loaded earlier is stale: another host has owned the shard since.
                 Ok(run)
                     if run.state.execution.phase == RunPhase::Running && slot.current != Some(run.state.run.run) =>
                 {
@@ -86,7 +86,7 @@ impl Shard {
         }
     }
 
-    /// A stretch of history cannot be read. Only the work that needs it waits.
+    /// Handles an event range that cannot be read. Only the work that needs it is affected.
     fn on_stretch_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: String) {
         let Some(slot) = self.workflows.get_mut(key) else { return };
         slot.phase = Phase::Ready;
@@ -101,15 +101,15 @@ impl Shard {
                 self.storage.refuse(id, failure);
             }
             Some(Work::Seed(run, to)) => self.on_seed_unreadable(now, run, to, problem),
-            // It is still in its queue.
+            // The task is still in its queue.
             Some(Work::Task(_)) => self.timers.set_if_unset(Timer::Reapply, now + REAPPLY_AFTER),
             other => slot.parked.extend(other),
         }
         self.advance(now, key);
     }
 
-    /// What is stored of the workflow is damaged, and trying again does not help. Tasks that peers sent of it go to
-    /// quarantine, so that nothing else waits for them.
+    /// Handles a workflow whose stored state is corrupt, so that retrying does not help. Peers' tasks for it are
+    /// quarantined, so that they block nothing else.
     fn on_slot_damaged(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
         let Some(slot) = self.workflows.get_mut(key) else { return };
         let (arrivals, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_incoming);
@@ -133,7 +133,7 @@ impl Shard {
         self.on_slot_unreadable(now, key, problem);
     }
 
-    /// Callers are told to try again; the rest is tried again without them.
+    /// Handles a failed read. Requests fail with a retryable error; all other work is retried internally.
     fn on_slot_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
         let Some(slot) = self.workflows.get_mut(key) else { return };
         slot.unload();

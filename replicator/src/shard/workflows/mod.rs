@@ -1,8 +1,8 @@
-//! The workflow cache, and the turns in which a workflow decides what waits for it.
+//! The workflow cache, and the turns in which a workflow's parked work is decided.
 //!
-//! Workflows are found by their keys, counted in bytes, and evicted when they take too many. What is evicted is in the
-//! store, and is read again when it is needed. A slot that waits for something, or at which something waits, stays. It
-//! still counts, so others are evicted for it.
+//! Workflows are looked up by key, accounted in bytes, and evicted when the cache exceeds its limit. An evicted
+//! workflow is in the store, and is reloaded on demand. A slot with I/O in flight, parked work or waiting callers is
+//! never evicted. It still counts towards the limit, so other slots are evicted in its place.
 
 mod admission;
 mod deciding;
@@ -31,24 +31,24 @@ pub(crate) use self::slot::Slot;
 #[derive(Debug)]
 pub(crate) struct Workflows {
     slots: BTreeMap<WorkflowKey, Slot>,
-    /// All of them, the least recently used first.
+    /// All workflows, least recently used first.
     by_use: BTreeMap<u64, WorkflowKey>,
-    /// The workflows that ended last, the oldest first.
+    /// The most recently closed workflows, oldest first.
     finished: VecDeque<WorkflowKey>,
-    /// Uses so far; orders slots.
+    /// The access counter that orders the slots.
     uses: u64,
-    /// Sum of what slots weighed when they were last weighed.
+    /// The sum of the slots' last estimated sizes, in bytes.
     weight: usize,
-    /// What it may be.
+    /// The limit on that sum.
     limit: usize,
-    /// How many slots were dropped to make room.
+    /// The number of evicted slots.
     evicted: u64,
-    /// Workflows whose read or write failed, by when they are retried.
+    /// Workflows whose read or write failed, ordered by retry time.
     retries: BTreeSet<(Timestamp, WorkflowKey)>,
 }
 
 impl Workflows {
-    /// None yet.
+    /// Creates an empty cache.
     pub(crate) fn new() -> Self {
         Self {
             slots: BTreeMap::new(),
@@ -62,17 +62,17 @@ impl Workflows {
         }
     }
 
-    /// A workflow, if it is in memory.
+    /// Returns a workflow's slot, if it is in memory.
     pub(crate) fn get(&self, key: &WorkflowKey) -> Option<&Slot> {
         self.slots.get(key)
     }
 
-    /// The same, to be changed.
+    /// Returns a workflow's slot mutably, if it is in memory.
     fn get_mut(&mut self, key: &WorkflowKey) -> Option<&mut Slot> {
         self.slots.get_mut(key)
     }
 
-    /// A workflow that is used now.
+    /// Returns a workflow's slot, creating it if necessary, and marks it as most recently used.
     fn at(&mut self, key: &WorkflowKey) -> &mut Slot {
         self.uses += 1;
         let slot = self.slots.entry(key.clone()).or_default();
@@ -82,38 +82,38 @@ impl Workflows {
         slot
     }
 
-    /// All in the order of their keys.
+    /// All slots, in key order.
     pub(crate) fn iter(&self) -> btree_map::Iter<'_, WorkflowKey, Slot> {
         self.slots.iter()
     }
 
-    /// Those of a namespace: thousands, of which only some have work.
+    /// The slots of a namespace. There may be thousands, of which only some have work.
     pub(crate) fn of_namespace(&self, namespace: NamespaceId) -> impl Iterator<Item = (&WorkflowKey, &Slot)> {
         let first = WorkflowKey { namespace, workflow: "".into() };
         self.slots.range(first..).take_while(move |(key, _)| key.namespace == namespace)
     }
 
-    /// How many there are.
+    /// The number of slots.
     pub(crate) fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// About how many bytes they take.
+    /// The estimated size of all slots, in bytes.
     pub(crate) fn weight(&self) -> usize {
         self.weight
     }
 
-    /// How many were dropped to make room.
+    /// The number of evicted slots.
     pub(crate) fn evicted(&self) -> u64 {
         self.evicted
     }
 
-    /// Limit their bytes from now on.
+    /// Sets the size limit, in bytes.
     pub(crate) fn limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
-    /// What is loaded of a workflow has changed.
+    /// Updates a slot's estimated size after its loaded state has changed.
     fn weigh(&mut self, key: &WorkflowKey) {
         if let Some(slot) = self.slots.get_mut(key) {
             let weight = slot.weight(key);
@@ -122,9 +122,9 @@ impl Workflows {
         }
     }
 
-    /// Drop the least recently used, until the rest is below the limit. At most `looks` slots are looked at. Those that
-    /// cannot be dropped, or that `stays` wants, go to the end. So the next call looks at others. Answers those that were
-    /// dropped.
+    /// Evicts the least recently used slots until the cache is within its limit, and returns their keys. The number of
+    /// slots that are examined is bounded. Those that are busy or pinned move to the end, so the next call examines
+    /// others.
     fn evict(&mut self, looks: usize, stays: impl Fn(&WorkflowKey, &Slot) -> bool) -> Vec<WorkflowKey> {
         let mut dropped = Vec::new();
         for _ in 0..looks.min(self.slots.len()) {
@@ -139,15 +139,15 @@ impl Workflows {
                 self.evicted += 1;
                 dropped.push(key);
             } else {
-                // Using it moves it to the end.
+                // Touching the slot moves it to the end.
                 self.at(&key);
             }
         }
         dropped
     }
 
-    /// A workflow was written. If it is over, callers fetch its result soon and then seldom ask again. So only the last few
-    /// of these stay, however much room there is.
+    /// Handles a write of a workflow. Callers fetch a closed workflow's result soon and then rarely access it again, so
+    /// only the last few closed workflows stay cached, regardless of free capacity.
     pub(crate) fn on_written(&mut self, key: &WorkflowKey) {
         let is_over = |slot: &Slot| slot.runs.values().all(|run| !run.state.is_open());
         if !self.slots.get(key).is_some_and(is_over) {
@@ -162,7 +162,7 @@ impl Workflows {
         }
     }
 
-    /// Drop what was loaded of all; what waits stays.
+    /// Drops the loaded state of all slots. Parked work stays.
     pub(crate) fn unload(&mut self) {
         for slot in self.slots.values_mut() {
             slot.forget_fetches();
@@ -176,7 +176,7 @@ impl Workflows {
         rest.iter().for_each(|key| self.weigh(key));
     }
 
-    /// Drop a slot of which nothing is known.
+    /// Removes a slot from the cache.
     fn remove(&mut self, key: &WorkflowKey) {
         if let Some(slot) = self.slots.remove(key) {
             self.weight -= slot.weighed;
@@ -185,9 +185,9 @@ impl Workflows {
     }
 }
 
-/// Workflows that are over and stay in memory.
+/// The number of closed workflows that stay in memory.
 const FINISHED: usize = 128;
-/// Default limit of the bytes that a shard's workflows take.
+/// The default size limit of a shard's workflow cache, in bytes.
 const LIMIT: usize = 64 << 20;
 
 #[cfg(test)]

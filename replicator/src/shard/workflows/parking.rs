@@ -1,4 +1,4 @@
-//! How work reaches its workflow, is retried, and how workflows leave the cache.
+//! How work is parked at its workflow and retried, and how workflows are evicted.
 
 use alloc::collections::BTreeSet;
 
@@ -11,26 +11,26 @@ use crate::{
 };
 
 impl Shard {
-    /// Let `work` wait at its slot, and decide if the slot is ready.
+    /// Parks `work` at its slot, and takes a turn if the slot is ready.
     pub(in crate::shard) fn park(&mut self, now: Timestamp, key: WorkflowKey, work: Work) {
         self.workflows.at(&key).parked.push_back(work);
         self.advance(now, &key);
     }
 
-    /// Let `work` wait at its slot, whose turn comes anyhow.
+    /// Parks `work` at its slot without taking a turn. The caller advances the slot.
     pub(in crate::shard) fn park_quietly(&mut self, key: &WorkflowKey, work: Work) {
         self.workflows.at(key).parked.push_back(work);
     }
 
-    /// Every workflow of the namespace may go on.
+    /// Advances every workflow of the namespace that has parked work.
     pub(in crate::shard) fn advance_all(&mut self, now: Timestamp, id: NamespaceId) {
         for key in self.workflows.parked_in(id) {
             self.advance(now, &key);
         }
     }
 
-    /// Write the events that are buffered behind started workflow tasks: until then they are not sent to peers. A run
-    /// that is not in memory is found by the timeout of its workflow task.
+    /// Flushes the events that are buffered behind started workflow tasks, which are not replicated until then. A run
+    /// that is not in memory is found by the timeout timer of its workflow task.
     pub(in crate::shard) fn write_buffered(&mut self, now: Timestamp, id: NamespaceId) {
         if planted(Defect::KeptBackIsForgotten) {
             return;
@@ -40,7 +40,7 @@ impl Shard {
             let runs = slot.runs.values().filter(|run| !run.state.local.buffered.is_empty());
             kept_back.extend(runs.map(|run| run.state.run.clone()));
         }
-        // While a write is under way, the run is as it will be if that succeeds.
+        // While a write is in flight, the cached run shows the state after that write, which may still fail.
         let is_known = |run: &&RunKey| {
             self.workflows.get(&run.workflow).is_some_and(|slot| !slot.is_writing() && slot.runs.contains_key(&run.run))
         };
@@ -50,7 +50,7 @@ impl Shard {
         }
     }
 
-    /// Try again in a while what waits at a workflow, even if more arrives meanwhile.
+    /// Schedules a retry of the workflow's parked work. New work does not shorten the backoff.
     pub(in crate::shard) fn try_again(&mut self, now: Timestamp, key: &WorkflowKey) {
         if let Some(slot) = self.workflows.get_mut(key).filter(|slot| !slot.rests) {
             slot.rests = true;
@@ -69,19 +69,19 @@ impl Shard {
         }
     }
 
-    /// Make room, with so few looks that every turn and every write can afford it.
+    /// Evicts workflows, examining so few that every turn and every write can afford it.
     pub(in crate::shard) fn evict_some(&mut self) {
         self.evict(LOOKS);
     }
 
-    /// Make room. At most `looks` workflows are looked at.
+    /// Evicts workflows, examining at most the given number.
     pub(in crate::shard) fn evict(&mut self, looks: usize) {
         for key in self.workflows.evict(looks, |key, slot| self.failover.needs_in_memory(key, slot)) {
             self.queue_unwritten(&key);
         }
     }
 
-    /// Make the queues follow the tasks that a workflow has in memory alone. During a write they stay as they are.
+    /// Synchronizes the queues with the workflow's memory-only tasks. Does nothing while a write is in flight.
     pub(in crate::shard) fn queue_unwritten(&mut self, key: &WorkflowKey) {
         let slot = self.workflows.get(key);
         if !slot.is_some_and(Slot::is_writing) {
@@ -91,5 +91,5 @@ impl Shard {
     }
 }
 
-/// More than one, so that a slot that cannot be dropped does not hold up the rest.
+/// More than one, so that a slot that cannot be evicted does not block the rest.
 const LOOKS: usize = 8;

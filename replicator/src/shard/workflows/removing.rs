@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Remove a run with the transaction of a closed draft.
+    /// Adds the removal of a run to the transaction of a closed draft.
     pub(super) fn remove_run(&mut self, now: Timestamp, key: &WorkflowKey, deletion: Deletion, closed: &mut Closed) {
         closed.completed.extend(deletion.done);
         let run = self.workflows.get(key).and_then(|slot| slot.runs.get(&deletion.run)).map(|run| &run.state);
@@ -36,11 +36,11 @@ impl Shard {
         }
     }
 
-    /// A run is removed: leave out everything else that the turn did to it.
+    /// Deletes a run, and discards all other changes that the turn made to it.
     fn delete(&mut self, key: &WorkflowKey, id: RunId, closed: &mut Closed) {
         let slot = self.workflows.get_mut(key).expect("a run is deleted during its slot's turn");
         let Some(run) = slot.runs.remove(&id) else { return };
-        // What comes late for it has nothing to do with what was fetched before.
+        // Earlier fetches are irrelevant to tasks that arrive for the run later.
         slot.fetched.remove(&id);
         let branches = run.state.histories.all().iter().map(|history| history.branch.clone()).collect();
         let written = closed.runs.iter().position(|write| write.run.run == id);
@@ -65,7 +65,8 @@ impl Shard {
         }
     }
 
-    /// A run was removed: leave a tombstone if it could come back, and tell peers that may not know.
+    /// Leaves a tombstone if the removed run could be resurrected, and replicates the removal to peers that may not
+    /// know of it.
     fn bury(
         &mut self,
         now: Timestamp,
@@ -85,22 +86,23 @@ impl Shard {
         let is_told = namespace.has_others_than(self.topology.current());
         let is_wanted = is_told && !matches!(why, Why::Retention(_));
         let waits_here = self.workflows.get(&run.workflow).is_some_and(Slot::holds_arrivals);
-        // A page that is under way may have been read before the run ended. A cluster that is away reads its pages later.
+        // A resync page in flight may have been read before the run closed. A disconnected cluster reads its pages
+        // later.
         let is_resent = self.is_being_seeded(run.workflow.namespace);
         let comes_late = has_moved || waits_here || is_resent || self.quarantine.holds_of(&run.workflow);
         let may_come_back = !awaits.is_empty() || comes_late;
         if !is_wanted && (!may_come_back || planted(Defect::EndIsForgotten)) {
             return;
         }
-        // If every cluster knows of the end, whoever goes on with the run has a branch that won.
+        // If every cluster knows that the run closed, any cluster that continues it has a winning branch.
         let is_over = removal.is_over && !(awaits.is_empty() && matches!(why, Why::Retention(_)));
         let removal = Removal { is_over, ..removal };
-        // As long as the run would have been kept.
+        // As long as the run would have been retained.
         let until = now + namespace.retention.max(SHORTEST_REST);
         let members = awaits.iter().filter(|cluster| self.is_member(**cluster, run.workflow.namespace));
         let recipients: Vec<Option<ClusterId>> = match why {
             Why::Deleted if is_told => [None].into(),
-            // The run may have come to others from here.
+            // Other clusters may have received the run from this one.
             Why::Peer(from) if removal.is_over => members.filter(|to| **to != from).map(|to| Some(*to)).collect(),
             Why::Deleted | Why::Peer(_) | Why::Removed => Vec::new(),
             Why::Retention(_) => members.map(|cluster| Some(*cluster)).collect(),
@@ -119,5 +121,5 @@ impl Shard {
     }
 }
 
-/// The shortest time for which a tombstone of a deleted run stays.
+/// The minimum time for which the tombstone of a deleted run is kept.
 const SHORTEST_REST: Duration = Duration::from_secs(86_400);

@@ -1,4 +1,4 @@
-//! One workflow in a shard: its runs, and what waits for them.
+//! One workflow in a shard: its loaded runs and its parked work.
 
 use alloc::{
     boxed::Box,
@@ -20,49 +20,50 @@ use crate::{
     workflow::transaction::draft::Run,
 };
 
-/// A workflow. Only a ready slot decides; what arrives meanwhile is parked and taken together.
+/// A cached workflow. Only a ready slot decides; work that arrives meanwhile is parked and decided as a batch.
 #[derive(Debug, Default)]
 pub(crate) struct Slot {
     /// What the slot is waiting for.
     pub(super) phase: Phase,
-    /// Loaded runs. Empty unless ready or committing. In boxes, because a map makes room for eleven where there is one.
+    /// The loaded runs. Empty unless the slot is ready or committing. Boxed, because a map node reserves space for
+    /// eleven entries even when it holds one.
     pub(super) runs: BTreeMap<RunId, Box<Run>>,
     /// The current run, among `runs` when there is one.
     pub(super) current: Option<RunId>,
-    /// Runs that were looked for and do not exist, until the parked work is done.
+    /// Runs that were looked up and do not exist. Remembered until the parked work is done.
     pub(super) absent: BTreeSet<RunId>,
-    /// A run that the next piece of work turned out to need.
+    /// A run that the next work item turned out to need.
     pub(super) wanted: Option<RunId>,
-    /// What waits, oldest first.
+    /// The parked work, oldest first.
     pub(super) parked: VecDeque<Work>,
     /// Events that are being fetched from a peer, by run.
     pub(super) fetching: BTreeMap<RunId, Fetch>,
-    /// The gap for which a peer answered last, by run, until its events have closed it.
+    /// For each run, the gap of the last completed fetch, until its events have filled it.
     pub(super) fetched: BTreeMap<RunId, Gap>,
-    /// A stretch of history that is being read, and what of it is here.
+    /// The event range that is being read, with the batches read so far.
     pub(super) reading: Option<Reading>,
-    /// Stretches of history that were read for the next piece of work.
+    /// The event ranges that were read for the next work item.
     pub(super) read: Stretches,
-    /// Whether a read or write failed, and what waits is tried again at the time in the shard's list of retries.
+    /// Whether a read or write failed, and the parked work waits for its time in the shard's retry list.
     pub(super) rests: bool,
-    /// When it was last of use, as a count of uses.
+    /// The value of the access counter when the slot was last used.
     pub(super) used: u64,
-    /// What it weighed when it was last weighed.
+    /// The slot's last estimated size, in bytes.
     pub(super) weighed: usize,
 }
 
 impl Slot {
-    /// The runs that are loaded. During a write they are as they will be if it succeeds.
+    /// The loaded runs. During a write they show the state after that write.
     pub(crate) fn runs(&self) -> impl Iterator<Item = &Run> {
         self.runs.values().map(AsRef::as_ref)
     }
 
-    /// Whether a write is under way.
+    /// Whether a write is in flight.
     pub(crate) fn is_writing(&self) -> bool {
         matches!(self.phase, Phase::Committing(_))
     }
 
-    /// Forget what was loaded; it is read again when it is needed. What is parked stays.
+    /// Drops the loaded state, which is reloaded on demand. Parked work stays.
     pub(crate) fn unload(&mut self) {
         self.phase = Phase::Empty;
         self.runs.clear();
@@ -73,15 +74,15 @@ impl Slot {
         self.read.clear();
     }
 
-    /// About how many bytes it takes, with its place among the others. What is parked or fetched does not count: it is
-    /// limited elsewhere.
+    /// The slot's estimated size in bytes, including its cache entry. Parked work and fetched events are not counted:
+    /// they are bounded elsewhere.
     pub(crate) fn weight(&self, key: &WorkflowKey) -> usize {
         let runs: usize = self.runs.values().map(|run| run.weight()).sum();
         2 * (size_of::<WorkflowKey>() + size_of::<Self>()) + key.workflow.0.len() + runs
     }
 
-    /// Drop closed runs that others have followed, when there are many: a workflow that continues as new for ever would
-    /// have no end of them. They are read again when they are needed.
+    /// Drops closed predecessor runs when there are many, because a workflow that keeps continuing as new would
+    /// accumulate them without bound. They are reloaded on demand.
     pub(super) fn forget_predecessors(&mut self) {
         if self.runs.len() <= MAX_RUNS {
             return;
@@ -99,17 +100,17 @@ impl Slot {
             && self.runs.values().all(|run| run.callers().next().is_none())
     }
 
-    /// Whether tasks of peers wait here. Each may tell of the run that followed, too.
+    /// Whether peers' tasks are pending here. Each task may also carry its run's successor.
     pub(super) fn holds_arrivals(&self) -> bool {
         !self.fetching.is_empty() || self.parked.iter().any(|work| matches!(work, Work::Incoming(_)))
     }
 
-    /// A run that must be read before the next piece of work can be decided.
+    /// A run that must be loaded before the next work item can be decided.
     pub(super) fn missing_run(&self) -> Option<RunId> {
         self.missing_for(self.parked.front()?)
     }
 
-    /// A run that must be read before this can be decided.
+    /// A run that must be loaded before `work` can be decided.
     fn missing_for(&self, work: &Work) -> Option<RunId> {
         work.runs()
             .into_iter()
@@ -117,14 +118,14 @@ impl Slot {
             .find(|run| !self.runs.contains_key(run) && !self.absent.contains(run))
     }
 
-    /// Ask for a stretch of history that was found missing.
+    /// Starts reading an event range, and returns its first read.
     pub(crate) fn begin_read(&mut self, workflow: &WorkflowKey, stretch: Stretch) -> Load {
         let load = load(workflow, &stretch, stretch.first);
         self.reading = Some(Reading { workflow: workflow.clone(), stretch, batches: Vec::new() });
         load
     }
 
-    /// Some batches of the stretch were read. Answers the next read, if there is more.
+    /// Appends batches of the range that is being read. Returns the next read if the range is incomplete.
     pub(super) fn read_on(&mut self, batches: &[Bytes], next: Option<EventId>) -> Result<Option<Load>, String> {
         let reading = self.reading.as_mut().ok_or("an answer to another question")?;
         for bytes in batches {
@@ -149,7 +150,7 @@ impl Slot {
         }
     }
 
-    /// A write failed: its work is decided again. Tasks of the same run that came later, and wait for a fetch, stay behind.
+    /// Requeues work whose write failed. Later tasks of the same run that wait for a fetch stay behind it.
     pub(super) fn take_back(&mut self, work: Work) {
         match work {
             Work::Incoming(arrival) => {
@@ -163,7 +164,7 @@ impl Slot {
         }
     }
 
-    /// A turn was given up: park its work again, in order, and drop the runs that it changed.
+    /// Rolls back an aborted turn: parks its work again, in order, and drops the runs that it changed.
     pub(super) fn undo(&mut self, decided: Vec<Work>, behind: Vec<Arrival>) {
         let behind = behind.into_iter().map(|arrival| Work::Incoming(Box::new(arrival)));
         for work in decided.into_iter().chain(behind).rev() {
@@ -172,8 +173,8 @@ impl Slot {
         self.unload();
     }
 
-    /// Reads and fetches that are not under way any more: park what waited for them, so that it asks again. Reapplications
-    /// stay in their queue, which the shard reads again.
+    /// Abandons the fetches in flight, and parks the tasks that waited for them so that they fetch again.
+    /// Reapplications stay in their queue, which the shard reloads.
     pub(super) fn forget_fetches(&mut self) {
         self.fetched.clear();
         for fetch in core::mem::take(&mut self.fetching).into_values() {
@@ -187,40 +188,41 @@ impl Slot {
 /// Events of a run that are being fetched from a peer.
 #[derive(Debug)]
 pub(super) struct Fetch {
-    /// Which of them.
+    /// The events to fetch.
     pub(super) gap: Gap,
-    /// The tasks that wait for them, oldest first.
+    /// The tasks that wait for the events, oldest first.
     pub(super) waiting: VecDeque<Arrival>,
-    /// Tasks that reapply inputs of losing branches. The fetched events may show that the winner has those already.
+    /// Tasks that reapply inputs of losing branches. The fetched events may show that the winner already has those
+    /// inputs.
     pub(super) reapplications: Vec<HistoryTask>,
 }
 
-/// A stretch of history that is being read.
+/// An event range that is being read.
 #[derive(Debug)]
 pub(super) struct Reading {
-    /// The workflow it belongs to.
+    /// The workflow that the range belongs to.
     pub(super) workflow: WorkflowKey,
-    /// All of it.
+    /// The whole range.
     stretch: Stretch,
-    /// What of it is here.
+    /// The batches read so far.
     pub(super) batches: Vec<HistoryBatch>,
 }
 
 /// What a slot is waiting for.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Phase {
-    /// Nothing is known of the workflow.
+    /// Nothing is loaded.
     #[default]
     Empty,
-    /// A read is under way.
+    /// A read is in flight.
     Loading(LoadId),
-    /// Everything needed is here.
+    /// Everything needed is loaded.
     Ready,
-    /// A write is under way; `runs` are as they will be when it succeeds.
+    /// A write is in flight; `runs` show the state after that write.
     Committing(TransactionId),
 }
 
-/// Runs of a workflow in memory.
+/// The number of a workflow's runs in memory above which predecessors are dropped.
 const MAX_RUNS: usize = 4;
 
 fn load(workflow: &WorkflowKey, stretch: &Stretch, first: EventId) -> Load {

@@ -1,4 +1,4 @@
-//! A slot's turn: everything that waits at a ready workflow is decided together and becomes one transaction.
+//! A slot's turn: all work that is parked at a ready workflow is decided together and becomes one transaction.
 
 use alloc::{
     boxed::Box,
@@ -31,7 +31,7 @@ use crate::{
 };
 
 impl Shard {
-    /// Let the workflow go on, if it can.
+    /// Makes as much progress on the workflow's parked work as possible.
     pub(in crate::shard) fn advance(&mut self, now: Timestamp, key: &WorkflowKey) {
         loop {
             self.queue_unwritten(key);
@@ -41,7 +41,7 @@ impl Shard {
             let passes = self.failover.passage(key.namespace);
             let Some(slot) = self.workflows.get_mut(key) else { return };
             if !slot.parked.iter().all(passes) {
-                // Work that is held back keeps its order, behind work that is not.
+                // Held work keeps its order, behind the work that may proceed.
                 let parked = core::mem::take(&mut slot.parked);
                 let (next, rest): (VecDeque<_>, VecDeque<_>) = parked.into_iter().partition(passes);
                 slot.parked = next.into_iter().chain(rest).collect();
@@ -49,7 +49,7 @@ impl Shard {
             if !slot.parked.front().is_some_and(passes) {
                 return;
             }
-            // Requests do not wait for the next try: their callers are answered now.
+            // Requests do not wait for the backoff: their callers get a reply without delay.
             if slot.rests && !matches!(slot.parked.front(), Some(Work::Request(..))) {
                 return;
             }
@@ -70,7 +70,7 @@ impl Shard {
         }
     }
 
-    /// Decide what waits at a ready slot.
+    /// Decides the work that is parked at a ready slot.
     fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, passes: fn(&Work) -> bool) {
         let namespace = &self.namespaces[&key.namespace];
         let ids = self.storage.ids().expect("only an owner decides");
@@ -114,14 +114,14 @@ impl Shard {
         turn.decide_parked(&mut draft, &mut slot.parked, &mut slot.fetching, &inbound, passes);
         let stop = turn.stop.take();
         if let Some(Stop::Refused(arrival, reason)) = stop {
-            // The draft is half changed: drop it, and decide the rest again from what is stored.
+            // The draft is partially modified: discard it, and decide the remaining work again from the stored state.
             slot.undo(turn.works, turn.behind);
             return self.give_up(now, *arrival, reason);
         }
         turn.seeds.extend(survivor::pass_on(&mut draft));
         told.doubt(draft.runs);
         let closed = draft.close();
-        // An earlier offer may be pointless after what came later in the turn.
+        // Later work in the turn may have made an earlier dispatch obsolete.
         let is_wanted =
             |offer: &Dispatch| runs.get(&offer.run.run).is_some_and(|run| dispatch::is_wanted(&run.state, offer));
         turn.dispatches.retain(is_wanted);
@@ -149,7 +149,7 @@ impl Shard {
         }
     }
 
-    /// Write what the turn decided, or answer at once if nothing has to be written.
+    /// Writes the turn's transaction, or emits its outputs immediately if there is nothing to write.
     fn finish_turn(
         &mut self,
         now: Timestamp,
@@ -168,7 +168,7 @@ impl Shard {
                 self.on_applied(now, &turn.applied);
                 self.on_seeded(now, &turn.seeded);
                 self.look_at_buffer_again(now, key);
-                // Peers confirm ids that were drawn, also those of tasks that are only in memory.
+                // Peers confirm every allocated id, including those of memory-only tasks.
                 if lowest < self.storage.drawn_end() {
                     self.pump_soon(now);
                 }
@@ -210,7 +210,7 @@ impl Shard {
         self.evict_some();
     }
 
-    /// Do what has to be done before the turn can go on.
+    /// Starts the read or fetch that the turn stopped for, and requeues the work that needs it.
     fn stop_turn(&mut self, now: Timestamp, key: &WorkflowKey, stop: Option<Stop>) {
         let Some(slot) = self.workflows.get_mut(key) else { return };
         match stop {
@@ -218,7 +218,7 @@ impl Shard {
             Some(Stop::AfterWrite(work)) => slot.parked.push_front(work),
             Some(Stop::Needs(work, need)) => {
                 slot.parked.push_front(work);
-                // While a write is under way, the work is decided again after it, and asks again.
+                // If a write is in flight, the work is decided again after it, and repeats its request.
                 if slot.phase == Phase::Ready {
                     match need {
                         Need::Run(run) => slot.wanted = Some(run),
@@ -234,7 +234,8 @@ impl Shard {
         }
     }
 
-    /// The transaction that a closed draft wants, with what may be said once it is durable; `None` when it wants none.
+    /// Builds the transaction of a closed draft, with the outputs to emit once it is durable. Returns `None` if there
+    /// is nothing to write.
     fn transaction(
         &mut self,
         now: Timestamp,
@@ -257,7 +258,7 @@ impl Shard {
         closed.tasks.extend(turn.seeds.iter().map(|row| row.task.clone()));
         let withdrawn = closed.withdrawn.into_iter().map(|(run, event)| Output::Withdraw(run, event));
         let after = withdrawn.chain(closed.notifications.into_iter().map(Output::Notify)).collect();
-        // The shard's own record travels with a write that happens anyway.
+        // The shard record piggybacks on a write that happens anyway.
         let (shard_state, replicated) = match self.take_record(now) {
             Some((state, replicated)) => (Some(state), replicated),
             None => (None, None),
@@ -277,7 +278,7 @@ impl Shard {
     }
 }
 
-/// Offers for the tasks that a turn added.
+/// The dispatches for the tasks that a turn added.
 fn dispatches_of(closed: &Closed, runs: &BTreeMap<RunId, Box<Run>>, active: bool) -> Vec<Dispatch> {
     let added = closed.tasks.iter().chain(&closed.unwritten).filter(|_| active);
     added.filter_map(|task| dispatch::dispatch(&runs.get(&task.run.run)?.state, task)).collect()

@@ -1,4 +1,4 @@
-//! What other parts of the shard ask of the work and the callers that wait at workflows.
+//! The operations that other components of the shard perform on workflows' parked work and waiting callers.
 
 use alloc::vec::Vec;
 
@@ -15,23 +15,23 @@ use crate::{
 };
 
 impl Workflows {
-    /// How much work waits at a workflow.
+    /// The number of work items that are parked at a workflow.
     pub(crate) fn parked_at(&self, key: &WorkflowKey) -> usize {
         self.get(key).map_or(0, |slot| slot.parked.len())
     }
 
-    /// The workflows at which work waits.
+    /// The workflows that have parked work.
     pub(crate) fn parked(&self) -> Vec<WorkflowKey> {
         self.iter().filter(|(_, slot)| !slot.parked.is_empty()).map(|(key, _)| key.clone()).collect()
     }
 
-    /// Those of one namespace.
+    /// The namespace's workflows that have parked work.
     pub(super) fn parked_in(&self, namespace: NamespaceId) -> Vec<WorkflowKey> {
         let parked = self.of_namespace(namespace).filter(|(_, slot)| !slot.parked.is_empty());
         parked.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Whether no write is under way for a namespace, and no buffered events are still to be written because it moved.
+    /// Whether the namespace has no write in flight and no pending flush of buffered events.
     pub(crate) fn is_quiet_in(&self, namespace: NamespaceId) -> bool {
         let is_busy = |slot: &Slot| slot.is_writing() || slot.parked.iter().any(|work| matches!(work, Work::Moved(..)));
         self.of_namespace(namespace).all(|(_, slot)| planted(Defect::SettledTooEarly) || !is_busy(slot))
@@ -42,7 +42,7 @@ impl Workflows {
         self.retries.first().map(|(due, _)| *due)
     }
 
-    /// A workflow's write is durable.
+    /// Marks a workflow's write as durable.
     pub(crate) fn on_committed(&mut self, key: &WorkflowKey, id: TransactionId) {
         if let Some(slot) = self.get_mut(key) {
             assert_eq!(slot.phase, Phase::Committing(id), "one write at a time");
@@ -50,21 +50,21 @@ impl Workflows {
         }
     }
 
-    /// A workflow's write failed: its work is decided again. Answers the callers who waited in the state that is dropped.
+    /// Requeues the work of a workflow's failed write. Returns the callers that were waiting on the discarded state.
     pub(crate) fn on_rejected(&mut self, key: &WorkflowKey, works: Vec<Work>) -> Vec<RequestId> {
         let Some(slot) = self.get_mut(key) else { return Vec::new() };
         works.into_iter().rev().for_each(|work| slot.take_back(work));
         slot.runs.values_mut().flat_map(|run| run.forget_callers()).collect()
     }
 
-    /// Drop what is loaded of a workflow. Its work stays.
+    /// Drops a workflow's loaded state. Its parked work stays.
     pub(crate) fn invalidate(&mut self, key: &WorkflowKey) {
         if let Some(slot) = self.get_mut(key) {
             slot.unload();
         }
     }
 
-    /// The reads and fetches under way will not be answered.
+    /// Abandons the reads and fetches in flight, whose results will not be delivered.
     pub(crate) fn forget_reads(&mut self) {
         for slot in self.slots.values_mut() {
             slot.forget_fetches();
@@ -74,7 +74,7 @@ impl Workflows {
         }
     }
 
-    /// A caller no longer waits. Answers whether its workflow is in memory.
+    /// Detaches a caller that has stopped waiting. Returns whether its workflow is in memory.
     pub(crate) fn forget_caller(&mut self, key: &WorkflowKey, id: RequestId) -> bool {
         let Some(slot) = self.get_mut(key) else { return false };
         slot.parked.retain(|work| !work.is_question(id));
@@ -87,13 +87,13 @@ impl Workflows {
         true
     }
 
-    /// Drop all queries and updates that are only in memory. Answers their callers.
+    /// Drops all queries and updates that exist only in memory, and returns their callers.
     pub(crate) fn forget_callers(&mut self) -> Vec<RequestId> {
         let runs = self.slots.values_mut().flat_map(|slot| slot.runs.values_mut());
         runs.flat_map(|run| run.forget_callers()).collect()
     }
 
-    /// The same for one namespace.
+    /// Drops the namespace's queries and updates that exist only in memory, and returns their callers.
     pub(crate) fn take_callers_in(&mut self, namespace: NamespaceId) -> Vec<RequestId> {
         let slots = self.slots.iter_mut().filter(|(key, _)| key.namespace == namespace);
         let callers = slots.flat_map(|(_, slot)| slot.runs.values_mut()).flat_map(|run| {
@@ -103,7 +103,7 @@ impl Workflows {
         callers.collect()
     }
 
-    /// Take the requests that are parked in a namespace. All other work stays.
+    /// Takes the namespace's parked requests. All other work stays parked.
     pub(crate) fn take_requests_in(&mut self, namespace: NamespaceId) -> Vec<RequestId> {
         let mut requests = Vec::new();
         for key in self.parked_in(namespace) {

@@ -1,4 +1,4 @@
-//! What clusters have, for tests to compare.
+//! Inspects the clusters' state, for tests to compare.
 
 use std::{
     format,
@@ -27,7 +27,7 @@ impl World {
         self.clusters[cluster].store.state(&key).expect("the run is here")
     }
 
-    /// The branches of a run, a line each, the current one marked: `2@1 4@2 | *2@1 3@2 4@3`.
+    /// The branches of a run, with the current one marked: `2@1 4@2 | *2@1 3@2 4@3`.
     pub(in crate::shard::tests) fn tree(&self, cluster: usize, run: RunId) -> String {
         let state = self.state(cluster, run);
         let current = state.histories.current_index();
@@ -39,31 +39,31 @@ impl World {
         lines.join(" | ")
     }
 
-    /// The current branch of a run as a story: `1@1:Started 2@1:Sched 3@2:go`.
+    /// The events of a run's current branch: `1@1:Started 2@1:Sched 3@2:go`.
     pub(in crate::shard::tests) fn story(&self, cluster: usize, run: RunId) -> String {
         let state = self.state(cluster, run);
         self.story_of(cluster, &state, state.histories.current_index())
     }
 
-    /// The same of any branch.
+    /// The events of any branch, in the same format.
     pub(in crate::shard::tests) fn story_of(&self, cluster: usize, state: &MutableState, branch: usize) -> String {
         let batches = self.clusters[cluster].store.branch_bytes(state, branch);
         let events = batches.into_iter().flat_map(|bytes| HistoryBatch::received(bytes).unwrap().events().to_vec());
         events.map(|event| tell(&event)).collect::<Vec<_>>().join(" ")
     }
 
-    /// Signals that a run has, in order; `~` marks those that were put into it again.
+    /// A run's signals, in order; `~` marks those that were reapplied.
     pub(in crate::shard::tests) fn signals(&self, cluster: usize, run: RunId) -> String {
         Self::signals_in(&self.story(cluster, run))
     }
 
-    /// Signals of a story.
+    /// The signals in a formatted history.
     pub(in crate::shard::tests) fn signals_in(story: &str) -> String {
         let names = story.split(' ').filter_map(|word| word.split_once('!').map(|(_, name)| name));
         names.collect::<Vec<_>>().join(" ")
     }
 
-    /// What a run is: `running`, `zombie`, or how it closed.
+    /// A run's phase: `running`, `zombie`, or how it closed.
     pub(in crate::shard::tests) fn phase(&self, cluster: usize, run: RunId) -> String {
         match self.state(cluster, run).execution.phase {
             Phase::Running => "running".to_string(),
@@ -72,8 +72,8 @@ impl World {
         }
     }
 
-    /// Everything that clusters must agree on, of all runs: branches with their bytes, the current branch, the state's
-    /// digest, how each run stands, and which is current.
+    /// Everything that clusters must agree on, for all runs: the branches with their bytes, the current branch, the
+    /// state's digest, each run's phase, and which run is current.
     pub(in crate::shard::tests) fn picture(&self, cluster: usize) -> Vec<String> {
         self.picture_of(cluster, |_| {})
     }
@@ -109,7 +109,7 @@ impl World {
         picture
     }
 
-    /// All clusters agree.
+    /// Asserts that all clusters have converged.
     #[track_caller]
     pub(in crate::shard::tests) fn agree(&self) {
         for cluster in 1..self.clusters.len() {
@@ -117,9 +117,9 @@ impl World {
         }
     }
 
-    /// The same without attempts of activities. They have no events, so clusters may differ: one whose branch lost
-    /// keeps the last attempt that it knew of if that was made before the branches diverged, and no earlier one. It
-    /// gets the next one.
+    /// Asserts convergence except for activity attempts. They have no events, so clusters may differ: one whose branch
+    /// lost keeps the last attempt that it knew of if that was made before the branches diverged, and no earlier one.
+    /// It receives the next one.
     #[track_caller]
     pub(in crate::shard::tests) fn agree_but_for_attempts(&self) {
         let bare = |state: &mut MutableState| {
@@ -138,7 +138,7 @@ impl World {
         }
     }
 
-    /// How often anything was reported as differing or refused.
+    /// All reports of digest mismatches and quarantined tasks.
     pub(in crate::shard::tests) fn complaints(&self) -> Vec<&Report> {
         let all = self.clusters.iter().flat_map(|cluster| &cluster.reports);
         all.filter(|report| matches!(report, Report::DigestDiffers { .. } | Report::Refused { .. })).collect()

@@ -1,4 +1,4 @@
-//! What happens to namespaces: they are made, held back, moved and changed.
+//! Creates, pauses, fails over and updates namespaces.
 
 use core::time::Duration;
 use std::{string::ToString, vec::Vec};
@@ -12,45 +12,45 @@ use crate::{
 };
 
 impl World {
-    /// Writes are held back for a cluster, for so many seconds at most. `a` learns of it.
+    /// Pauses writes for a handover to a cluster, for at most `seconds`. `a` learns of it.
     pub(in crate::shard::tests) fn pause(&mut self, to: usize, seconds: u64) {
         let pause = Pause { to: Some(name(to).into()), until: self.now + Duration::from_secs(seconds) };
         self.namespace.replication_state = ReplicationState::Handover(pause);
         self.tell_a();
     }
 
-    /// Writes are taken again. `a` learns of it.
+    /// Resumes writes. `a` learns of it.
     pub(in crate::shard::tests) fn serve_again(&mut self) {
         self.namespace.replication_state = ReplicationState::Normal;
         self.tell_a();
     }
 
-    /// A cluster confirms what `a` writes, or none does.
+    /// Sets or clears the synchronous replica of `a`.
     pub(in crate::shard::tests) fn pair(&mut self, with: Option<usize>) {
         self.namespace.partner = with.map(|cluster| name(cluster).into());
         self.tell_a();
     }
 
-    /// `a` gets the namespace's record, and no time passes.
+    /// Delivers the namespace record to `a`, without advancing the clock.
     fn tell_a(&mut self) {
         let namespace = self.namespace.clone();
         self.clusters[0].shard.handle_namespace(self.now, namespace);
         self.carry_out(0);
     }
 
-    /// `a` has to report when a cluster is near.
+    /// Makes `a` report when a cluster has nearly caught up.
     pub(in crate::shard::tests) fn watch(&mut self, to: usize) {
         let id = self.namespace.id;
         self.clusters[0].shard.watch_handover(id, name(to).into());
         self.carry_out(0);
     }
 
-    /// What `a` has reported of the handover since the last call.
+    /// The handover progress that `a` has reported since the last call.
     pub(in crate::shard::tests) fn progress(&mut self) -> Vec<HandoverProgress> {
         core::mem::take(&mut self.clusters[0].progress)
     }
 
-    /// Another namespace like the first one, in every cluster. Answers one of its workflows.
+    /// Creates another namespace like the first, in every cluster. Returns one of its workflows.
     pub(in crate::shard::tests) fn another_namespace(&mut self) -> WorkflowKey {
         let id = NamespaceId(Entropy::new(2).uuid());
         for index in 0..self.count() {
@@ -61,7 +61,7 @@ impl World {
         WorkflowKey { namespace: id, workflow: WORKFLOW.into() }
     }
 
-    /// A namespace of `a` alone. Answers one of its workflows.
+    /// Creates a namespace that is local to `a`. Returns one of its workflows.
     pub(in crate::shard::tests) fn local_namespace(&mut self) -> WorkflowKey {
         let id = NamespaceId(Entropy::new(3).uuid());
         let namespace = Namespace::local(id, "grown", "a".into(), self.namespace.retention);
@@ -70,7 +70,7 @@ impl World {
         WorkflowKey { namespace: id, workflow: WORKFLOW.into() }
     }
 
-    /// The namespace of a workflow is shared by all clusters from now on, and active in `a`.
+    /// Makes a workflow's namespace global, shared by all clusters and active in `a`.
     pub(in crate::shard::tests) fn promote_namespace(&mut self, workflow: &WorkflowKey) {
         for index in 0..self.count() {
             let (id, name) = (workflow.namespace, "grown".into());
@@ -90,27 +90,27 @@ impl World {
         self.hear(heard_by);
     }
 
-    /// Set an entry of the namespace's data in every cluster.
+    /// Sets an entry of the namespace's data in every cluster.
     pub(in crate::shard::tests) fn set_data(&mut self, key: &str, value: &str) {
         self.namespace.data.insert(key.to_string(), value.to_string());
         let all: Vec<usize> = (0..self.count()).collect();
         self.hear(&all);
     }
 
-    /// The namespace archives its histories from now on.
+    /// Enables history archival for the namespace.
     pub(in crate::shard::tests) fn enable_archival(&mut self) {
         self.namespace.carried.history_archival.state = proto::temporal::api::enums::v1::ArchivalState::Enabled;
         self.hear(&(0..self.count()).collect::<Vec<_>>());
     }
 
-    /// These clusters get the namespace's record.
+    /// Delivers the namespace record to these clusters.
     pub(in crate::shard::tests) fn hear(&mut self, clusters: &[usize]) {
         for index in clusters {
             let namespace = self.namespace.clone();
             self.clusters[*index].shard.handle_namespace(self.now, namespace);
             self.carry_out(*index);
         }
-        // A gate opens by itself after a while.
+        // Let any gate time out.
         self.tick(300);
     }
 }
