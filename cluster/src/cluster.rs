@@ -37,7 +37,7 @@ use crate::{
     storage::{archiving::Archiving, lists::Lists},
 };
 
-/// One running cluster. It ends when it is stopped, or when the tasks that it spawned are dropped.
+/// One running cluster. It runs until it is stopped, or until the tasks that it spawned are dropped.
 pub struct Cluster {
     pub(crate) name: String,
     pub(crate) store: Arc<dyn Store>,
@@ -49,7 +49,7 @@ pub struct Cluster {
     pub(crate) metadata: Metadata,
     pub(crate) membership: Membership,
     pub(crate) namespaces: NamespaceCalls,
-    /// Of this host alone.
+    /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
     pub(crate) operations: Operations,
     pub(crate) metrics: Metrics,
@@ -57,39 +57,39 @@ pub struct Cluster {
     pub(crate) quorum: Quorum,
     pub(crate) is_serving: AtomicBool,
     pub(crate) is_one_of_several: bool,
-    /// Streams to peers end.
+    /// Cancelled to end the streams to peers.
     pub(crate) draining: CancellationToken,
-    /// For everybody.
+    /// The public services.
     pub(crate) routes: Routes,
-    /// For the other processes of the cluster.
+    /// The services for the other processes of the cluster.
     pub(crate) internal_routes: Routes,
 }
 
-/// Who answers calls on a namespace that come to a cluster.
+/// Where a cluster routes the calls that it receives for a namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Whereabouts {
-    /// The cluster itself.
+    /// This cluster serves them.
     Here,
-    /// Another one, to which it passes them on.
+    /// They are forwarded to this other cluster.
     PassedOn(ClusterName),
-    /// Nobody, and why.
+    /// They cannot be served at the moment, for this reason.
     NotNow(String),
 }
 
 impl Cluster {
-    /// Whether load balancers should send it calls: it answers calls, and is not about to give its shards away.
+    /// Whether load balancers should send calls to this host: it is serving, and is not draining its shards.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.is_serving() && !self.membership.view().me().is_draining()
     }
 
-    /// Namespaces that wait since the store was restored, and the clusters for which each waits, as far as this host
-    /// knows.
+    /// The namespaces that are catching up after a restore of the store, each with the clusters that it waits for, as
+    /// far as this host knows.
     pub async fn catching_up(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
         self.lags.catching_up().await
     }
 
-    /// Who answers calls on a namespace that come here; `None`: there is no such namespace.
+    /// Where calls for a namespace are routed; `None` if the namespace does not exist.
     pub async fn whereabouts(&self, namespace: &str) -> Option<Whereabouts> {
         let namespace = self.metadata.namespaces().get(namespace)?;
         let (view, active) = (self.metadata.clusters().view(), &namespace.active);
@@ -109,58 +109,58 @@ impl Cluster {
         }
     }
 
-    /// Its name.
+    /// The cluster's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its counters.
+    /// The cluster's metrics.
     pub(crate) fn counters(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// Its shards that are on this host.
+    /// The shards on this host.
     pub(crate) fn history(&self) -> History {
         self.history.clone()
     }
 
-    /// Its task queues that are on this host.
+    /// The task queues on this host.
     pub(crate) fn matching(&self) -> Matching {
         self.matching.clone()
     }
 
-    /// The hosts of it, as this one sees them.
+    /// The cluster's hosts, as this host sees them.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// Everything it answers over gRPC.
+    /// The public gRPC services.
     #[must_use]
     pub fn routes(&self) -> Routes {
         telemetry::followed(self.routes.clone())
     }
 
-    /// The services for the other processes of the cluster, and nobody else.
+    /// The gRPC services that only the other processes of the cluster may call.
     #[must_use]
     pub fn internal_routes(&self) -> Routes {
         telemetry::followed(self.internal_routes.clone())
     }
 
-    /// Whether it takes calls.
+    /// Whether the cluster accepts calls.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.is_serving.load(Ordering::Relaxed)
     }
 
-    /// What keeps this process from serving although it runs, if anything.
+    /// The fault that keeps this running process from serving, if any.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
         self.history.trouble()
     }
 
-    /// What it counts, as Prometheus reads it.
+    /// Renders the metrics in the Prometheus text format.
     pub async fn metrics(&self) -> String {
         let families = self.metrics.families();
         let (queues, polls, tasks) = self.matching.counts();
@@ -184,7 +184,7 @@ impl Cluster {
         self.metrics.render()
     }
 
-    /// How far peers are behind, and what of theirs could not be applied.
+    /// Updates the gauges for the replication lag of peers and for their quarantined tasks.
     async fn measure_replication(&self) {
         let families = self.metrics.families();
         let all = self.metadata.namespaces().list();
@@ -219,21 +219,21 @@ impl Cluster {
         }
     }
 
-    /// Connect to the cluster at an address.
+    /// Connects to the cluster at an address.
     ///
     /// # Errors
     ///
-    /// The error that an operator would get.
+    /// The status that an operator would receive.
     pub async fn join(&self, address: &str) -> Result<(), Status> {
         let address = address.to_owned();
         self.metadata.join(Join { address, http_address: String::new(), connection: true, replication: true }).await
     }
 
-    /// See that a global namespace is there and in all of these clusters; answers where it is active.
+    /// Ensures that a global namespace exists and is replicated to all of these clusters. Returns its active cluster.
     ///
     /// # Errors
     ///
-    /// The error that a caller would get.
+    /// The status that an API caller would receive.
     pub async fn provide_namespace(&self, name: &str, clusters: Vec<String>) -> Result<String, Status> {
         let cluster = |name: &String| ClusterReplicationConfig { cluster_name: name.clone(), ..Default::default() };
         let Some(known) = self.metadata.namespaces().get(name) else {
@@ -266,7 +266,7 @@ impl Cluster {
         Ok(known.active.to_string())
     }
 
-    /// Wait until there is a namespace of this name.
+    /// Waits until a namespace with this name exists.
     pub async fn namespace_appeared(&self, name: &str) {
         self.metadata.namespaces().appeared(name).await;
     }
@@ -277,8 +277,8 @@ impl Cluster {
         self.health.set(ServingStatus::NotServing).await;
     }
 
-    /// This process is about to stop: health checks fail, polls end without work, and streams to peers end. Calls are
-    /// still answered. In a cluster of several hosts, its shards and task queues go to the others.
+    /// Prepares the process to stop: health checks fail, polls return empty, and streams to peers end. Calls are still
+    /// served. In a multi-host cluster, the shards and task queues move to the other hosts.
     pub async fn drain(&self) {
         self.fail_health_checks().await;
         self.membership.set_presence(Presence::Leaving).await;
@@ -295,10 +295,10 @@ impl Cluster {
         (1..=self.history.shard_count()).map(ShardId).collect()
     }
 
-    /// Stop: writes under way are finished, and no more calls are answered.
+    /// Stops the cluster: in-flight writes complete, and no more calls are served.
     pub async fn stop(&self) {
         self.history.shut_down();
-        // A shard that has not heard of it yet would find the store closed.
+        // A shard that has not seen the shutdown yet would find the store closed.
         let _ = timeout(LETTING_GO, self.history.released(&self.all_shards())).await;
         self.membership.leave().await;
         self.store.close().await;
@@ -309,8 +309,8 @@ fn gauge(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// How long shards may take to end, or to move to other hosts. They only finish their writes.
+/// How long shards may take to stop, or to move to other hosts. They only complete their in-flight writes.
 pub(crate) const LETTING_GO: Duration = Duration::from_secs(5);
 
-/// The retention of a provided namespace.
+/// The retention of a namespace that `provide_namespace` creates.
 const RETENTION: Duration = Duration::from_secs(3 * 24 * 3600);

@@ -1,4 +1,4 @@
-//! Which clusters `meridian dev` runs, and at which addresses. A plan starts nothing.
+//! Which clusters `meridian dev` runs, and at which addresses. Creating a plan starts nothing.
 
 use std::{
     collections::BTreeMap,
@@ -15,26 +15,27 @@ pub struct Plan {
     pub clusters: Vec<Config>,
 }
 
-/// Why there is no such plan.
+/// Why a plan cannot be created.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum PlanError {
-    /// Ask for a number of clusters that can be named.
+    /// The number of clusters is out of range.
     #[error("1 to {MAX_CLUSTERS} clusters can be run, and not {0}")]
     Clusters(usize),
-    /// Ask for a lower port.
+    /// The first port is too high.
     #[error("{clusters} clusters from port {port} on need ports up to {last}, and there are none above 65535")]
     Ports {
         /// The first port.
         port: u16,
-        /// Clusters that were asked for.
+        /// The requested number of clusters.
         clusters: usize,
-        /// Where they would end.
+        /// The highest port that would be needed.
         last: usize,
     },
 }
 
 impl Plan {
-    /// `clusters` clusters named `a`, `b`, ..., with ports from `port` on; in memory, or each in a file of its own.
+    /// Plans `clusters` clusters named `a`, `b`, ..., with ports starting at `port`. Each is in memory, or in its own
+    /// file.
     ///
     /// # Errors
     ///
@@ -76,7 +77,7 @@ impl Plan {
                 notifications: Vec::new(),
                 cluster: Cluster {
                     name,
-                    // A global namespace can be registered at the first and moved from anywhere.
+                    // A global namespace can be registered in the first cluster and failed over from any.
                     master: "a".to_owned(),
                     failover_version_increment: INCREMENT,
                     initial_failover_version: i64::from(index) + 1,
@@ -96,25 +97,25 @@ fn file(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{name}.db"))
 }
 
-/// As many as one letter and versions below the increment leave room for.
+/// Limited by one-letter names, and by initial failover versions below the increment.
 pub const MAX_CLUSTERS: usize = 9;
 
 /// The namespace that exists from the start.
 pub const NAMESPACE: &str = "default";
 
-/// Between the ports of two clusters.
+/// The distance between the ports of consecutive clusters.
 const STEP: u16 = 100;
 
-/// HTTP, after gRPC.
+/// The offset of the HTTP port from the gRPC port.
 const HEALTH: u16 = 10;
 
-/// Metrics, after gRPC.
+/// The offset of the metrics port from the gRPC port.
 const METRICS: u16 = 20;
 
-/// Distance of the failover versions of one cluster.
+/// The failover version increment.
 const INCREMENT: i64 = 10;
 
-/// Enough for two cores to work side by side; each costs memory and a stream to every peer.
+/// Enough shards to use two cores in parallel. Each shard costs memory and a stream to every peer.
 const SHARDS: u32 = 4;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Limits that change while a cluster runs. Their file is read regularly. A file with mistakes changes nothing.
+//! Dynamic configuration: limits that change while a cluster runs. The file is polled, and an invalid file is ignored.
 
 use std::{
     path::Path,
@@ -22,23 +22,23 @@ use crate::{observability::metrics::Metrics, ports::Spawner};
 pub(crate) struct DynamicConfig {
     file: Option<DynamicFile>,
     now: Arc<Mutex<Dynamic>>,
-    /// Keys without effect, or with another effect than the file says.
+    /// Keys that have no effect, or a different effect than the file specifies.
     pub(crate) notices: Vec<Notice>,
 }
 
 impl DynamicConfig {
-    /// Read the file that a configuration names, if it does.
+    /// Reads the dynamic configuration file, if the configuration names one.
     ///
     /// # Errors
     ///
-    /// Every mistake in it.
+    /// Every problem in the file.
     pub(crate) fn load(config: &Config) -> Result<Self, Vec<Problem>> {
         let Some(file) = config.dynamic.clone() else { return Ok(Self::default()) };
         let (dynamic, notices) = Dynamic::load(&file.path)?;
         Ok(Self { file: Some(file), now: Arc::new(Mutex::new(dynamic)), notices })
     }
 
-    /// The same, for a process that is about to start.
+    /// Like `load`, for process startup: logs the notices and combines the problems into one error.
     pub(crate) fn begin(config: &Config) -> Result<Self, Failed> {
         let loaded = Self::load(config).map_err(|problems| {
             let file = config.dynamic.as_ref().map(|file| file.path.display().to_string()).unwrap_or_default();
@@ -52,7 +52,7 @@ impl DynamicConfig {
         Ok(loaded)
     }
 
-    /// What limits are now.
+    /// Returns a function that looks up the current limits.
     pub(crate) fn limits(&self) -> Limits {
         let now = self.now.clone();
         Arc::new(move |setting, namespace| {
@@ -61,24 +61,24 @@ impl DynamicConfig {
         })
     }
 
-    /// Whether the API is answered over HTTP with a `Host` header, now.
+    /// Returns a function that checks whether the HTTP API currently accepts a `Host` header.
     pub(crate) fn hosts(&self) -> Box<dyn Fn(&str) -> bool + Send + Sync> {
         let now = self.now.clone();
         Box::new(move |host| lock(&now).allows_host(host))
     }
 
-    /// Where callbacks and the requests of Nexus operations may go, now.
+    /// Returns a function that gives the currently allowed destinations of callbacks and Nexus requests.
     pub(crate) fn allowed(&self) -> Allowed {
         let now = self.now.clone();
         Arc::new(move || lock(&now).destinations())
     }
 
-    /// How large runs may grow now.
+    /// The current limits for runs.
     pub(crate) fn run_limits(&self) -> limits::Limits {
         run_limits(&lock(&self.now))
     }
 
-    /// Read the file regularly from now on, and give its limits to the shards and task queues of this host.
+    /// Starts polling the file, and applies its limits to the shards and task queues of this host.
     pub(crate) fn watch(&self, spawn: &Spawner, metrics: &Metrics, history: History, matching: Matching) {
         let Some(file) = self.file.clone() else { return };
         let (now, metrics) = (self.now.clone(), metrics.clone());
@@ -99,7 +99,7 @@ impl DynamicConfig {
                             changes.iter().for_each(say_what_changed);
                             *now = dynamic;
                             tell(&history, &now);
-                            // Other hosts may have partitions of queues now.
+                            // The partitions of a queue may have moved to other hosts.
                             matching.tell_again();
                         }
                         false
@@ -122,7 +122,7 @@ impl DynamicConfig {
     }
 }
 
-/// Log keys without effect that were not logged before, even if they have moved to another line.
+/// Logs the notices that were not logged before. A key that only moved to another line is not logged again.
 fn say_what_has_no_effect(file: &Path, named: &[Notice], notices: &[Notice]) {
     let is_named = |notice: &Notice| named.iter().any(|old| (&old.path, &old.text) == (&notice.path, &notice.text));
     for notice in notices.iter().filter(|notice| !is_named(notice)) {
@@ -138,7 +138,7 @@ fn say_what_changed(Change { key, namespace, before, after }: &Change) {
     }
 }
 
-/// The limits of runs in the file, for all namespaces and for single ones.
+/// The run limits in the file: the defaults, and the overrides per namespace.
 fn run_limits(dynamic: &Dynamic) -> limits::Limits {
     let of = |namespace: &str| {
         let usual = RunLimits::default();
@@ -194,7 +194,7 @@ fn run_limits(dynamic: &Dynamic) -> limits::Limits {
 }
 
 fn lock(now: &Mutex<Dynamic>) -> MutexGuard<'_, Dynamic> {
-    // A panic leaves nothing half changed.
+    // A panic cannot leave the value partially updated.
     now.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

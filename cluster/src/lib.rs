@@ -1,8 +1,8 @@
-//! This crate decides nothing that two clusters must agree on: the core `replicator` does. It is one running cluster:
-//! it connects the core to the world with the crates below `cluster/`, and has the program `meridian`.
+//! One running cluster, and the `meridian` binary. This crate connects the core to the outside world through the crates
+//! below `cluster/`. It decides nothing that two clusters must agree on: the core, `replicator`, does.
 //!
-//! A [`Cluster`] is everything but its sockets, so that a simulator can run it; [`process`] gives clusters sockets,
-//! signals and an end.
+//! A [`Cluster`] has no sockets, so that a simulator can run it; [`process`] adds sockets, signal handling and
+//! shutdown.
 
 pub mod ports;
 

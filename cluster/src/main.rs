@@ -1,9 +1,8 @@
-//! The program `meridian`.
+//! The `meridian` binary.
 
 use std::process::ExitCode;
 
-/// Each call allocates and frees many small things. With the system's allocator, the server takes an eighth more processor
-/// time.
+/// Each call makes many small allocations. With the system allocator, the server uses an eighth more CPU time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

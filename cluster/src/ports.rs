@@ -1,8 +1,8 @@
-//! Everything that a cluster needs from the world, and the only place that uses the real world.
+//! Everything that a cluster needs from its environment, and the only place that uses the real environment.
 //!
 //! A cluster gets time, randomness, tasks and channels from here, so it can also run in a simulated world. A simulator
-//! gives it another clock and another network, and kills a host by dropping its tasks. So nothing else in this crate
-//! reads a clock, draws random numbers, spawns a task or dials. The lints check that (`clippy.toml`).
+//! supplies another clock and another network, and kills a host by dropping its tasks. So nothing else in this crate
+//! reads a clock, generates random numbers, spawns a task or dials. The lints check that (`clippy.toml`).
 
 #![allow(clippy::disallowed_methods, reason = "this is the place")]
 
@@ -25,46 +25,46 @@ use tracing::{Instrument, Span};
 
 pub use crate::failover::quorum_member::SteadyClock;
 
-/// Returns the present time.
+/// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// What runs in the background.
+/// A background task.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs something in the background.
+/// Spawns a background task.
 pub type Spawner = Arc<dyn Fn(Task) + Send + Sync>;
 
-/// What comes in at the start of a cluster.
+/// The dependencies that are injected when a cluster starts.
 #[derive(Clone)]
 pub struct Ports {
-    /// The clock.
+    /// The wall clock.
     pub now: Clock,
-    /// A clock that nobody sets and that goes on while the machine sleeps.
+    /// A monotonic clock that keeps running while the machine is suspended.
     pub steady: SteadyClock,
-    /// Where chance begins; no two lives of a cluster may have the same.
+    /// The random seed. It must differ for every process incarnation of a cluster.
     pub seed: u64,
-    /// Runs its tasks.
+    /// Spawns the cluster's tasks.
     pub spawn: Spawner,
-    /// Reaches its peers.
+    /// Connects to peers.
     pub connect: Connector,
-    /// Reaches the other processes of the cluster.
+    /// Connects to the other processes of the cluster.
     pub inside: Connector,
-    /// How many calls are answered, now.
+    /// The current rate limits and other dynamic settings.
     pub limits: Limits,
-    /// How large runs may grow, at first.
+    /// The initial limits for runs.
     pub run_limits: limits::Limits,
-    /// Where callbacks and the requests of Nexus operations may go, now.
+    /// The currently allowed destinations of callbacks and Nexus requests.
     pub allowed: Allowed,
-    /// What operators call this machine.
+    /// The host name that operators know this machine by.
     pub host: String,
-    /// What stands before the public port.
+    /// Access control for the public port.
     pub entrance: Entrance,
-    /// Carries gossip with the other processes of the cluster; `None`: there are none.
+    /// The socket for gossip with the other processes of the cluster; `None` if there are none.
     pub gossip: Option<Arc<dyn Socket>>,
 }
 
 impl Ports {
-    /// The real world. What the cluster's tasks log is marked with `span`.
+    /// The real environment. The cluster's tasks log within `span`.
     #[must_use]
     pub fn real(span: Span) -> Self {
         Self {
@@ -84,20 +84,20 @@ impl Ports {
     }
 }
 
-/// The name of this machine, as its system has it.
+/// The operating system's host name.
 fn host() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = name.trim();
     if name.is_empty() { "localhost".to_owned() } else { name.to_owned() }
 }
 
-/// Time since the machine was started, as far as its system counts that.
+/// The time since boot, as far as the operating system counts it.
 fn steady_clock() -> Duration {
     #[cfg(target_os = "linux")]
     let clock = ClockId::Boottime;
     #[cfg(not(target_os = "linux"))]
     let clock = ClockId::Monotonic;
     let time = clock_gettime(clock);
-    // Below a thousand million, both are positive.
+    // The nanoseconds are below one billion, and neither field is negative.
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }

@@ -1,8 +1,8 @@
-//! Clusters of one process: sockets, a beginning, and an end.
+//! The clusters of one process: sockets, startup and shutdown.
 //!
-//! When the system asks the process to stop, health checks fail, and shards and task queues go to the other processes
-//! of the cluster. Polls end without work, and streams to peers end. No new connections are accepted. Then calls and
-//! writes under way are finished.
+//! When the system asks the process to stop, health checks fail, and shards and task queues move to the other processes
+//! of the cluster. Polls return empty, and streams to peers end. No new connections are accepted. Then in-flight calls
+//! and writes complete.
 
 use std::{collections::BTreeSet, future::ready, io, sync::Arc, time::Duration};
 
@@ -67,17 +67,17 @@ pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Run clusters that are connected to each other, until the system asks the process to stop. When they are connected,
-/// and the namespace [`dev::NAMESPACE`] exists, report where that is active.
+/// Runs interconnected clusters until the system asks the process to stop. Once they are connected and the namespace
+/// [`dev::NAMESPACE`] exists, calls `started` with its active cluster.
 ///
 /// # Errors
 ///
-/// [`Failed`] when one of them cannot start, they cannot be connected, or the report fails.
+/// [`Failed`] if a cluster cannot start, the clusters cannot be connected, or `started` fails.
 pub async fn run_connected(
     members: Vec<(Config, Listeners)>,
     started: impl FnOnce(String) -> Result<(), Failed>,
 ) -> Result<(), Failed> {
-    // Whoever gets the report may ask the process to stop at once.
+    // The reader of the report may ask the process to stop immediately.
     let mut signals = Signals::listen();
     let (running, active) = select! {
         running = start_connected(members) => running?,
@@ -92,7 +92,7 @@ pub async fn run_connected(
     told
 }
 
-/// Start clusters and connect them; answers also where the namespace is active.
+/// Starts clusters and connects them. Also returns the namespace's active cluster.
 async fn start_connected(members: Vec<(Config, Listeners)>) -> Result<(Vec<Member>, String), Failed> {
     let mut running = Vec::new();
     for (config, listeners) in members {
@@ -103,7 +103,7 @@ async fn start_connected(members: Vec<(Config, Listeners)>) -> Result<(Vec<Membe
     Ok((running, active))
 }
 
-/// Stop all of them at the same time. None ends while another one may still call it.
+/// Stops all clusters concurrently. None stops serving while another may still call it.
 async fn stop(members: Vec<Member>) {
     join_all(members.iter().map(Member::drain)).await;
     join_all(members.iter().map(Member::finish)).await;
@@ -123,8 +123,8 @@ async fn connect(members: &[Member]) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Create the namespace if necessary, in every cluster. Answers where it is active. An existing one stays as it is,
-/// because the database may be from an earlier run.
+/// Creates the namespace in every cluster if necessary, and returns its active cluster. An existing namespace is kept
+/// as it is, because the database may be from an earlier run.
 async fn provide_namespace(members: &[Member]) -> Result<String, Failed> {
     let clusters = members.iter().map(|member| member.cluster.name().to_owned()).collect();
     let provided = members[0].cluster.provide_namespace(dev::NAMESPACE, clusters).await;
@@ -139,21 +139,21 @@ async fn provide_namespace(members: &[Member]) -> Result<String, Failed> {
     Ok(active)
 }
 
-/// A cluster and what answers on its sockets.
+/// A cluster and the servers on its sockets.
 struct Member {
     cluster: Arc<Cluster>,
-    /// Where its gRPC is.
+    /// The cluster's gRPC address.
     address: String,
-    /// No new connections are accepted.
+    /// Cancelled to stop accepting connections.
     closing: CancellationToken,
-    /// Everything that was accepted is answered.
+    /// Cancelled once every accepted call has completed.
     closed: CancellationToken,
-    /// Its dynamic settings, if it runs a frontend.
+    /// The dynamic settings, if the process runs a frontend.
     frontend: Option<Limits>,
     span: Span,
 }
 
-/// A setting that is a time; 0 counts as none.
+/// Reads a duration setting; 0 counts as unset.
 fn time_of(limits: &Limits, setting: Setting) -> Option<Duration> {
     limits(setting, "").filter(|millis| *millis > 0).map(|millis| Duration::from_millis(millis.into()))
 }
@@ -252,8 +252,8 @@ impl Member {
     }
 }
 
-/// Answer gRPC until `closing`, then what is left. What calls log is marked with `span`. A connection that is older
-/// than `age` takes no new calls.
+/// Serves gRPC until `closing`, then completes the in-flight calls. Calls log within `span`. A connection older than
+/// `age` accepts no new calls.
 pub(crate) async fn answer<S>(
     routes: Routes,
     incoming: impl Stream<Item = io::Result<S>>,
@@ -276,7 +276,7 @@ pub(crate) async fn answer<S>(
     }
 }
 
-/// `is_guarded`: callers need tokens, so these pages do not show which namespaces exist.
+/// `is_guarded`: callers need tokens, so these pages do not reveal which namespaces exist.
 fn health_pages(cluster: &Arc<Cluster>, is_guarded: bool) -> Pages {
     let cluster = Arc::clone(cluster);
     Arc::new(move |path| {
@@ -291,7 +291,7 @@ fn health_pages(cluster: &Arc<Cluster>, is_guarded: bool) -> Pages {
         if !is_well {
             return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, trouble.to_owned())).boxed());
         }
-        // Readiness is left alone: without this process the other shards would not be reached either.
+        // Readiness is unaffected: without this process, its other shards would be unreachable too.
         if let Some(trouble) = cluster.trouble().filter(|_| path == "/healthz") {
             return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{trouble}\n"))).boxed());
         }
@@ -304,7 +304,7 @@ fn health_pages(cluster: &Arc<Cluster>, is_guarded: bool) -> Pages {
     })
 }
 
-/// `NAME/active` and `NAME/served`: whether a load balancer should send calls on a namespace here.
+/// `NAME/active` and `NAME/served`: whether a load balancer should send calls for a namespace here.
 fn whereabouts(
     cluster: &Arc<Cluster>,
     asked: &str,
@@ -335,8 +335,8 @@ fn whereabouts(
     }))
 }
 
-/// Namespaces that wait after a restore, one in each line. The process still counts as ready, because operators and the
-/// clusters that it waits for have to reach it.
+/// The namespaces that are catching up after a restore, one per line. The process still counts as ready, because
+/// operators and the clusters that it waits for must be able to reach it.
 async fn rests(cluster: &Cluster) -> String {
     let line = |(namespace, others): (String, BTreeSet<ClusterName>)| {
         let others: Vec<&str> = others.iter().map(ClusterName::as_str).collect();
@@ -355,12 +355,12 @@ fn metrics_pages(cluster: &Arc<Cluster>) -> Pages {
     })
 }
 
-/// How long calls under way may take once the process has to stop.
+/// How long in-flight calls may take once the process is stopping.
 const GRACE: Duration = Duration::from_secs(2);
 const _: () = assert!(frontend::LAST_WORD.as_millis() < GRACE.as_millis(), "polls are cut off before they end");
 
-/// How long clusters of one process may take to connect. Normally that takes milliseconds.
+/// How long the clusters of one process may take to connect. This normally takes milliseconds.
 const PEERS_MEET: Duration = Duration::from_secs(20);
 
-/// If a client disappears, that is noticed after twice this time.
+/// A client that disappears is detected after twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);

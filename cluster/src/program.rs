@@ -1,7 +1,7 @@
-//! The program `meridian`: its commands.
+//! The entry point of the `meridian` binary, which dispatches its commands.
 //!
-//! It is part of the library, because whoever polls a future compiles it. A program of its own would compile the whole server
-//! once more.
+//! It is part of the library because a future is compiled in the crate that polls it. In a separate binary crate, the
+//! whole server would be compiled a second time.
 
 use std::process::ExitCode;
 
@@ -10,7 +10,7 @@ use system::Failed;
 
 use crate::commands::{Cli, Command};
 
-/// Carry out the command line of this process.
+/// Executes the command line of this process.
 #[must_use]
 pub fn main() -> ExitCode {
     let done = match Cli::read() {
@@ -30,7 +30,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Exit code for a command line that is wrong.
+/// The exit code for a usage error.
 const WRONG_USAGE: u8 = 2;
 
 fn carry_out(cli: &Cli) -> Result<ExitCode, Failed> {

@@ -1,4 +1,4 @@
-//! The gRPC services of a cluster: those for everybody, and those for its other processes.
+//! The gRPC services of a cluster: the public ones, and the internal ones for its other processes.
 
 use std::sync::Arc;
 
@@ -48,13 +48,13 @@ use crate::{
     storage,
 };
 
-/// The services, and what else is needed of them.
+/// The routes, and the handles that the cluster keeps to their services.
 pub(crate) struct Services {
     pub(crate) everybody: Routes,
-    /// For the other processes of the cluster alone.
+    /// Only for the other processes of the cluster.
     pub(crate) inside: Routes,
     pub(crate) health: Health,
-    /// Of this host alone.
+    /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
     pub(crate) operations: Operations,
     /// Ends streams to peers.
@@ -62,7 +62,7 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    /// The services of a cluster whose parts run.
+    /// Builds the services of a cluster whose components are running.
     pub(crate) async fn new(
         ground: &Ground,
         engine: &Engine,
@@ -77,7 +77,7 @@ impl Services {
         let runs: Arc<dyn ReplicationEndpoint> = Arc::new(Draining { endpoint, stop: draining.clone() });
         let here = AllShards { here: history.clone(), hosts: None, spawn: ports.spawn.clone() };
         let shards = AllShards { hosts: hosts.clone(), ..here.clone() };
-        // Each host measures itself; operators see all hosts together.
+        // Each host's metrics cover its own shards; operator calls cover all hosts.
         let lags_of = |shards| Lags {
             shards,
             metadata: metadata.clone(),
@@ -125,7 +125,7 @@ impl Services {
             metadata: metadata.clone(),
             hosts: hosts.clone(),
         };
-        // Answers other hosts, for operators, about workflows that are here.
+        // Serves the operator calls that other hosts forward for workflows on this host.
         let operations_here = Operations { shards: here, ..operations.clone() };
         let shards_here = ShardsHere { history: history.clone(), running: engine.running.clone() };
         let inside = Routes::new(InsideService::new(frontend.clone()))
@@ -156,7 +156,7 @@ impl Services {
         };
         let of_peers = doors.before(PassedOn { here: admin(everywhere), hosts: hosts.clone() });
         let failovers = Failovers { driver, hosts: hosts.clone() };
-        // Before the first call, the quorum asks for nothing.
+        // The quorum requests no handover before the first call.
         let _ = engine.in_peace.set(failovers.clone());
         let quorum = quorum_member::Service {
             quorum: engine.quorum.clone(),
@@ -186,21 +186,21 @@ impl Services {
             .add_service(doors.before(QuorumServiceServer::new(quorum)))
             .add_service(doors.before(DrillServiceServer::new(drills)))
             .add_service(doors.before(VisibilityServiceServer::new(ground.lists.clone())))
-            // Whether this server is well, and what its API is, everybody may know.
+            // Health checks and reflection need no authorization.
             .add_service(health_service);
         Self { everybody: reflection::add_to(everybody), inside, health, lags: measured, operations, draining }
     }
 }
 
-/// What health checks are answered.
+/// The status that health checks return.
 pub(crate) struct Health {
     reporter: HealthReporter,
-    /// The names for which they are.
+    /// The service names that health checks accept.
     services: Vec<&'static str>,
 }
 
 impl Health {
-    /// Answer so for every name.
+    /// Sets the status of every service name.
     pub(crate) async fn set(&self, status: ServingStatus) {
         for service in &self.services {
             self.reporter.set_service_status(*service, status).await;
@@ -218,7 +218,7 @@ fn about(config: &Config) -> metadata::service::About {
     }
 }
 
-/// The names for which health checks are answered, as in Temporal. The empty one is the whole process.
+/// The service names that health checks accept, as in Temporal. The empty name is the whole process.
 fn served(config: &Config) -> impl Iterator<Item = &'static str> {
     let services = config.host.map_or(config::Services::ALL, |host| host.services);
     let runs = move |service| services.contains(service);
@@ -236,11 +236,11 @@ const FRONTEND_SERVICES: [&str; 3] = [
 const HISTORY_SERVICE: &str = "temporal.server.api.historyservice.v1.HistoryService";
 const MATCHING_SERVICE: &str = "temporal.server.api.matchingservice.v1.MatchingService";
 
-/// The version of Temporal's server whose protocol this is.
+/// The Temporal server version whose protocol is implemented.
 const SERVER_VERSION: &str = "1.32.0";
 
-/// What Temporal lets peers send each other.
+/// Temporal's limit on messages between peers.
 const LONGEST_FRAME: usize = 128 << 20;
 
-/// What other hosts of the cluster send: tasks by the hundred, or a question with the history that it is about.
+/// The limit on messages from other hosts: hundreds of tasks, or a query with its history.
 const LONGEST_MESSAGE: usize = 64 << 20;

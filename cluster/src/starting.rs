@@ -1,4 +1,4 @@
-//! From a configuration to a running cluster, step by step.
+//! Starts a cluster from a configuration, step by step.
 
 use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicBool},
@@ -58,16 +58,16 @@ use crate::{
     },
 };
 
-/// Why a cluster did not start. Nothing runs.
+/// Why a cluster did not start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Look at the database.
+    /// A store error; check the database.
     #[error(transparent)]
     Store(#[from] store::Failed),
-    /// The database does not answer; look at the disk, or try again.
+    /// The database is unavailable; check the disk, or try again.
     #[error("the database does not answer: {0}")]
     Unavailable(store::Unavailable),
-    /// Look at the configuration: it does not fit to the database.
+    /// The configuration does not match the database.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The other processes of the cluster could not be joined.
@@ -76,7 +76,7 @@ pub enum StartError {
 }
 
 impl Cluster {
-    /// Start everything in a configuration except its sockets, on a store that is open.
+    /// Starts everything in a configuration except its sockets, on an open store.
     ///
     /// # Errors
     ///
@@ -121,14 +121,14 @@ impl Cluster {
     }
 }
 
-/// What everything else stands on: the store, the hosts of the cluster, and what it knows of namespaces and clusters.
+/// What all other components depend on: the store, the cluster's hosts, and the metadata of namespaces and clusters.
 pub(crate) struct Ground {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) lists: Lists,
     pub(crate) archiving: Option<Arc<Archiving>>,
     pub(crate) cluster_id: Uuid,
     pub(crate) membership: Membership,
-    /// The way to other hosts, if there are any.
+    /// The other hosts, if there are any.
     pub(crate) hosts: Option<Hosts>,
     pub(crate) metadata: Metadata,
     pub(crate) metrics: Metrics,
@@ -173,18 +173,18 @@ pub(crate) struct Engine {
     pub(crate) history: History,
     pub(crate) matching: Matching,
     pub(crate) running: Running,
-    /// Decides where some namespaces are.
+    /// Decides the active cluster of the namespaces that it governs.
     pub(crate) quorum: Quorum,
     pub(crate) ways: Ways,
-    /// Hands namespaces over when the quorum asks for that.
+    /// Performs the handovers that the quorum requests.
     pub(crate) in_peace: Arc<OnceLock<Failovers>>,
-    /// Deletes what is left of removed namespaces.
+    /// Deletes the remaining runs of removed namespaces.
     pub(crate) removals: Removals,
-    /// Carries what runs want of Nexus handlers.
+    /// Sends the requests of runs to Nexus handlers.
     courier: Arc<Courier>,
     /// Batch jobs that shards offer.
     jobs: Option<mpsc::UnboundedReceiver<WorkflowKey>>,
-    /// What it needs to share them with other hosts.
+    /// What is needed to share shards and task queues with other hosts.
     among: Option<Among>,
 }
 
@@ -280,7 +280,7 @@ impl Engine {
         })
     }
 
-    /// Shards and failovers learn of every namespace, and of every change.
+    /// Subscribes the shards and the failover components to every namespace and every change.
     async fn hear_of_namespaces(&self, ground: &Ground, ports: &Ports) {
         let metadata = &ground.metadata;
         let told = self.history.clone();
@@ -294,14 +294,14 @@ impl Engine {
         keeper::start(metadata, drivers, ports.now.clone(), &ports.spawn).await;
     }
 
-    /// Take the shards: all of them, or this host's part.
+    /// Acquires the shards: all of them, or this host's share.
     async fn begin(&self, ground: &Ground, ports: &Ports) {
         let (history, matching, metadata) = (self.history.clone(), self.matching.clone(), ground.metadata.clone());
         match self.among.clone() {
             None => {
                 metadata.defer_to(quorum_member::arbiter(self.quorum.clone(), self.ways.clone(), metadata.clone()));
                 metadata.start();
-                // A cluster that was disconnected would otherwise give its workers tasks that another cluster did long
+                // A cluster that was disconnected would otherwise dispatch tasks that another cluster completed long
                 // ago.
                 metadata.first_word(FIRST_WORD).await;
                 history.hold_all();
@@ -324,7 +324,7 @@ impl Engine {
     }
 }
 
-/// What answers the public API.
+/// Builds the frontend, which serves the public API.
 fn frontend(
     ground: &Ground,
     engine: &Engine,
@@ -372,7 +372,7 @@ fn frontend(
     .behind(ports.entrance.clone())
 }
 
-/// Tells people what happens to namespaces.
+/// Starts the notifications about namespaces.
 async fn notifications(ground: &Ground, engine: &Engine, config: &Config, ports: &Ports) -> Notifications {
     let parts = notifications::Parts {
         receivers: config.notifications.clone(),
@@ -404,7 +404,7 @@ fn ways(ground: &Ground, config: &Config, ports: &Ports) -> Ways {
     Ways::new(Some(ground.metadata.clusters().clone()), ports.connect.clone(), sign, ports.spawn.clone())
 }
 
-/// Has the quorum move the namespaces about which it decides.
+/// Returns the callback that has the quorum fail over the namespaces that it governs.
 fn mover(quorum: Quorum) -> Mover {
     Arc::new(move |namespace, to, by| {
         let quorum = quorum.clone();
@@ -417,12 +417,12 @@ fn mover(quorum: Quorum) -> Mover {
     })
 }
 
-/// Tasks go from shards to matching.
+/// Passes tasks from the shards to matching.
 struct Sink(Matching);
 
 impl TaskSink for Sink {
     fn offer(&self, dispatch: Dispatch) {
-        // It has all partitions.
+        // A single host owns all partitions.
         self.0.offer(dispatch, ROOT);
     }
 
@@ -431,7 +431,7 @@ impl TaskSink for Sink {
     }
 }
 
-/// Batch jobs stay on the host that has their shard, and workers get the rest.
+/// Keeps batch jobs on the host that owns their shard, and passes all other tasks to workers.
 struct JobsApart {
     offered: mpsc::UnboundedSender<WorkflowKey>,
     workers: Arc<dyn TaskSink>,
@@ -440,7 +440,7 @@ struct JobsApart {
 impl TaskSink for JobsApart {
     fn offer(&self, dispatch: Dispatch) {
         match &dispatch.queue {
-            // Nobody listens when the process ends.
+            // The receiver is gone when the process is stopping.
             DispatchQueue::Workflow(name) if name == batch::QUEUE => drop(self.offered.send(dispatch.run.workflow)),
             _ => self.workers.offer(dispatch),
         }
@@ -469,7 +469,7 @@ fn own(config: &Config, cluster_id: Uuid) -> Own {
     }
 }
 
-/// Shows the secrets that this cluster shares with others.
+/// Returns the callback that attaches the secret shared with a peer to a request.
 pub(crate) fn sign(own: &str, clusters: ClusterTokens) -> metadata::Sign {
     let own = own.to_owned();
     Arc::new(move |to, headers| {
@@ -485,7 +485,7 @@ fn peers(metadata: &Metadata) -> frontend::Peers {
     Arc::new(move |name| clusters.view().peers.get(name).map(|peer| peer.channel.clone()))
 }
 
-/// The present number of partitions of task queues, by the limits.
+/// Returns the callback that looks up the current partition counts of task queues in the dynamic limits.
 fn partitions(limits: &Limits, metadata: &Metadata) -> Partitions {
     let (limits, namespaces) = (limits.clone(), metadata.namespaces().clone());
     Arc::new(move |namespace, _| {
@@ -499,7 +499,7 @@ fn partitions(limits: &Limits, metadata: &Metadata) -> Partitions {
     })
 }
 
-/// Fetches a namespace from a peer that has a newer record.
+/// Returns the callback that fetches a namespace from a peer that has a newer record.
 fn refresher(
     metadata: &Metadata,
     ports: &Ports,
@@ -516,7 +516,7 @@ fn refresher(
     })
 }
 
-/// What SDKs may do with a namespace.
+/// The capabilities that namespaces advertise to SDKs.
 fn offer() -> Offer {
     Offer { capabilities: frontend::capabilities::of_namespace(), schedules: true }
 }
@@ -531,6 +531,6 @@ fn backlog_limit(configured: ReplicationBacklog) -> BacklogLimit {
     }
 }
 
-/// How long a cluster that starts waits for peers to say where namespaces are active. That is several round trips
-/// between distant regions.
+/// How long a starting cluster waits for its peers to report where namespaces are active. This allows several round
+/// trips between distant regions.
 const FIRST_WORD: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! `meridian completions`: what a shell needs to complete a command line.
+//! `meridian completions`: shell completion scripts.
 
 use clap::CommandFactory;
 use clap_complete::Shell;
@@ -15,11 +15,11 @@ pub struct Completions {
 }
 
 impl Completions {
-    /// Print it.
+    /// Prints the script.
     ///
     /// # Errors
     ///
-    /// [`Failed`] when it cannot be written.
+    /// [`Failed`] if the output cannot be written.
     pub fn run(&self) -> Result<(), Failed> {
         write_all(&script(self.shell))
     }

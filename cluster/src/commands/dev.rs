@@ -1,4 +1,4 @@
-//! `meridian dev`: connected clusters in this process, to develop with.
+//! `meridian dev`: connected clusters in one process, for development.
 
 use std::{
     fmt,
@@ -51,7 +51,7 @@ pub enum LogLevel {
     Debug,
 }
 
-/// What runs where.
+/// The command's output: the running clusters and their addresses.
 #[derive(Debug, Serialize)]
 struct Running {
     clusters: Vec<Place>,
@@ -67,16 +67,16 @@ struct Place {
     health: String,
     console: String,
     metrics: String,
-    /// A file, or nothing when it is in memory.
+    /// The database file; `None` for an in-memory store.
     store: Option<Text>,
 }
 
 impl Dev {
-    /// Run until somebody wants the process to stop.
+    /// Runs until the process is asked to stop.
     ///
     /// # Errors
     ///
-    /// [`Failed`] before anything has started.
+    /// [`Failed`] if startup fails.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let plan = Plan::new(self.clusters.into(), self.port, self.db_dir.as_deref(), self.log_level.into());
         let plan = plan.map_err(|error| Failed(error.to_string()))?;
@@ -95,7 +95,7 @@ impl Dev {
     }
 }
 
-/// See that the folder is there and takes the files.
+/// Creates the directory if necessary, and checks that the database files can be written.
 fn prepare(folder: &Path, clusters: &[Config]) -> Result<(), Failed> {
     let refused =
         |path: &Path, error| Failed(format!("cannot write to {} ({error}); give another --db-dir", path.display()));

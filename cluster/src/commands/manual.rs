@@ -15,11 +15,11 @@ pub struct Manual {
 }
 
 impl Manual {
-    /// Write them.
+    /// Writes the pages.
     ///
     /// # Errors
     ///
-    /// [`Failed`] when the folder cannot be written to.
+    /// [`Failed`] if the directory cannot be written to.
     pub fn run(&self) -> Result<(), Failed> {
         clap_mangen::generate_to(Cli::command(), &self.folder)
             .map_err(|error| Failed(format!("cannot write manual pages to {}: {error}", self.folder.display())))

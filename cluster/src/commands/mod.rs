@@ -1,5 +1,5 @@
-//! The command line of `meridian`. The commands that start a server or open a store are here, a file for each. Those that call
-//! a running server are in the package `cli`.
+//! The command line of `meridian`. The commands that start a server or open a store are here, one per file. The
+//! commands that call a running server are in the `cli` package.
 
 pub mod completions;
 pub mod dev;

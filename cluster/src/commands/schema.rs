@@ -1,5 +1,5 @@
-//! `meridian schema`: prepares a database or an index, says how old its tables are, and that it was brought
-//! back from a backup.
+//! `meridian schema`: sets up or migrates a database or an index, reports its schema version, and marks it as restored
+//! from a backup.
 
 use std::fmt;
 
@@ -72,24 +72,24 @@ pub struct Database {
     store: StoreUrl,
 }
 
-/// What was found or done.
+/// The schema versions that the command reports.
 #[derive(Debug, Serialize)]
 struct Versions {
     store: Text,
-    /// Of the tables, now; `None`: there are none.
+    /// The schema version after the command; `None` if there is no schema.
     version: Option<i64>,
-    /// Of the tables, before.
+    /// The schema version before the command.
     before: Option<i64>,
-    /// That this program makes and works with.
+    /// The schema version that this binary creates and uses.
     known: i64,
 }
 
 impl Schema {
-    /// Do it.
+    /// Runs the command.
     ///
     /// # Errors
     ///
-    /// [`Failed`] when nothing was done.
+    /// [`Failed`] if nothing was done.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         match self {
             Self::Tables(tables) => tables.run().await.map_err(|failed| Failed(failed.0))?.write(output),
@@ -142,7 +142,7 @@ impl Restored {
         let mut life = begin_life(&named).await?;
         if self.forget_peers || !self.peer.is_empty() {
             let store = stores::open(&named).await?;
-            // Opening it may have shown that it is a copy, which begins yet another life.
+            // Opening the store may have revealed that it is a copy, which starts another store incarnation.
             life = store.life().await?.number().try_into().unwrap_or(life);
             metadata::name_peers(&*store, &self.peer).await?;
             store.close().await;
@@ -151,7 +151,7 @@ impl Restored {
     }
 }
 
-/// Count another life of a store.
+/// Starts a new store incarnation and returns its number.
 async fn begin_life(store: &Named) -> Result<i64, store::Failed> {
     Ok(match store {
         Named::File(path) => sqlite::restored(path).await?,
@@ -164,7 +164,7 @@ async fn begin_life(store: &Named) -> Result<i64, store::Failed> {
     })
 }
 
-/// How often a store was brought back, and one more.
+/// The output of `restored`. The store incarnation is the number of restores plus one.
 #[derive(Debug, Serialize)]
 struct Lives {
     store: Text,
@@ -181,7 +181,7 @@ impl fmt::Display for Lives {
     }
 }
 
-/// The version of what was found; `None`: there are no tables.
+/// The version of the schema that was found; `None` if the database is empty.
 fn known(options: &impl fmt::Display, found: Found) -> Result<Option<i64>, store::Failed> {
     match found {
         Found::Empty => Ok(None),

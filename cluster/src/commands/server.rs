@@ -36,18 +36,18 @@ fn service(name: &str) -> Result<Service, String> {
 }
 
 impl Chosen {
-    /// The services, if it was said which.
+    /// The selected services; `None` if none were specified.
     pub(crate) fn get(&self) -> Option<Services> {
         (!self.services.is_empty()).then(|| self.services.iter().copied().collect())
     }
 }
 
 impl Server {
-    /// Run until somebody wants the process to stop.
+    /// Runs until the process is asked to stop.
     ///
     /// # Errors
     ///
-    /// [`Failed`] before anything has started.
+    /// [`Failed`] if startup fails.
     pub async fn run(&self) -> Result<(), Failed> {
         self.serve().await.map_err(listed)
     }
@@ -67,7 +67,7 @@ impl Server {
     }
 }
 
-/// What is wrong with a configuration may be several things, each in a line of its own.
+/// Prints a multi-line error, such as several configuration problems, line by line, and returns a one-line error.
 fn listed(failed: Failed) -> Failed {
     if !failed.0.contains('\n') {
         return failed;

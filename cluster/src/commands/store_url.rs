@@ -1,4 +1,4 @@
-//! A database or an index as commands name it. No message repeats a URL, because it may hold a password.
+//! The URL of a database or an index on the command line. No message repeats a URL, because it may contain a password.
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, path::PathBuf, str::FromStr};
 
@@ -8,11 +8,11 @@ use store::{Failed, cassandra, mysql, postgres};
 
 use crate::storage;
 
-/// What was typed.
+/// The unparsed argument.
 #[derive(Clone)]
 pub(super) struct StoreUrl(String);
 
-/// What it names.
+/// The store that a URL identifies.
 pub(super) enum Named {
     File(PathBuf),
     Postgres(postgres::Options),
@@ -59,7 +59,7 @@ impl StoreUrl {
     }
 }
 
-/// `USER:PASSWORD@HOSTS/NAME?KEY=VALUE`, with the keys of a configuration file.
+/// Parses `USER:PASSWORD@HOSTS/NAME?KEY=VALUE`. The keys are those of the configuration file.
 fn read(scheme: &str, rest: &str) -> Result<Named, Failed> {
     let plain = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let pair =

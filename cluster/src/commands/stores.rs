@@ -42,17 +42,17 @@ pub struct Ends {
     to: StoreUrl,
 }
 
-/// What was done.
+/// The command's output.
 #[derive(Debug, Serialize)]
 struct Copied {
     from: Text,
     to: Text,
-    /// A backup does not count them.
+    /// The number of runs copied; `None` for a backup.
     runs: Option<u64>,
 }
 
 impl Stores {
-    /// Do it.
+    /// Runs the command.
     ///
     /// # Errors
     ///
@@ -113,7 +113,7 @@ fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
     Ok(RunOutline { visibility: state.visibility(), histories: state.histories })
 }
 
-/// The file gets its name when it is whole.
+/// Writes a backup under a temporary name, and renames it to `file` once it is complete.
 async fn back_up(from: &Named, file: &Path) -> Result<(), Failed> {
     let failed = |error: io::Error| Failed(format!("{} cannot be written: {error}", file.display()));
     if file.exists() {
@@ -132,7 +132,7 @@ async fn back_up(from: &Named, file: &Path) -> Result<(), Failed> {
                 return Err(Failed(format!("{from} cannot be read as of one moment: use the snapshots of its server")));
             }
         }
-        // A cluster that starts on it has to ask its peers for what came later.
+        // A cluster that starts from the backup must fetch later writes from its peers.
         sqlite::restored(&partial).await?;
         fs::File::open(&partial).and_then(|partial| partial.sync_all()).map_err(failed)?;
         fs::rename(partial, file).and_then(|()| fs::File::open(folder.join(".."))?.sync_all()).map_err(failed)

@@ -1,4 +1,4 @@
-//! `meridian validate-config`: whether a server would start with a file.
+//! `meridian validate-config`: checks whether a server would start with a configuration file.
 
 use std::{
     fmt,
@@ -25,33 +25,33 @@ pub struct ValidateConfig {
     services: Chosen,
 }
 
-/// What was found in a file.
+/// The result of validating a file.
 #[derive(Debug, Serialize)]
 pub(crate) struct Findings {
     file: Text,
     valid: bool,
-    /// What must be changed.
+    /// Errors that must be fixed.
     problems: Vec<Finding>,
-    /// What has no effect.
+    /// Settings that have no effect.
     notices: Vec<Finding>,
 }
 
 #[derive(Debug, Serialize)]
 struct Finding {
-    /// The file that was checked, or the dynamic one that it names.
+    /// The validated file, or the dynamic configuration file that it references.
     file: Text,
-    /// Where the key stands, if that is known.
+    /// The line of the key, if known.
     line: Option<u32>,
     path: Text,
     text: Text,
 }
 
 impl ValidateConfig {
-    /// Check it.
+    /// Validates the file.
     ///
     /// # Errors
     ///
-    /// [`Failed`] when a server would not start with the file.
+    /// [`Failed`] if a server would not start with the file.
     pub fn run(&self, output: Output) -> Result<(), Failed> {
         let findings = self.check()?;
         findings.write(output)?;
@@ -104,7 +104,7 @@ impl ValidateConfig {
 }
 
 impl Findings {
-    /// What was found in one file.
+    /// Adds the findings for one file.
     fn add(&mut self, file: &Path, problems: Vec<Problem>, notices: Vec<Notice>) {
         let file = Text::from(file.display().to_string());
         let finding = |line, path: String, text: String| Finding {
@@ -117,7 +117,7 @@ impl Findings {
         self.notices.extend(notices.into_iter().map(|found| finding(found.line, found.path, found.text)));
     }
 
-    /// A line for each, which names the file if it is another one.
+    /// Writes one line per finding, prefixed with its file if that is not the validated one.
     fn list(&self, f: &mut fmt::Formatter<'_>, kind: &str, all: &[Finding]) -> fmt::Result {
         all.iter().try_for_each(|found| {
             let file = if found.file == self.file { String::new() } else { format!("{}: ", found.file) };

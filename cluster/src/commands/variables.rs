@@ -1,4 +1,4 @@
-//! Variables of the environment that stand for options.
+//! Environment variables that set options.
 
 use std::env;
 
@@ -7,12 +7,12 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches};
 use super::Cli;
 
 impl Cli {
-    /// What the program was called with. Scripts and containers leave variables empty that they have no value for, so an empty one
-    /// counts as not set.
+    /// Parses the command line. An empty environment variable counts as unset, because scripts and containers leave
+    /// variables empty when they have no value for them.
     ///
     /// # Errors
     ///
-    /// What the parser says instead: help, the version, or what is wrong.
+    /// The parser's output: the help, the version, or a usage error.
     pub fn read() -> Result<Self, clap::Error> {
         let matches = without_empty_variables(Self::command()).try_get_matches()?;
         Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))

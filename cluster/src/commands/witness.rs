@@ -1,4 +1,4 @@
-//! `meridian witness`: a member of a quorum that has no cluster.
+//! `meridian witness`: a quorum member without a cluster.
 
 #![allow(clippy::disallowed_methods, reason = "a witness has one socket, which is opened here")]
 
@@ -19,11 +19,11 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// Run until somebody wants the process to stop.
+    /// Runs until the process is asked to stop.
     ///
     /// # Errors
     ///
-    /// [`Failed`] before anything has started.
+    /// [`Failed`] if startup fails.
     pub async fn run(&self) -> Result<(), Failed> {
         let (witness, notices) = config::load_witness(&self.config).map_err(|error| Failed(error.to_string()))?;
         for notice in notices {

@@ -1,7 +1,7 @@
-//! Ends pauses of writes whose driver is gone.
+//! Ends write pauses whose handover driver is gone.
 //!
-//! The shards take writes again in any case when the time is over. This also corrects the namespace's record. In a
-//! cluster of several hosts, the others notice earlier that the host is gone which drove a handover, and end its pause.
+//! The shards resume writes on their own when a pause expires; this module also corrects the namespace record. In a
+//! multi-host cluster, the other hosts detect sooner that the host that drove a handover is gone, and end its pause.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::running::Running;
 use crate::{multi_host::is_driven_elsewhere, ports::Clock};
 
-/// A start of the process: no handover that an earlier one began is under way any more.
+/// Called at process start: no handover that an earlier process began is still in progress.
 pub(crate) async fn release_orphans(namespaces: &Namespaces) {
     for namespace in namespaces.list() {
         if namespace.replication_state.pause().is_some_and(|pause| pause.to.is_some()) {
@@ -27,7 +27,7 @@ pub(crate) async fn release_orphans(namespaces: &Namespaces) {
     }
 }
 
-/// From now on end pauses whose time is over, and those of handovers without a driver.
+/// Starts the task that ends expired pauses, and the pauses of handovers without a driver.
 pub(crate) async fn start(metadata: &Metadata, drivers: Drivers, clock: Clock, spawn: &Spawner) {
     let (changes, heard) = mpsc::unbounded_channel();
     let listener = move |namespace: &Arc<Namespace>| _ = changes.send(namespace.clone());
@@ -39,13 +39,13 @@ pub(crate) async fn start(metadata: &Metadata, drivers: Drivers, clock: Clock, s
 pub(crate) struct Drivers {
     /// This host.
     pub(crate) running: Running,
-    /// The others.
+    /// The other hosts.
     pub(crate) hosts: Option<Hosts>,
 }
 
 impl Drivers {
-    /// Whether this host looks after handovers without a driver. Hosts may disagree for a moment, but only one of them
-    /// ends a pause.
+    /// Whether this host is responsible for orphaned handovers. Hosts may briefly disagree, but only one of them ends a
+    /// pause.
     fn looks(&self) -> bool {
         self.hosts.as_ref().is_some_and(|hosts| {
             let view = hosts.view();
@@ -53,7 +53,7 @@ impl Drivers {
         })
     }
 
-    /// Whether no host drives the handover for which writes are held back.
+    /// Whether writes are paused for a handover that no host is driving.
     async fn have_lost(&self, namespace: &Namespace) -> bool {
         let is_handover = namespace.replication_state.pause().is_some_and(|pause| pause.to.is_some());
         match &self.hosts {
@@ -97,7 +97,7 @@ async fn keep(
             }
             () = tokio::time::sleep(LOOK), if !pauses.is_empty() && drivers.looks() => {
                 for namespace in pauses.values() {
-                    // The result arrives like every other change.
+                    // The result arrives through the listener, like any other change.
                     if drivers.have_lost(namespace).await && let Some(until) = until(namespace) {
                         release(&namespaces, namespace, until).await;
                     }
@@ -111,7 +111,7 @@ fn until(namespace: &Namespace) -> Option<Timestamp> {
     namespace.replication_state.pause().map(|pause| pause.until)
 }
 
-/// Take writes again if they were to be held back until `now` at most.
+/// Resumes writes if the pause expires no later than `now`.
 async fn release(namespaces: &Namespaces, namespace: &Namespace, now: Timestamp) {
     let decide = move |old: &Namespace, _, _: &_| match until(old) {
         Some(until) if until <= now => Ok(change::release(old)),
@@ -123,5 +123,5 @@ async fn release(namespaces: &Namespaces, namespace: &Namespace, now: Timestamp)
     }
 }
 
-/// How long after the begin of a pause a handover is checked. Most are over by then.
+/// How long after the start of a pause its handover is checked for a driver. Most handovers have finished by then.
 const LOOK: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
-//! `meridian.failover.v1.FailoverService`: operators' calls about failovers of a namespace. The quorum's member, which
-//! fails namespaces over by itself, is here too.
+//! `meridian.failover.v1.FailoverService`: operator calls for namespace failovers. This module also contains the quorum
+//! member, which fails namespaces over automatically.
 
 pub(crate) mod keeper;
 pub(crate) mod quorum_member;
@@ -39,16 +39,16 @@ use tonic::{
 
 use self::{quorum_member::Author, running::Driver};
 
-/// Answers operators. Clones share everything.
+/// Implements the service. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Failovers {
     pub(crate) driver: Driver,
-    /// The other hosts, one of which may drive the handover; `None`: there are none.
+    /// The other hosts, one of which may drive the handover; `None` in a single-host cluster.
     pub(crate) hosts: Option<Hosts>,
 }
 
 impl Failovers {
-    /// The namespace, and a channel to the cluster where it is active if that is another one.
+    /// Returns the namespace, and a client for its active cluster if that is another cluster.
     fn find(
         &self,
         name: &str,
@@ -75,7 +75,7 @@ impl Failovers {
 }
 
 impl Failovers {
-    /// Hand a namespace over, and say in the log what came of it.
+    /// Hands a namespace over at the quorum's request, and logs the outcome.
     pub(crate) async fn hand_over_in_peace(&self, namespace: NamespaceId, to: ClusterName) {
         let Some(namespace) = self.driver.metadata.namespaces().get_by_id(namespace) else { return };
         let to_cluster = to.to_string();
@@ -91,7 +91,7 @@ impl Failovers {
         }
     }
 
-    /// The other host of this cluster that drives the handovers of a namespace, if it is another one.
+    /// A client for the host that drives the handovers of a namespace; `None` unless that is another host.
     fn home(&self, namespace: &Namespace) -> Option<FailoverServiceClient<Channel>> {
         match self.hosts.as_ref()?.of_duty(&format!("handover {}", namespace.id)) {
             Owner::There(host) => Some(FailoverServiceClient::new(host.channel())),
@@ -160,7 +160,7 @@ impl FailoverService for Failovers {
             let answer = home.abort_handover(passed_on(request)).await;
             return answer.map_err(|status| at_home(&namespace, status));
         }
-        // It may be active elsewhere since a moment, and not confirmed.
+        // The namespace may have just become active elsewhere, with the switch not yet confirmed.
         if let Some(in_time) = self.driver.running.abort(namespace.id).await {
             return Ok(Response::new(AbortHandoverResponse { in_time }));
         }
@@ -215,7 +215,7 @@ impl FailoverService for Failovers {
 }
 
 impl Failovers {
-    /// What this cluster lacks of a namespace that it is to take over.
+    /// What this cluster lacks of a namespace that it is asked to take over.
     async fn readiness(&self, namespace: &Namespace) -> Readiness {
         let kept = self.driver.shards.quarantined().await.into_values().flatten();
         let kept = kept.filter(|kept| kept.run.workflow.namespace == namespace.id).count();
@@ -230,7 +230,7 @@ impl Failovers {
     }
 }
 
-/// Report how the handover goes, until it is over or the caller has gone.
+/// Streams the progress of a handover until the handover ends or the caller disconnects.
 async fn tell(
     mut stages: tokio::sync::watch::Receiver<Stage>,
     teller: wire::Teller,
@@ -245,8 +245,8 @@ async fn tell(
     }
 }
 
-/// A forwarded request is answered where it arrives, or refused, because clusters may disagree about which one is
-/// active.
+/// Marks a request as forwarded. The receiver serves or rejects it and never forwards it again, because clusters may
+/// disagree about which one is active.
 pub(crate) fn passed_on<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(PASSED_ON, MetadataValue::from_static("true"));
@@ -267,7 +267,7 @@ fn unreached(namespace: &Namespace, status: Status) -> Status {
     Status::unavailable(format!("cluster {}, where {} is active, is not reached", namespace.active, namespace.name))
 }
 
-/// A duration that a request sets, within reason.
+/// Validates a duration from a request, or returns the default if it is unset.
 fn bounded(field: &str, given: Option<&prost_types::Duration>, default: Duration) -> Result<Duration, Status> {
     let Some(given) = given else { return Ok(default) };
     let duration = replicator::time::duration(Some(given));
@@ -277,10 +277,10 @@ fn bounded(field: &str, given: Option<&prost_types::Duration>, default: Duration
     Ok(duration)
 }
 
-/// Metadata of a request that was passed on.
+/// The metadata key that marks a forwarded request.
 pub(crate) const PASSED_ON: &str = "meridian-passed-on";
-/// Default time for which writes may wait. Clients wait as long for an answer.
+/// The default limit on the write pause. Clients wait this long for a response.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// Default time for the new side to come near.
+/// The default time that the target cluster has to nearly catch up.
 const CATCH_UP: Duration = Duration::from_secs(60);
 const LONGEST: Duration = Duration::from_secs(3600);

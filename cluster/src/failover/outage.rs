@@ -1,5 +1,5 @@
-//! The plan when the active cluster does not answer. What that cluster had written and not sent is unknown. But the new
-//! side knows what it has received, and until when.
+//! The failover plan when the active cluster does not respond. What that cluster wrote without replicating it is
+//! unknown, but the target cluster knows what it has received, and until when.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use super::{Failovers, readiness};
 
 impl Failovers {
-    /// Returns if a cluster gives no sign of life at once, and otherwise never.
+    /// Returns if the cluster does not respond promptly to a probe; otherwise never returns.
     pub(super) async fn until_silent(&self, cluster: &ClusterName) {
         let Some(mut peer) = self.driver.metadata.clusters().view().peers.get(cluster).map(Peer::admin) else { return };
         if tokio::time::timeout(SIGN_OF_LIFE, peer.describe_cluster(DescribeClusterRequest::default())).await.is_ok() {
@@ -28,7 +28,7 @@ impl Failovers {
         }
     }
 
-    /// The plan as the new side knows it. If that is another cluster, it is asked.
+    /// The plan as the target cluster sees it. If the target is another cluster, the plan is requested from it.
     pub(super) async fn plan_without_active(
         &self,
         namespace: &Namespace,
@@ -57,7 +57,7 @@ impl Failovers {
     }
 }
 
-/// What the shards of the new side have received from the active cluster.
+/// Summarizes what the target cluster's shards have received from the active cluster.
 fn outage<'a>(of_active: impl Iterator<Item = &'a Standing>, now: Timestamp) -> Outage {
     let heard = of_active.filter_map(|standing| standing.heard).reduce(Heard::merge);
     let ago = |heard: Heard| if heard.is_open { Duration::ZERO } else { now.since(heard.at) };
@@ -87,16 +87,16 @@ fn plan(namespace: &Namespace, to: &ClusterName, readiness: &Readiness, outage: 
     }
 }
 
-/// Whether a call has not come to the other cluster, or what came back is not its answer.
+/// Whether a call did not reach the other cluster, or the error is not that cluster's response.
 pub(super) fn is_unreached(status: &Status) -> bool {
     let is_lost = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled);
     is_lost || std::error::Error::source(status).is_some()
 }
 
-/// How long the active cluster may take to make a plan. It waits up to three seconds for the new side.
+/// How long the active cluster may take to produce a plan. It waits up to three seconds for the target cluster.
 pub(super) const PATIENCE: Duration = Duration::from_secs(8);
 
-/// How long it may take to answer at all before a forced failover.
+/// How long the active cluster may take to respond to the probe before a forced failover.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

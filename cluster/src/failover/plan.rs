@@ -1,5 +1,5 @@
-//! What a forced failover would lose, and what prevents a graceful one. Each shard knows what the other cluster has
-//! acknowledged.
+//! The failover plan: what a forced failover would lose, and what blocks a graceful one. Each shard knows what the
+//! target cluster has acknowledged.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::{Failovers, readiness, wire::named};
 use crate::operations::status::count;
 
 impl Failovers {
-    /// The plan, as the active cluster knows it.
+    /// The plan as the active cluster sees it.
     pub(super) async fn plan(&self, namespace: &Namespace, to: &ClusterName) -> wire::FailoverPlan {
         let view = self.driver.metadata.clusters().view();
         let mut blockers = Vec::new();
@@ -75,7 +75,7 @@ impl Failovers {
         }
     }
 
-    /// Problems that the new side reports.
+    /// The blockers that the target cluster reports.
     async fn peer_blockers(&self, namespace: &Namespace, to: &ClusterName) -> Vec<String> {
         let readiness = match readiness::ask(&self.driver.metadata, namespace, to).await {
             Ok(readiness) => readiness,
@@ -90,7 +90,7 @@ impl Failovers {
     }
 }
 
-/// Problems of all shards' streams, whatever the namespace: what waits there is sent before the rest of this one.
+/// Blockers in the shards' streams, regardless of namespace: their backlog is sent before the rest of this namespace.
 fn stream_blockers(shards: &[(ShardId, Option<Standing>)], to: &ClusterName) -> Vec<String> {
     let mut blockers = Vec::new();
     let down: Vec<_> =
@@ -112,7 +112,7 @@ fn stream_blockers(shards: &[(ShardId, Option<Standing>)], to: &ClusterName) -> 
     blockers
 }
 
-/// So many tasks of each shard are counted that are only in the store.
+/// The maximum number of tasks per shard that are read from the store to be counted.
 const LONGEST_COUNT: usize = 200_000;
 /// If a shard has more tasks to send than this, the peer is far behind, and a handover would have to wait for it.
 const FAR: u64 = 1024;

@@ -1,4 +1,4 @@
-//! What a new side lacks that the streams of the active cluster do not show.
+//! The readiness of the target cluster: what it lacks that the active cluster's streams do not show.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::wire::named;
 
-/// Ask the new side.
+/// Queries the target cluster.
 pub(super) async fn ask(
     metadata: &Metadata,
     namespace: &Namespace,
@@ -28,19 +28,19 @@ pub(super) async fn ask(
     answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))).map(tonic::Response::into_inner)
 }
 
-/// Refuse a new side that lacks something which no stream will bring. If a stream will bring it, if the new side does
-/// not answer, or if it does not know the namespace yet, the handover waits.
+/// Rejects a target cluster that lacks something that no stream will deliver. If a stream will deliver it, or the
+/// target does not respond or does not know the namespace yet, the handover waits instead.
 ///
 /// # Errors
 ///
-/// FAILED_PRECONDITION, and what it lacks.
+/// FAILED_PRECONDITION, with what the target lacks.
 pub(super) async fn check(metadata: &Metadata, namespace: &Namespace, to: &ClusterName) -> Result<(), Status> {
     let answer = ask(metadata, namespace, to).await;
     let Some(why) = answer.ok().and_then(|readiness| quarantined(&readiness, to)) else { return Ok(()) };
     Err(Status::failed_precondition(format!("namespace {} cannot be handed over: {why}", namespace.name)))
 }
 
-/// Ask the new side until it lacks nothing. Meanwhile report what it lacks.
+/// Polls the target cluster until it is ready, and reports its blockers in the meantime.
 pub(super) async fn awaited(
     metadata: &Metadata,
     namespace: &Namespace,
@@ -75,33 +75,33 @@ fn lacks(
     (!blockers.is_empty()).then(|| blockers.join("; "))
 }
 
-/// Everything that a new side lacks.
+/// All blockers of a target cluster.
 pub(super) fn all(readiness: &wire::Readiness, to: &ClusterName, without: &BTreeSet<ClusterName>) -> Vec<String> {
     let blockers =
         [quarantined(readiness, to), untold(readiness, to), silent(readiness, to), unheard(readiness, to, without)];
     blockers.into_iter().flatten().collect()
 }
 
-/// What a new side lacks until an operator has seen to it.
+/// The blocker for quarantined tasks, which only an operator can resolve.
 fn quarantined(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
     let kept = readiness.quarantined_tasks;
     (kept > 0).then(|| format!("cluster {to} keeps {kept} tasks of it in quarantine, which it could not apply"))
 }
 
-/// Whether the new side still needs a full resend, because the namespace is new there or was lost.
+/// The blocker for shards that still need a resync, because the namespace is new in the target cluster or was lost.
 fn untold(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
     let shards = named(&readiness.untold_shards.iter().copied().map(ShardId).collect());
     (!readiness.untold_shards.is_empty())
         .then(|| format!("cluster {to} is still to be told of earlier runs in {shards}"))
 }
 
-/// Shards of the new side that do not answer, because they are moving between hosts.
+/// The blocker for shards of the target cluster that do not respond, because they are moving between hosts.
 fn silent(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
     let shards = named(&readiness.silent_shards.iter().copied().map(ShardId).collect());
     (!readiness.silent_shards.is_empty()).then(|| format!("no host of cluster {to} answers for {shards} at the moment"))
 }
 
-/// What a new side lacks that streams from third clusters bring, if they are there.
+/// The blocker for writes that streams from third clusters will deliver, if those clusters are up.
 fn unheard(readiness: &wire::Readiness, to: &ClusterName, without: &BTreeSet<ClusterName>) -> Option<String> {
     let mut names = readiness.unheard_clusters.clone();
     names.retain(|name| !without.contains(&ClusterName::from(name.as_str())));
@@ -111,9 +111,9 @@ fn unheard(readiness: &wire::Readiness, to: &ClusterName, without: &BTreeSet<Clu
     })
 }
 
-/// How long the new side may take to answer.
+/// How long the target cluster may take to respond.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long to wait before asking it again.
+/// The interval between polls.
 const AGAIN: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

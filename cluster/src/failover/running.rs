@@ -1,4 +1,4 @@
-//! The handovers that are under way, and how one of them is driven.
+//! The handovers in progress, and the driver that runs each of them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,40 +28,40 @@ use crate::{
     ports::Clock,
 };
 
-/// What can happen to a handover.
+/// An input to a handover.
 enum Event {
-    /// A shard reports how far it is.
+    /// A shard reports its progress.
     Progress(ShardId, HandoverProgress),
-    /// The namespace has this failover version now.
+    /// The namespace's failover version has changed to this.
     Version(FailoverVersion),
-    /// What was to be written is, or is not.
+    /// The result of a write to the namespace record.
     Written(Result<FailoverVersion, String>),
-    /// The new side lacks something, or no more.
+    /// The target cluster is ready, or has these blockers.
     NewSide(Result<(), String>),
-    /// The new side has confirmed the switch.
+    /// The target cluster has confirmed the switch.
     Confirmed,
-    /// An operator wants to abort it; answered with whether that was in time.
+    /// An operator requests an abort. The reply says whether it came in time.
     Abort(oneshot::Sender<bool>),
 }
 
-/// Where to reach the handovers that are under way. Clones share them.
+/// The inboxes of the handovers in progress. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Running {
     inboxes: Arc<Mutex<BTreeMap<NamespaceId, mpsc::UnboundedSender<Event>>>>,
 }
 
 impl Running {
-    /// A shard reports how far it is.
+    /// Delivers a shard's progress report.
     pub(crate) fn progress(&self, shard: ShardId, namespace: NamespaceId, progress: HandoverProgress) {
         self.tell(namespace, Event::Progress(shard, progress));
     }
 
-    /// A namespace has changed.
+    /// Delivers a change of a namespace.
     pub(crate) fn changed(&self, namespace: &Namespace) {
         self.tell(namespace.id, Event::Version(namespace.failover_version));
     }
 
-    /// Abort a handover. Answers whether that was in time; `None` when the namespace is not being handed over.
+    /// Aborts a handover. Returns whether the abort came in time; `None` if the namespace is not being handed over.
     pub(crate) async fn abort(&self, namespace: NamespaceId) -> Option<bool> {
         let (answer, in_time) = oneshot::channel();
         self.tell(namespace, Event::Abort(answer)).then_some(())?;
@@ -97,19 +97,19 @@ impl Running {
     }
 }
 
-/// What was begun.
+/// The parameters of a handover.
 #[derive(Clone)]
 struct Begun {
-    /// As it was then.
+    /// The namespace as it was when the handover began.
     namespace: Arc<Namespace>,
     terms: Terms,
-    /// Clusters whose last writes the new side may lack.
+    /// Clusters whose last writes the target cluster is allowed to lack.
     without: BTreeSet<ClusterName>,
-    /// Who wants it.
+    /// Who requested the handover.
     author: Author,
 }
 
-/// Moves values between one handover and the world.
+/// Drives handover state machines: feeds them events and executes their steps.
 #[derive(Clone)]
 pub(crate) struct Driver {
     pub(crate) running: Running,
@@ -118,16 +118,16 @@ pub(crate) struct Driver {
     pub(crate) metrics: Metrics,
     pub(crate) clock: Clock,
     pub(crate) spawn: Spawner,
-    /// Decides where some namespaces are.
+    /// Decides the active cluster of the namespaces that it governs.
     pub(crate) quorum: Quorum,
     /// Whether workers of this cluster get the tasks of a namespace that is active elsewhere.
     pub(crate) forwards_polls: bool,
 }
 
 impl Driver {
-    /// Begin to hand a namespace over; `None` when that is under way. It goes on even if nobody follows it.
+    /// Starts a handover; `None` if one is already in progress. The handover continues even if the receiver is dropped.
     ///
-    /// `without`: clusters whose last writes the new side may lack.
+    /// `without`: clusters whose last writes the target cluster is allowed to lack.
     pub(crate) fn begin(
         &self,
         namespace: &Arc<Namespace>,
@@ -177,7 +177,7 @@ impl Driver {
                 biased;
                 Some(event) = events.recv() => handle(&mut handover, (self.clock)(), event),
                 () = sleep => handover.handle_timeout((self.clock)()),
-                // A shard that has moved to another host meanwhile does not know that it has to report.
+                // A shard that has moved to another host in the meantime does not know that it must report.
                 () = tokio::time::sleep(WATCH_AGAIN), if catches_up && self.shards.hosts.is_some() => {
                     self.shards.watch_handover(begun.namespace.id, &begun.terms.to);
                 }
@@ -253,7 +253,7 @@ impl Driver {
         }
     }
 
-    /// Have the quorum move the namespace. `is_yielded`: this cluster has it, and answers no more.
+    /// Has the quorum fail the namespace over. `is_yielded`: this cluster is the active one and has stopped serving it.
     fn have_moved(&self, begun: &Begun, to: ClusterName, is_yielded: bool) {
         let Some(inbox) = self.running.inbox(begun.namespace.id) else { return };
         let (quorum, namespaces, id) = (self.quorum.clone(), self.metadata.namespaces().clone(), begun.namespace.id);
@@ -305,5 +305,5 @@ fn handle(handover: &mut Handover, now: Timestamp, event: Event) {
     }
 }
 
-/// How often shards that have not reported that the new side is near are asked again.
+/// How often shards that have not reported the target cluster as nearly caught up are asked again.
 const WATCH_AGAIN: Duration = Duration::from_secs(1);

@@ -13,19 +13,19 @@ use replicator::{
     version::{FailoverVersion, Topology},
 };
 
-/// Puts stages into messages.
+/// Converts handover stages to progress messages.
 pub(super) struct Teller {
     topology: Topology,
     version: FailoverVersion,
 }
 
 impl Teller {
-    /// Of a namespace as it is when it begins.
+    /// Creates an encoder from the namespace as it is when the handover begins.
     pub(super) fn of(namespace: &Namespace, view: &View) -> Self {
         Self { topology: view.federation.topology.clone(), version: namespace.failover_version }
     }
 
-    /// A stage as a message.
+    /// Encodes a stage.
     pub(super) fn message(&self, stage: &Stage) -> HandoverProgress {
         use handover_progress::Stage as Wire;
         let stage = match stage {
@@ -78,14 +78,14 @@ fn sentence(why: &Kept) -> String {
     }
 }
 
-/// Some shards, as people read them.
+/// Formats a set of shards for a message.
 pub(super) fn named(shards: &BTreeSet<ShardId>) -> String {
     let all: Vec<String> = shards.iter().take(NAMED).map(|shard| shard.0.to_string()).collect();
     let more = if shards.len() > NAMED { format!(" and {} more", shards.len() - NAMED) } else { String::new() };
     format!("{} {}{more}", if shards.len() == 1 { "shard" } else { "shards" }, all.join(", "))
 }
 
-/// So many shards are named.
+/// The maximum number of shards that a message lists.
 const NAMED: usize = 8;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A member of a quorum that has no cluster. So two regions and a small third place make three members.
+//! A quorum member without a cluster. Two regions and a small third site then make three members.
 
 use std::sync::Arc;
 
@@ -76,11 +76,11 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
     Ok(())
 }
 
-/// Start a witness without its socket, so that a simulator can run it. Answers its services.
+/// Starts a witness without its socket, so that a simulator can run it. Returns its services.
 ///
 /// # Errors
 ///
-/// When the store does not answer, or what it has cannot be read.
+/// If the store is unavailable, or the stored state cannot be decoded.
 pub async fn start_on(
     store: Arc<dyn Store>,
     name: &str,
@@ -111,11 +111,11 @@ pub async fn start_on(
     Ok(Routes::new(members).add_service(health_service))
 }
 
-/// Refuses callers that do not show the secret of a cluster, if there are any.
+/// Rejects callers that do not present a cluster's secret, if any secrets are configured.
 #[derive(Clone)]
 struct Known {
     tokens: ClusterTokens,
-    /// The witness's own. A refusal has it, because a caller chooses its secret by that name.
+    /// The witness's name. A rejection includes it, because the caller selects its secret by that name.
     name: String,
 }
 

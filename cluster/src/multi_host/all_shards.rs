@@ -1,6 +1,7 @@
-//! Operators' requests about all shards of the cluster, on whichever host they are.
+//! Operator requests that cover all shards of the cluster, on whichever host they are.
 //!
-//! A host asks its own shards, and every other host that has some. Shards that do not answer are missing in the result.
+//! A host queries its own shards and every other host that owns shards. Shards that do not respond are missing from the
+//! result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,17 +27,17 @@ use tonic::{Request, Response, Status, transport::Channel};
 use super::report_wire;
 use crate::ports::Spawner;
 
-/// All shards of the cluster. Clones share everything.
+/// All shards of the cluster. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct AllShards {
     pub(crate) here: History,
-    /// The other hosts; `None`: all shards are here.
+    /// The other hosts; `None` if all shards are local.
     pub(crate) hosts: Option<Hosts>,
     pub(crate) spawn: Spawner,
 }
 
 impl AllShards {
-    /// See [`History::standings`]. A shard that does not answer has no standings.
+    /// See [`History::standings`]. A shard that does not respond has an empty list.
     pub(crate) async fn standings(&self, limit: usize) -> BTreeMap<ShardId, Vec<Standing>> {
         let mut standings = self.here.standings(limit).await;
         let request = GetStandingsRequest { limit: u32::try_from(limit).unwrap_or(u32::MAX) };
@@ -53,7 +54,7 @@ impl AllShards {
         standings
     }
 
-    /// What is missing here of a namespace.
+    /// What this cluster lacks of a namespace.
     pub(crate) async fn lacking(&self, namespace: NamespaceId) -> Lacking {
         let (mut told, mut unheard) = (self.here.told(namespace).await, self.here.unheard(namespace).await);
         let request = GetToldRequest { namespace_id: namespace.to_string() };
@@ -110,7 +111,7 @@ impl AllShards {
         }
     }
 
-    /// The other host that has a shard; `None` when it is this one.
+    /// The host that owns a shard; `None` if it is this host.
     fn there(&self, shard: ShardId) -> Result<Option<Host>, Failure> {
         match self.hosts.as_ref().map(|hosts| hosts.of_shard(shard)) {
             None | Some(Owner::Here) => Ok(None),
@@ -123,7 +124,7 @@ impl AllShards {
         self.hosts.as_ref().map(|hosts| hosts.others(Service::History)).unwrap_or_default()
     }
 
-    /// The answers of all other hosts that give one.
+    /// Calls all other hosts, and returns the responses of those that respond.
     async fn ask_others<Q: Clone, A>(
         &self,
         question: &Q,
@@ -143,17 +144,17 @@ impl AllShards {
     }
 }
 
-/// What is missing of a namespace.
+/// What a cluster lacks of a namespace.
 pub(crate) struct Lacking {
-    /// Shards that still need a full resend of it.
+    /// Shards that still need a resync of the namespace.
     pub(crate) untold: BTreeSet<ShardId>,
-    /// Shards that do not answer.
+    /// Shards that do not respond.
     pub(crate) silent: BTreeSet<ShardId>,
-    /// Clusters whose writes to it may be missing in some shard.
+    /// Clusters whose writes to the namespace may be missing in some shard.
     pub(crate) unheard: BTreeSet<ClusterName>,
 }
 
-/// Tell all other hosts how far a shard here is. One of them drives the handover.
+/// Sends a local shard's handover progress to all other hosts. One of them drives the handover.
 pub(crate) fn tell_progress(
     hosts: &Hosts,
     spawn: &Spawner,
@@ -172,7 +173,7 @@ pub(crate) fn tell_progress(
     }
 }
 
-/// Whether another host drives the handover of a namespace, or may do so: one that does not answer may.
+/// Whether another host drives the handover of a namespace. A host that does not respond is assumed to.
 pub(crate) async fn is_driven_elsewhere(hosts: &Hosts, namespace: NamespaceId) -> bool {
     let asked = hosts.all_others().into_iter().map(|host| async move {
         let request = GetHandoverRequest { namespace_id: namespace.to_string() };
@@ -182,7 +183,7 @@ pub(crate) async fn is_driven_elsewhere(hosts: &Hosts, namespace: NamespaceId) -
     !join_all(asked).await.into_iter().all(|is_idle| is_idle)
 }
 
-/// Send a message to another host until it confirms it or is gone, but only so many times.
+/// Sends a message to another host, with a bounded number of retries, until the host acknowledges it or is gone.
 fn tell<Q, F>(spawn: &Spawner, host: Host, message: Q, call: impl Fn(Client, Request<Q>) -> F + Send + Sync + 'static)
 where
     Q: Clone + Send + Sync + 'static,
@@ -226,11 +227,11 @@ fn failure(trouble: Trouble) -> Failure {
     }
 }
 
-/// How long a host may take to answer for its shards.
+/// How long a host may take to respond for its shards.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often such a message is sent.
+/// The maximum number of attempts to send a message.
 const TRIES: usize = 20;
 
-/// How long to wait before it is sent again.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(50);

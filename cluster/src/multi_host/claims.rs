@@ -1,4 +1,5 @@
-//! Whether a shard may be taken. The range id alone keeps two owners apart; this keeps them from taking turns.
+//! Decides whether a shard may be acquired. The range id alone fences two owners from each other; this keeps them from
+//! repeatedly stealing the shard from each other.
 
 use std::{
     collections::BTreeMap,
@@ -19,13 +20,13 @@ use tonic::transport::Channel;
 
 use crate::ports::Spawner;
 
-/// Asks other hosts before shards are taken. Clones share it.
+/// Coordinates with other hosts before shards are acquired. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Claims {
     hosts: Hosts,
     metadata: Metadata,
     spawn: Spawner,
-    /// Shards that are new on this host, until the others have released them.
+    /// Shards newly assigned to this host, each with a future that completes when the other hosts have released it.
     given: Arc<Mutex<BTreeMap<ShardId, Shared<BoxFuture<'static, bool>>>>>,
 }
 
@@ -34,7 +35,7 @@ impl Claims {
         Self { hosts, metadata, spawn, given: Arc::default() }
     }
 
-    /// This host is the new owner of these shards.
+    /// Records that this host is the new owner of these shards.
     pub(crate) fn give(&self, shards: &[ShardId]) {
         if shards.is_empty() {
             return;
@@ -44,7 +45,7 @@ impl Claims {
         given.extend(shards.iter().map(|shard| (*shard, yielded.clone())));
     }
 
-    /// The answers for shards that ask.
+    /// Returns the callback that a shard invokes before it acquires its range.
     pub(crate) fn claim(&self) -> Claim {
         let claims = self.clone();
         Arc::new(move |shard, occasion| claims.clone().may_take(shard, occasion).boxed())
@@ -52,7 +53,7 @@ impl Claims {
 
     async fn may_take(self, shard: ShardId, occasion: Occasion) -> bool {
         match occasion {
-            // No other host has it.
+            // No other host owns the shard.
             Occasion::Renewal => return true,
             Occasion::Given => {
                 let given = self.given.lock().unwrap_or_else(PoisonError::into_inner).remove(&shard);
@@ -73,8 +74,8 @@ impl Claims {
         self.hosts.is_my_shard(shard)
     }
 
-    /// Wait until no other host has any of these shards, or until it has not answered in time. Then read all namespaces
-    /// again: a pause may have begun that only the last owner knew of. Answers whether that worked.
+    /// Waits until every other host has released these shards or timed out. Then reloads all namespaces, because a
+    /// write pause may have begun that only the previous owner knew of. Returns whether the reload succeeded.
     async fn yielded(self, shards: Vec<ShardId>) -> bool {
         let shard_ids: Vec<u32> = shards.iter().map(|shard| shard.0).collect();
         let asked = self.hosts.others(Service::History).into_iter().map(|host| {
@@ -95,8 +96,8 @@ impl Claims {
     }
 }
 
-/// Work for whose result many wait. A task of its own finishes it. Otherwise it would stand still, with the locks that it
-/// holds, when the shards that wait are let go while another one still has its share.
+/// Spawns work whose result has many waiters. A dedicated task drives it to completion. Otherwise it would stall,
+/// holding its locks, when the waiting shards are released while another shard still has a clone of the future.
 fn for_many(spawn: &Spawner, work: impl Future<Output = bool> + Send + 'static) -> Shared<BoxFuture<'static, bool>> {
     #[expect(clippy::disallowed_methods, reason = "the task below polls it to its end")]
     let shared = work.boxed().shared();
@@ -104,10 +105,10 @@ fn for_many(spawn: &Spawner, work: impl Future<Output = bool> + Send + 'static) 
     shared
 }
 
-/// How long a host may take to release shards. It only finishes their writes.
+/// How long a host may take to release shards. It only completes their in-flight writes.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long to wait before a shard is taken back from another host. Gossip reaches all hosts in this time.
+/// The delay before a shard is reacquired from another host. Gossip reaches all hosts within this time.
 const RESPITE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which shards and task queues this host has, as the members change.
+//! Keeps this host's shards and task queues in line with the membership.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,7 +24,7 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// Hold what is this host's, and do what is for it to do, from now on.
+    /// Acquires the shards, task queues and singletons that the ring assigns to this host, as the membership changes.
     pub(crate) async fn run(self) {
         let mut views = self.hosts.membership().watch();
         let mut seen = Seen::default();
@@ -64,7 +64,7 @@ impl Follower {
         }
     }
 
-    /// Hold the shards that are this host's and no others.
+    /// Holds exactly the shards that this host owns.
     fn hold(&self) {
         let mine: BTreeSet<_> = self.hosts.my_shards().collect();
         let held = self.history.held();
@@ -73,7 +73,7 @@ impl Follower {
         self.history.hold(&mine);
     }
 
-    /// Keep the task queues that belong here, and tell the other hosts which pollers are lacking.
+    /// Keeps the task queues that this host owns, and announces their poller demand to the other hosts.
     fn keep_queues(&self, view: &View) {
         self.matching.keep(
             |namespace, queue, partition| self.hosts.is_my_partition(namespace, queue, partition),
@@ -83,7 +83,7 @@ impl Follower {
         self.matching.share(1 < view.members(Service::Matching).count());
     }
 
-    /// Only one host receives peers' changes of namespaces.
+    /// Starts or stops the singleton that receives namespace changes from peers. Only one host runs it.
     fn take_turns(&self, duty: &mut Option<CancellationToken>) {
         match (self.hosts.is_my_duty(HEAR_PEERS), duty.take()) {
             (true, None) => {
@@ -97,11 +97,11 @@ impl Follower {
     }
 }
 
-/// The members, as far as they matter here.
+/// The part of the membership view that matters here.
 #[derive(Default, Eq, PartialEq)]
 struct Seen {
     all: BTreeSet<Uuid>,
-    /// Members that get task queues.
+    /// Members that can own task queues.
     matching: BTreeSet<Uuid>,
 }
 
@@ -112,12 +112,12 @@ impl Seen {
     }
 }
 
-/// Names what one host does for all in the ring of workers. It may never change.
+/// The singleton's key in the worker ring. It must never change.
 pub(crate) const HEAR_PEERS: &str = "namespace replication";
 
-/// How often task queues, namespaces and clusters are checked after a change of the members. A host with an older view
-/// may have sent this one the wrong things, or may not have told it of a change.
+/// How many times task queues, namespaces and clusters are rechecked after a membership change. A host with a stale
+/// view may have misrouted something to this host, or failed to notify it of a change.
 const LOOKS: u32 = 5;
 
-/// How often everything is checked again: a shard may have been refused just before it became this host's.
+/// The interval between full rechecks: a shard may have been refused just before this host became its owner.
 const AGAIN: Duration = Duration::from_secs(1);

@@ -1,7 +1,6 @@
 //! `meridian.internal.v1.HostService`: calls from the other hosts of the cluster.
 //!
-//! Even messages from other hosts are checked: sizes are limited, and a field that makes no sense is refused by its
-//! name.
+//! Even messages from other hosts are validated: sizes are limited, and the error for an invalid field names the field.
 
 use frontend::Frontend;
 use history::History;
@@ -23,14 +22,14 @@ use uuid::Uuid;
 use super::offers::{MOST, normal_queue};
 use crate::outbound::errands;
 
-/// Answers other hosts. Clones share everything.
+/// Implements the service. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Inside {
     pub(crate) frontend: Frontend,
     pub(crate) history: History,
     pub(crate) matching: Matching,
     pub(crate) metadata: Metadata,
-    /// The other hosts; `None`: there are none.
+    /// The other hosts; `None` in a single-host cluster.
     pub(crate) hosts: Option<Hosts>,
 }
 
@@ -51,13 +50,13 @@ impl HostService for Inside {
         let mut elsewhere = Vec::new();
         for (number, change) in (0..).zip(changes) {
             match wire::read_change(change) {
-                // This host would drop the task with its partition, and nobody would notice.
+                // This host would silently drop the task along with the partition.
                 Ok(Change::Offered(dispatch, partition)) if !self.is_mine(&dispatch, partition) => {
                     elsewhere.push(number);
                 }
                 Ok(Change::Offered(dispatch, partition)) => self.matching.offer(dispatch, partition),
                 Ok(Change::Withdrawn(run, scheduled)) => self.matching.withdraw(run, scheduled),
-                // The others are not worse for it.
+                // A malformed entry does not affect the others.
                 Err(Malformed(field)) => tracing::warn!(field, "another host offers a task that says nothing"),
             }
         }
@@ -70,13 +69,13 @@ impl HostService for Inside {
             return Err(Status::invalid_argument(format!("wants has {} entries, more than {MOST}", wants.len())));
         }
         let id = Uuid::parse_str(&host_id).map_err(|_| Status::invalid_argument("host_id is not a UUID"))?;
-        // The wants of an unknown host would stay when it is gone.
+        // The demand of an unknown host would never be removed when that host is gone.
         if self.hosts.as_ref().is_none_or(|hosts| hosts.of_life(id).is_none()) {
             return Err(Status::unavailable("host_id is not known yet; ask again"));
         }
         for want in wants {
             match wire::read_want(want) {
-                // No worker could poll it.
+                // No worker could poll a queue with such a name.
                 Ok(Want { queue, .. }) if MAX_NAME_BYTES < queue.len() => {}
                 Ok(Want { namespace, kind, queue, version, pollers }) => {
                     let kind = match kind {
@@ -110,7 +109,7 @@ impl HostService for Inside {
         errands::deliver(&self.history, request.into_inner()).await.map(Response::new)
     }
 
-    /// This waits until the shards are released. The caller has its own time limit.
+    /// Waits until the shards are released. The caller sets its own timeout.
     async fn r#yield(&self, request: Request<YieldRequest>) -> Result<Response<YieldResponse>, Status> {
         let shards: Vec<_> = request.into_inner().shard_ids.into_iter().map(ShardId).collect();
         let count = self.history.shard_count();

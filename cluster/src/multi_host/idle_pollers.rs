@@ -1,7 +1,7 @@
-//! Tells other hosts where pollers are lacking.
+//! Announces poller demand to other hosts.
 //!
-//! Each host is told in order, and again until it confirms it. Of several changes of one queue it gets only the last.
-//! Hosts that are gone are skipped, and new ones are told everything (see `follow`).
+//! Updates are sent to each host in order, and retried until it acknowledges them. Several changes of one queue are
+//! coalesced into the last. Hosts that are gone are skipped, and new hosts are sent everything (see `follow`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,25 +19,25 @@ use uuid::Uuid;
 
 use super::offers::MOST;
 
-/// Tells other hosts which pollers are lacking here.
+/// Announces this host's poller demand to the other hosts.
 pub(crate) struct Wants {
     hosts: Hosts,
     matching: Matching,
-    /// By life.
+    /// By process incarnation.
     others: BTreeMap<Uuid, Other>,
 }
 
-/// Another host.
+/// The state kept for another host.
 struct Other {
     host: Host,
-    /// Queues of which it has to be told.
+    /// Queues whose demand has yet to be sent to the host.
     untold: BTreeSet<Arc<QueueKey>>,
-    /// Queues of which it may believe that pollers are lacking.
+    /// Queues for which the host may believe that there is demand.
     wanted: BTreeSet<Arc<QueueKey>>,
     is_busy: bool,
 }
 
-/// Which process was told, and the queues for which that failed.
+/// The process that was called and, on failure, the queues whose demand was not delivered.
 type Told = (Uuid, Result<(), (Trouble, Vec<Arc<QueueKey>>)>);
 
 impl Wants {
@@ -45,7 +45,7 @@ impl Wants {
         Self { hosts, matching, others: BTreeMap::new() }
     }
 
-    /// Tell them from now on.
+    /// Runs the announcement loop.
     pub(crate) async fn run(mut self) {
         let mut calls = FuturesUnordered::new();
         let matching = self.matching.clone();
@@ -59,13 +59,13 @@ impl Wants {
         }
     }
 
-    /// Other hosts have to be told of these queues.
+    /// Marks the demand of these queues as pending for the other hosts.
     fn note(&mut self, queues: Vec<Arc<QueueKey>>) {
         let view = self.hosts.view();
         self.others.retain(|id, _| view.all().any(|member| member.id == *id));
         for queue in queues {
-            // Hosts that had parts of a queue before also have to learn it, if they still believe that pollers are
-            // lacking.
+            // Hosts that owned partitions of the queue earlier also need the update, if they still believe that there
+            // is demand.
             for other in self.others.values_mut().filter(|other| other.wanted.contains(&queue)) {
                 other.untold.insert(queue.clone());
             }
@@ -81,7 +81,7 @@ impl Wants {
         }
     }
 
-    /// Tell every host that has no call under way.
+    /// Sends pending updates to every host that has no call in flight.
     fn tell(&mut self, calls: &FuturesUnordered<BoxFuture<'static, Told>>) {
         let host_id = self.hosts.me().to_string();
         for other in self.others.values_mut().filter(|other| !other.is_busy) {
@@ -90,7 +90,7 @@ impl Wants {
                 && let Some(queue) = other.untold.pop_first()
             {
                 let lacking = self.matching.lacking(&queue);
-                // If pollers are no longer lacking, and the host was never told that they were, it need not be told.
+                // Zero demand need not be sent to a host that never received any demand for the queue.
                 let is_news = if lacking == 0 { other.wanted.remove(&queue) } else { true };
                 if 0 < lacking {
                     other.wanted.insert(queue.clone());
@@ -113,14 +113,14 @@ impl Wants {
         other.is_busy = false;
         if let Err((trouble, queues)) = outcome {
             tracing::debug!(host = other.host.member().address, ?trouble, "a host is told once more what is lacking");
-            // It is not known whether the host got it.
+            // Whether the host received the update is unknown.
             other.wanted.extend(queues.iter().cloned());
             other.untold.extend(queues);
         }
     }
 }
 
-/// Tell a host. If that fails, wait a moment before the next try.
+/// Sends updates to a host. On failure, waits briefly before returning, to delay the retry.
 async fn call(host: Host, request: WantRequest, queues: Vec<Arc<QueueKey>>) -> Told {
     let id = host.member().id;
     let call = async |mut client: HostServiceClient<Channel>, request| client.want(request).await;
@@ -147,8 +147,8 @@ fn want(queue: &QueueKey, lacking: usize) -> Want {
     })
 }
 
-/// How long a host may take to answer.
+/// How long a host may take to respond.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long to wait before a host is told again.
+/// The delay before a failed call is retried.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::ports::Ports;
 
-/// Join the other processes of a cluster, or be the whole of it.
+/// Joins the other processes of a cluster, or forms a single-process cluster.
 pub(crate) async fn join(
     config: &Config,
     ports: &Ports,
@@ -52,5 +52,5 @@ pub(crate) async fn join(
     Membership::join(ports, options, me).await
 }
 
-/// So that what is drawn here is drawn nowhere else.
+/// Mixed into the seed, so that this random sequence differs from all others.
 const SEED: u64 = 0x6d65_6d62_6572_7368;

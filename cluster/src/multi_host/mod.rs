@@ -1,7 +1,7 @@
-//! The part of a host that depends on the other hosts of its cluster. It follows the members, offers tasks to the hosts
-//! that have their queues, and answers other hosts' calls.
+//! The part of a host that depends on the other hosts of its cluster. It tracks the membership, offers tasks to the
+//! hosts that own their queues, and serves calls from other hosts.
 //!
-//! A cluster of one host has none of this.
+//! A single-host cluster uses none of this.
 
 mod all_shards;
 mod claims;

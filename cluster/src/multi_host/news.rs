@@ -1,4 +1,4 @@
-//! News of namespaces and clusters, from the host that made them to all others.
+//! Notifies all other hosts when this host changes a namespace or a cluster.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,8 +11,8 @@ use tonic::transport::Channel;
 
 use crate::ports::Spawner;
 
-/// Tells every other host that something has changed, and waits until they know it. If a host does not answer in time,
-/// it is told again until it does or is gone. A host that joins reads everything anyway.
+/// Returns a callback that notifies every other host of a change and waits for their acknowledgements. A host that does
+/// not respond in time is retried until it responds or is gone. A host that joins loads everything anyway.
 pub(crate) fn tell(hosts: Hosts, spawn: Spawner) -> Tell {
     Arc::new(move || {
         let told: Vec<_> = hosts.all_others().into_iter().map(|host| start(&spawn, host)).collect();
@@ -23,7 +23,7 @@ pub(crate) fn tell(hosts: Hosts, spawn: Spawner) -> Tell {
     })
 }
 
-/// Tell one host, whether or not the caller still waits.
+/// Notifies one host, whether or not the caller is still waiting.
 fn start(spawn: &Spawner, host: Host) -> tokio::sync::oneshot::Receiver<()> {
     let (done, told) = tokio::sync::oneshot::channel();
     spawn(Box::pin(async move {
@@ -45,8 +45,8 @@ fn start(spawn: &Spawner, host: Host) -> tokio::sync::oneshot::Receiver<()> {
     told
 }
 
-/// How long a change waits for the hosts that have to learn of it.
+/// How long a change waits for the other hosts to acknowledge it.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long to wait before a host is told again.
+/// The delay before a failed notification is retried.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -1,9 +1,9 @@
-//! Tasks for workers, on their way to whichever host has their partition of their queue.
+//! Routes tasks for workers to the host that owns their task queue partition.
 //!
-//! An offer may repeat and must not be lost. Offers for another host are sent in order, and again until they arrive.
-//! When that host is gone, its queues move to another one, and the shards offer everything again (see `follow`). A host
-//! may not know yet that a partition is its own. Then it refuses the task, because it would drop it, and the task goes
-//! to the partition's present owner.
+//! An offer may be duplicated but must not be lost. Offers for another host are sent in order, and retried until they
+//! arrive. When that host is gone, its queues move to another host, and the shards offer everything again (see
+//! `follow`). A host may not know yet that it owns a partition. It then rejects the task, which it would otherwise
+//! drop, and the task is sent to the partition's current owner.
 
 use std::{
     collections::BTreeMap,
@@ -31,22 +31,22 @@ use uuid::Uuid;
 
 use crate::ports::Spawner;
 
-/// Where the shards of this host offer tasks. Clones share it.
+/// The sink to which the shards of this host offer tasks. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Offers {
     hosts: Hosts,
     here: Matching,
     spawn: Spawner,
-    /// What waits for each other host, by its life.
+    /// The send queue of each other host, by process incarnation.
     ways: Arc<Mutex<BTreeMap<Uuid, Way>>>,
-    /// Something did not fit: everything is to be offered anew.
+    /// Notified after a send queue overflowed: all tasks must be offered again.
     again: Arc<Notify>,
 }
 
-/// The way to one host.
+/// The send queue of one host.
 struct Way {
     changes: mpsc::Sender<Change>,
-    /// Something did not fit.
+    /// Whether the queue has overflowed.
     is_full: Arc<AtomicBool>,
 }
 
@@ -55,7 +55,7 @@ impl Offers {
         Self { hosts, here, spawn, ways: Arc::default(), again: Arc::default() }
     }
 
-    /// Wait until everything is to be offered anew.
+    /// Waits until all tasks must be offered again.
     pub(crate) async fn is_incomplete(&self) {
         self.again.notified().await;
     }
@@ -87,7 +87,7 @@ impl TaskSink for Offers {
         match self.hosts.of_partition(namespace, queue, partition) {
             Owner::Here => self.here.offer(dispatch, partition),
             Owner::There(host) => self.send(&host, wire::offered(&dispatch, partition)),
-            // It is offered again as soon as a host runs matching.
+            // The task is offered again as soon as a host runs matching.
             Owner::Nobody => {}
         }
     }
@@ -100,19 +100,19 @@ impl TaskSink for Offers {
     }
 }
 
-/// The queue whose hosts have the task.
+/// The non-sticky queue, which determines the hosts that own the task.
 pub(super) fn normal_queue(dispatch: &Dispatch) -> &str {
     match &dispatch.queue {
         DispatchQueue::Workflow(name) | DispatchQueue::Activity(name) | DispatchQueue::Sticky(_, name) => name,
     }
 }
 
-/// Sends waiting offers to one host, for as long as that lives.
+/// Sends queued offers to one host until that host is gone.
 struct Carrier {
     host: Host,
     waiting: mpsc::Receiver<Change>,
     is_full: Arc<AtomicBool>,
-    /// For what is to go elsewhere.
+    /// For rerouting rejected offers.
     offers: Offers,
 }
 
@@ -147,7 +147,7 @@ impl Carrier {
         }
     }
 
-    /// Soon offer again what the host refused, to the present owner of each queue.
+    /// After a short delay, offers the tasks that the host rejected to the current owner of each queue.
     fn redirect(&self, request: OfferRequest, elsewhere: &[u32]) {
         let refused = |number: u32| elsewhere.contains(&number);
         let changes = (0..).zip(request.changes).filter(|(number, _)| refused(*number));
@@ -168,14 +168,14 @@ impl Carrier {
     }
 }
 
-/// So many tasks go together.
+/// The maximum number of entries in one call.
 pub(crate) const MOST: usize = 256;
 
-/// How many tasks may wait for a slow host. The others are offered again when it has taken these.
+/// How many tasks may be queued for a slow host. The overflow is offered again once the queue has drained.
 const LONGEST_QUEUE: usize = 1 << 16;
 
-/// How long a host may take for some tasks.
+/// How long a host may take to accept a batch.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Before they are offered once more.
+/// The delay before tasks are offered again.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -1,7 +1,7 @@
-//! Streams of peers, passed on as they come.
+//! Proxies the replication streams of peers.
 //!
-//! A peer dials any frontend, but the shard may be on another host. Then the stream is connected to that host's, byte
-//! for byte. It ends when either end closes, or when the host is gone. The peer dials again.
+//! A peer dials any frontend, but the shard may be on another host. The stream is then proxied to that host, byte for
+//! byte. It ends when either end closes it, or when the host is gone; the peer then reconnects.
 
 use std::{
     convert::Infallible,
@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tonic::{Status, body::Body, codegen::Service, server::NamedService};
 use tower::ServiceExt as _;
 
-/// A service whose streams the host with the shard answers.
+/// Wraps a service so that its streams are served by the host that owns the shard.
 #[derive(Clone)]
 pub(crate) struct PassedOn<S> {
     pub(crate) here: S,
@@ -90,7 +90,7 @@ fn shard(request: &Request<Body>) -> Option<ShardId> {
     request.headers().get(SHARD)?.to_str().ok()?.parse().ok().map(ShardId)
 }
 
-/// The other host's messages, for as long as it lives.
+/// The other host's response body, which fails when that host is gone.
 struct Joined {
     body: Body,
     gone: Pin<Box<dyn Future<Output = ()> + Send>>,
@@ -116,14 +116,14 @@ impl hyper::body::Body for Joined {
     }
 }
 
-/// The only method that is a stream.
+/// The only streaming method.
 const METHOD: &str = "/StreamWorkflowReplicationMessages";
 
 /// The header that names the shard.
 const SHARD: &str = "temporal-server-shard-id";
 
-/// Before it is looked up once more where a shard is.
+/// The delay before a shard's owner is looked up again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A peer that waited so long dials again.
+/// How long a stream waits for its shard to have an owner. The peer then reconnects.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! The message forms of what hosts report about their shards.
+//! The wire encoding of what hosts report about their shards.
 
 use proto::meridian::internal::v1 as wire;
 use replicator::{
@@ -9,7 +9,7 @@ use replicator::{
     time::Timestamp,
 };
 
-/// How far a peer is behind a shard.
+/// Encodes how far a peer lags behind a shard.
 pub(super) fn standing(standing: &Standing) -> wire::Standing {
     let exposures = standing.exposures.iter().map(|(namespace, exposure)| wire::Exposure {
         namespace_id: namespace.to_string(),
@@ -39,7 +39,7 @@ pub(super) fn standing(standing: &Standing) -> wire::Standing {
     }
 }
 
-/// `None` when the message makes no sense.
+/// `None` if the message is malformed.
 pub(super) fn read_standing(said: wire::Standing) -> Option<Standing> {
     let exposures = said.exposures.into_iter().map(|exposure| {
         let namespace = NamespaceId::parse(&exposure.namespace_id).ok()?;
@@ -73,7 +73,7 @@ pub(super) fn read_standing(said: wire::Standing) -> Option<Standing> {
     })
 }
 
-/// A task of a peer that could not be applied.
+/// Encodes a quarantined task.
 pub(super) fn kept(shard: ShardId, kept: &QuarantinedTask) -> wire::Kept {
     wire::Kept {
         shard_id: shard.0,
@@ -91,7 +91,7 @@ pub(super) fn kept(shard: ShardId, kept: &QuarantinedTask) -> wire::Kept {
     }
 }
 
-/// `None` when the message makes no sense.
+/// `None` if the message is malformed.
 pub(super) fn read_kept(said: wire::Kept) -> Option<(ShardId, QuarantinedTask)> {
     let namespace = NamespaceId::parse(&said.namespace_id).ok()?;
     let workflow = WorkflowKey { namespace, workflow: said.workflow_id.as_str().into() };

@@ -1,4 +1,4 @@
-//! Peers' calls about single runs, which the host with the shard answers.
+//! Calls from peers about single runs, which are served by the host that owns the shard.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ pub(crate) struct Everywhere {
 }
 
 impl Everywhere {
-    /// The other host that has a workflow. What cannot be found anywhere is refused here.
+    /// The other host that owns a workflow. A request that cannot be routed is rejected locally.
     fn there(&self, namespace: Option<NamespaceId>, execution: Option<&WorkflowExecution>) -> Option<Host> {
         let workflow = WorkflowKey { namespace: namespace?, workflow: execution?.workflow_id.as_str().into() };
         match self.hosts.of_workflow(&workflow) {
@@ -29,7 +29,7 @@ impl Everywhere {
     }
 }
 
-/// Call another host, for as long as it lives.
+/// Calls another host. The call fails when that host is gone.
 async fn ask<Q, A>(
     host: &Host,
     question: Q,
@@ -41,14 +41,14 @@ async fn ask<Q, A>(
     match host.ask(call(client, request)).await {
         Ok(answer) => Ok(answer),
         Err(Trouble::Refused(status)) => Err(status),
-        // The peer repeats the call.
+        // The peer retries the call.
         Err(_) => Err(Status::unavailable("the host that has the workflow is not reached")),
     }
 }
 
 #[async_trait]
 impl ReplicationEndpoint for Everywhere {
-    /// Passed on before it comes here.
+    /// Streams are proxied before they get here.
     async fn stream_workflow_replication_messages(
         &self,
         request: Request<MessageStream<admin::StreamWorkflowReplicationMessagesRequest>>,

@@ -1,5 +1,5 @@
-//! `meridian.internal.v1.ShardService`: answers other hosts about the shards of this one, when an operator has asked
-//! them.
+//! `meridian.internal.v1.ShardService`: reports on this host's shards to other hosts that are serving an operator's
+//! request.
 
 use history::History;
 use proto::meridian::internal::v1::{
@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::report_wire;
 use crate::failover::running::Running;
 
-/// Answers for the shards of this host. Clones share everything.
+/// Implements the service for the shards of this host. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct ShardsHere {
     pub(crate) history: History,

@@ -1,4 +1,4 @@
-//! Streams to peers that end when a cluster stops. By themselves they last as long as both ends do.
+//! Ends the streams to peers when a cluster stops. Otherwise they last as long as both ends do.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use proto::temporal::server::api::adminservice::v1 as admin;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, async_trait};
 
-/// Another endpoint, until `stop`.
+/// Wraps an endpoint and ends its streams when `stop` is cancelled.
 pub(crate) struct Draining {
     pub(crate) endpoint: Arc<dyn ReplicationEndpoint>,
     pub(crate) stop: CancellationToken,

@@ -1,4 +1,4 @@
-//! HTTP endpoints: the pages for machines that watch (`/healthz`, `/readyz` and `/metrics`), and the public API.
+//! HTTP endpoints: the monitoring pages (`/healthz`, `/readyz` and `/metrics`), and the public API.
 
 use std::{convert::Infallible, future::Future, sync::Arc};
 
@@ -25,7 +25,7 @@ use crate::{
     ports::Spawner,
 };
 
-/// What GET of a path answers: a status, a content type and a text.
+/// The response to a GET: a status, a content type and a body.
 pub(crate) type Page = (StatusCode, &'static str, String);
 
 /// Returns the page at a path; `None` if there is none.
@@ -35,17 +35,17 @@ pub(crate) type Pages = Arc<dyn Fn(&str) -> Option<BoxFuture<'static, Page>> + S
 #[derive(Clone)]
 pub(crate) struct Api {
     pub(crate) methods: HttpApi<Routes>,
-    /// If gRPC has TLS, the API has it here, too; the pages have none.
+    /// If gRPC uses TLS, so does the HTTP API; the monitoring pages do not need it.
     pub(crate) tls: Option<(Server, Refused)>,
-    /// Calls under way. When it is closed, there are no new ones.
+    /// The in-flight calls. Once the tracker is closed, new calls are rejected.
     pub(crate) calls: TaskTracker,
-    /// Answers the callers of Nexus handlers, and callbacks.
+    /// Serves Nexus requests and callbacks.
     pub(crate) nexus: NexusService,
-    /// Pages for operators.
+    /// The operator console.
     pub(crate) console: Console,
 }
 
-/// What is answered on a socket.
+/// What is served on a socket.
 #[derive(Clone)]
 pub(crate) struct Site {
     pub(crate) pages: Pages,
@@ -53,7 +53,7 @@ pub(crate) struct Site {
     pub(crate) api: Option<Api>,
 }
 
-/// Answer on a socket until `stop`. Then open connections are dropped: monitoring systems connect again.
+/// Serves a socket until `stop`. Open connections are then dropped; monitoring systems reconnect.
 pub(crate) async fn serve(listener: TcpListener, site: Site, spawn: Spawner, stop: impl Future<Output = ()>) {
     let mut stop = std::pin::pin!(stop);
     loop {
@@ -62,7 +62,7 @@ pub(crate) async fn serve(listener: TcpListener, site: Site, spawn: Spawner, sto
             accepted = listener.accept() => accepted,
         };
         let Ok((stream, from)) = accepted else {
-            // The caller may have gone, or there are too many connections. In neither case does this stop listening.
+            // The caller may be gone, or there are too many connections. Neither is a reason to stop listening.
             tokio::time::sleep(PAUSE).await;
             continue;
         };
@@ -83,7 +83,7 @@ pub(crate) async fn serve(listener: TcpListener, site: Site, spawn: Spawner, sto
 }
 
 impl Site {
-    /// Answer the requests of a connection. `has_api`: also those for the API.
+    /// Serves the requests of a connection. `has_api`: API requests are served too.
     async fn converse<S>(self, stream: S, has_api: bool)
     where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send,
@@ -93,7 +93,7 @@ impl Site {
             request.extensions_mut().insert(caller.clone());
             async move { Ok::<_, Infallible>(site.answer(request, has_api).await) }
         });
-        // A caller that breaks off is its own affair.
+        // A connection that the caller aborts is not a server error.
         let _broken = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
     }
 
@@ -133,7 +133,7 @@ impl Api {
     }
 }
 
-/// Whether a caller begins with a handshake of TLS, and not with a request.
+/// Whether a connection starts with a TLS handshake rather than a request.
 async fn asks_for_tls(stream: &TcpStream) -> bool {
     let mut first = [0];
     matches!(timeout(PATIENCE, stream.peek(&mut first)).await, Ok(Ok(1))) && first == [HANDSHAKE]
@@ -142,11 +142,11 @@ async fn asks_for_tls(stream: &TcpStream) -> bool {
 /// Plain text.
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The first byte of TLS. No request begins with it.
+/// The first byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE: u8 = 22;
 
-/// How long a caller may take to say anything.
+/// How long a caller may take to send its first byte.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// After an accept that failed.
+/// The delay after a failed accept.
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);

@@ -1,7 +1,7 @@
-//! Sockets that a cluster answers on.
+//! The sockets that a cluster listens on.
 //!
-//! A process opens all its sockets before anything else. So if a port is taken, it says that in one line, and nothing
-//! is half started. A socket that systemd passes on takes the place of the one with its address.
+//! A process opens all its sockets before anything else, so a port that is in use yields a one-line error and nothing
+//! is left half started. A socket inherited from systemd replaces the one with the same address.
 
 #![allow(clippy::disallowed_methods, reason = "sockets are opened here")]
 
@@ -16,13 +16,13 @@ use tokio::net::{TcpListener, UdpSocket};
 pub struct Listeners {
     /// For gRPC, if the process runs a frontend.
     pub grpc: Option<TcpListener>,
-    /// For gRPC of the other processes of the cluster, if there are any.
+    /// For gRPC from the other processes of the cluster, if there are any.
     pub internal: Option<TcpListener>,
-    /// For gossip of the other processes, if there are any.
+    /// For gossip with the other processes, if there are any.
     pub gossip: Option<UdpSocket>,
-    /// For `/healthz`, if anywhere.
+    /// For `/healthz`, if configured.
     pub http: Option<TcpListener>,
-    /// For `/metrics`, if anywhere.
+    /// For `/metrics`, if configured.
     pub metrics: Option<TcpListener>,
 }
 
@@ -38,11 +38,11 @@ pub struct ListenError {
 }
 
 impl Listeners {
-    /// Open the sockets that a configuration names.
+    /// Opens the sockets that a configuration specifies.
     ///
     /// # Errors
     ///
-    /// [`ListenError`]; none is left open.
+    /// [`ListenError`]; no socket is left open.
     pub async fn bind(config: &Config) -> Result<Self, ListenError> {
         let failed =
             |purpose, address, error| ListenError { cluster: config.cluster.name.clone(), purpose, address, error };
@@ -79,7 +79,7 @@ impl Listeners {
     }
 }
 
-/// The sockets that systemd keeps open from one process to the next.
+/// The sockets inherited from systemd, which keeps them open across restarts.
 fn passed_on() -> io::Result<BTreeMap<SocketAddr, std::net::TcpListener>> {
     let (mut passed, mut sockets) = (ListenFd::from_env(), BTreeMap::new());
     for number in 0..passed.len() {

@@ -1,4 +1,4 @@
-//! Sockets and what stands before the services: TLS, authorization, HTTP endpoints, reflection.
+//! Sockets and the layers in front of the services: TLS, authorization, HTTP endpoints, reflection.
 
 pub(crate) mod draining;
 pub(crate) mod entrance;

@@ -1,6 +1,6 @@
-//! Server reflection, built when it is first used.
+//! Server reflection, built on first use.
 //!
-//! Hardly anybody uses it, and reading the descriptors of every service costs milliseconds and megabytes.
+//! It is rarely used, and parsing the descriptors of every service costs milliseconds and megabytes.
 
 use std::{
     convert::Infallible,
@@ -25,7 +25,7 @@ pub(crate) struct V1;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct V1Alpha;
 
-/// Add both to what a server answers.
+/// Adds both versions to a server's routes.
 pub(crate) fn add_to(routes: Routes) -> Routes {
     routes.add_service(Reflection(V1)).add_service(Reflection(V1Alpha))
 }

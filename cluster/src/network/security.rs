@@ -1,4 +1,4 @@
-//! The certificates that a running cluster shows, and those that it accepts.
+//! The certificates that a running cluster presents, and those that it accepts.
 
 use std::{collections::BTreeMap, fs, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -24,7 +24,7 @@ use crate::{
 /// Certificates of one process. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Security {
-    /// The TLS server at the public port; `None`: without TLS.
+    /// The TLS server for the public port; `None` without TLS.
     pub(crate) frontend: Option<Server>,
     /// The TLS server for other processes of the cluster.
     pub(crate) inside: Option<Server>,
@@ -35,20 +35,20 @@ pub(crate) struct Security {
 }
 
 impl Security {
-    /// Read everything that a configuration names.
+    /// Loads the certificates and keys that a configuration specifies.
     ///
     /// # Errors
     ///
-    /// Every mistake, by its key.
+    /// Every problem, with its configuration key.
     pub(crate) fn load(config: &Config) -> Result<Self, Vec<Problem>> {
         Self::of(&config.tls, config.gossip_keys.as_deref())
     }
 
-    /// Read everything that TLS names, and the keys of gossip.
+    /// Loads the files of a TLS configuration, and the gossip keys.
     ///
     /// # Errors
     ///
-    /// Every mistake, by its key.
+    /// Every problem, with its configuration key.
     pub(crate) fn of(tls: &Tls, gossip: Option<&Path>) -> Result<Self, Vec<Problem>> {
         let mut problems = Vec::new();
         let frontend = noted(tls.frontend.as_ref().map(Server::load), &mut problems);
@@ -62,7 +62,7 @@ impl Security {
         }
     }
 
-    /// The same, for a process that is about to start.
+    /// Like `load`, for process startup: combines the problems into one error.
     pub(crate) fn begin(config: &Config) -> Result<Self, Failed> {
         Self::load(config).map_err(|problems| {
             let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
@@ -70,7 +70,7 @@ impl Security {
         })
     }
 
-    /// The ways to other clusters.
+    /// The connector to other clusters.
     pub(crate) fn to_peers(&self) -> Connector {
         ports::secured({
             let peers = self.peers.clone();
@@ -78,13 +78,13 @@ impl Security {
         })
     }
 
-    /// The ways to other processes of the cluster.
+    /// The connector to the other processes of the cluster.
     pub(crate) fn to_hosts(&self) -> Connector {
         let caller = self.caller_inside.clone();
         ports::secured(move |_| caller.clone())
     }
 
-    /// Gossip of the process at `me`, over a socket; with a key, where there is one.
+    /// The gossip socket of the process at `me`, authenticated if gossip keys are configured.
     pub(crate) fn gossip(&self, socket: UdpSocket, me: SocketAddr, seed: u64) -> Arc<dyn Socket> {
         let socket = Arc::new(socket);
         match &self.gossip {
@@ -96,7 +96,7 @@ impl Security {
         }
     }
 
-    /// Check the files regularly from now on, and warn when certificates end.
+    /// Starts reloading the files periodically, and warns about expiring certificates.
     pub(crate) fn watch(&self, ports: &Ports, metrics: &Metrics) {
         let (mut all, Self { frontend, inside, caller_inside, .. }) = (Vec::<Box<dyn Live>>::new(), self.clone());
         all.extend(frontend.into_iter().chain(inside).map(|server| Box::new(server) as Box<dyn Live>));
@@ -121,7 +121,7 @@ fn noted<T>(loaded: Option<Result<T, Vec<Problem>>>, problems: &mut Vec<Problem>
     match loaded? {
         Ok(loaded) => Some(loaded),
         Err(more) => {
-            // Both ends of one section may be made of the same files.
+            // The server and the client of one section may use the same files.
             problems.extend(more);
             problems.dedup();
             None
@@ -129,7 +129,7 @@ fn noted<T>(loaded: Option<Result<T, Vec<Problem>>>, problems: &mut Vec<Problem>
     }
 }
 
-/// Looks at files again and again.
+/// Reloads the certificate files periodically.
 struct Watch {
     all: Vec<Box<dyn Live>>,
     clock: Clock,
@@ -171,7 +171,7 @@ impl Watch {
         }
     }
 
-    /// Measure when certificates end, and warn when it is time.
+    /// Updates the expiry metrics and, if `is_said`, logs the certificates that are close to expiry.
     fn look_at_ends(&self, is_said: bool) {
         let families = self.metrics.families();
         let now = (self.clock)().seconds();
@@ -206,7 +206,7 @@ fn seconds(time: Duration) -> i64 {
     i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// Accept callers with a successful TLS handshake. Others are logged and counted.
+/// Accepts callers that complete a TLS handshake. The others are logged and counted.
 pub(crate) fn accept(
     listener: TcpListener,
     server: Server,
@@ -220,7 +220,7 @@ pub(crate) fn accept(
     Handshakes::accept(listener, server, spawn, refused).inspect(move |_| connections.inc())
 }
 
-/// Logs and counts callers that are refused at a port.
+/// Returns a callback that logs and counts the callers that are rejected at a port.
 pub(crate) fn refusals(port: &'static str, metrics: &Metrics, span: Span) -> Refused {
     let (quiet, metrics) = (Quiet::default(), metrics.clone());
     Arc::new(move |from: SocketAddr, reason: Reason| {
@@ -231,7 +231,7 @@ pub(crate) fn refusals(port: &'static str, metrics: &Metrics, span: Span) -> Ref
     })
 }
 
-/// Tells [`metadata::Guard`] which certificate a caller showed, or which secret.
+/// Passes the certificate or secret that a caller presented on to [`metadata::Guard`].
 #[derive(Clone)]
 pub(crate) struct Introduced<I> {
     pub(crate) check: I,
@@ -257,5 +257,5 @@ fn certificate(names: Names) -> metadata::Certificate {
     metadata::Certificate::new(names.list(), move |cluster| names.is_of_cluster(cluster))
 }
 
-/// So that what is drawn here is drawn nowhere else.
+/// Mixed into the seed, so that this random sequence differs from all others.
 const SEED: u64 = 0x676f_7373_6970_6b65;

@@ -1,4 +1,4 @@
-//! Asks a web server once: for keys, for a decision, to take a message, or what a run wants of it.
+//! One-off HTTP requests: for token keys, authorization decisions, webhooks, and the outbound requests of runs.
 
 #![allow(clippy::disallowed_methods, reason = "whom the operator names is outside of what a simulator plays")]
 
@@ -19,13 +19,13 @@ use tokio::{
     time::timeout,
 };
 
-/// What a web server is sent: JSON, and headers beside the usual ones.
+/// A POST request: a JSON body, and additional headers.
 pub(crate) struct Question {
     pub(crate) headers: Vec<(&'static str, String)>,
     pub(crate) body: Vec<u8>,
 }
 
-/// An address for the log. Of a URL that is its origin alone: its user, path and query may be secrets.
+/// An address in a form that is safe to log. A URL is reduced to its origin: its user, path and query may be secrets.
 pub(crate) fn shown(address: &str) -> String {
     if !is_url(address) {
         return address.to_owned();
@@ -44,7 +44,7 @@ fn host(uri: &Uri) -> (Option<&str>, &str) {
     authority.rsplit_once('@').map_or((None, authority), |(login, host)| (Some(login), host))
 }
 
-/// The contents of a file or of a page.
+/// The contents of a file or of a URL.
 pub(crate) async fn fetch(address: &str, patience: Duration) -> Result<Vec<u8>, String> {
     if is_url(address) {
         return ask(address, None, patience).await;
@@ -53,7 +53,7 @@ pub(crate) async fn fetch(address: &str, patience: Duration) -> Result<Vec<u8>, 
     fs::read(path).map_err(|error| error.to_string())
 }
 
-/// Send a server something, or nothing, and return the answer.
+/// Sends a POST, or a GET if there is nothing to post, and returns the response body.
 pub(crate) async fn ask(url: &str, question: Option<Question>, patience: Duration) -> Result<Vec<u8>, String> {
     let answer = timeout(patience, answer(url, question)).await;
     answer.unwrap_or_else(|_| Err(format!("does not answer within {} ms", patience.as_millis())))
@@ -66,7 +66,7 @@ async fn answer(url: &str, question: Option<Question>) -> Result<Vec<u8>, String
         if response.status().is_success() {
             return Ok(response.into_body().into());
         }
-        // What is posted goes only where the operator said.
+        // A POST goes only to the URL that the operator configured.
         let location =
             response.headers().get(LOCATION).filter(|_| question.is_none() && response.status().is_redirection());
         let next = location.and_then(|location| redirected(&uri, location.to_str().ok()?));
@@ -75,7 +75,7 @@ async fn answer(url: &str, question: Option<Question>) -> Result<Vec<u8>, String
     Err(format!("redirects more than {REDIRECTS} times"))
 }
 
-/// Where a redirect leads, unless that is from TLS to none.
+/// The target of a redirect, unless it downgrades from TLS.
 fn redirected(from: &Uri, location: &str) -> Option<Uri> {
     let (scheme, authority) = (from.scheme_str()?, from.authority()?);
     let is_path = location.starts_with('/') && !location.starts_with("//");
@@ -118,12 +118,12 @@ fn broken(why: impl ToString) -> Broken {
     Broken::Other(why.to_string())
 }
 
-/// Sends requests, each on a connection of its own. It reads the system's authorities when it first needs them.
+/// Sends requests, each on its own connection. The system's root certificates are loaded on first use.
 #[derive(Default)]
 pub(crate) struct Client(OnceLock<tls::Client>);
 
 impl Client {
-    /// Send a request to one of these addresses and no other. The body of the response may have `largest` bytes.
+    /// Sends a request to one of these addresses and no other. The response body is limited to `largest` bytes.
     pub(crate) async fn exchange(
         &self,
         request: Request<Bytes>,
@@ -178,7 +178,7 @@ async fn converse(
             Err(error) => Err(broken(error)),
         }
     };
-    // The connection lives only for this answer.
+    // The connection is used for this response only.
     let mut answer = std::pin::pin!(answer);
     tokio::select! {
         answer = &mut answer => answer,
@@ -189,15 +189,15 @@ async fn converse(
     }
 }
 
-/// Bytes of the headers of a response.
+/// The maximum size of the response headers, in bytes.
 const LARGEST_HEAD: usize = 128 << 10;
 
-/// The most that a server may answer, in bytes.
+/// The maximum size of a response body, in bytes.
 const LARGEST: usize = 1 << 20;
 
 const AGENT: &str = concat!("meridian/", env!("CARGO_PKG_VERSION"));
 
-/// A page is followed through so many redirects.
+/// The maximum number of redirects that a GET follows.
 const REDIRECTS: usize = 3;
 
 #[cfg(test)]

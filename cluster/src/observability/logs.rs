@@ -7,7 +7,7 @@ use tracing_subscriber::{
     EnvFilter, Layer as _, fmt::writer::BoxMakeWriter, layer::SubscriberExt as _, util::SubscriberInitExt as _,
 };
 
-/// Write log entries as a configuration says. Only the first call in a process has an effect.
+/// Sets up logging as configured. Only the first call in a process has an effect.
 pub fn begin(log: &Log) {
     if let Some(endpoint) = crate::observability::telemetry::endpoint() {
         return begin_followed(log, &endpoint);
@@ -15,14 +15,14 @@ pub fn begin(log: &Log) {
     let (writer, is_terminal) = output(log);
     let subscriber =
         tracing_subscriber::fmt().with_env_filter(filter(log.level)).with_ansi(is_terminal).with_writer(writer);
-    // Only fails when something else logs already.
+    // Fails only if a subscriber is already installed.
     let _second = match log.format {
         Format::Json => subscriber.json().flatten_event(true).with_current_span(false).try_init(),
         Format::Text => subscriber.with_target(false).try_init(),
     };
 }
 
-/// The same, and calls are followed.
+/// Like `begin`, and also exports traces of calls.
 fn begin_followed(log: &Log, endpoint: &str) {
     let (writer, is_terminal) = output(log);
     let layer = tracing_subscriber::fmt::layer().with_ansi(is_terminal).with_writer(writer);
@@ -34,7 +34,7 @@ fn begin_followed(log: &Log, endpoint: &str) {
         Ok(layer) => (Some(layer), None),
         Err(trouble) => (None, Some(trouble)),
     };
-    // Only fails when something else logs already.
+    // Fails only if a subscriber is already installed.
     let _second = tracing_subscriber::registry().with(layer.with_filter(filter(log.level))).with(followed).try_init();
     if let Some(trouble) = trouble {
         tracing::error!(endpoint, trouble, "calls are not followed");

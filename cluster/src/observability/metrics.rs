@@ -1,6 +1,6 @@
-//! The metrics of a cluster, under the names that dashboards for Temporal use.
+//! The metrics of a cluster, under the names that Temporal dashboards use.
 //!
-//! Counters have no suffix `_total`; times are in seconds. Each cluster of a process has a registry of its own.
+//! Counters have no `_total` suffix; times are in seconds. Each cluster of a process has its own registry.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,25 +24,25 @@ use tracing::{error, info, warn};
 
 use crate::ports::Clock;
 
-/// The counters of one cluster. Clones share them.
+/// The metrics of one cluster. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     registry: Registry,
     families: Arc<Families>,
 }
 
-/// What can be counted.
+/// The metric families.
 #[derive(Debug)]
 pub struct Families {
-    /// Whether the dynamic configuration cannot be used, and an old one is.
+    /// Whether the dynamic configuration is invalid, so that the previous one is in use.
     pub dynamic_config_update_failure: IntGauge,
-    /// Certificates of this process that end soon.
+    /// Certificates of this process that expire soon.
     pub certificates_expiring: IntGauge,
-    /// Certificates of this process that have ended.
+    /// Certificates of this process that have expired.
     pub certificates_expired: IntGauge,
-    /// Until one of them ends.
+    /// Seconds until each certificate expires.
     pub certificate_expires_seconds: IntGaugeVec,
-    /// Checks that found certificates which cannot be used.
+    /// Reloads that found unusable certificates.
     pub certificate_refresh_failures: IntCounter,
     /// Connections with a successful TLS handshake.
     pub tls_connections: IntCounterVec,
@@ -50,37 +50,37 @@ pub struct Families {
     pub tls_handshakes_refused: IntCounterVec,
     /// Requests by `operation` and `namespace`.
     pub service_requests: IntCounterVec,
-    /// Requests that failed without the caller's fault.
+    /// Requests that failed through no fault of the caller.
     pub service_errors: IntCounterVec,
-    /// The same by `error_type`.
+    /// Failed requests by `error_type`.
     pub service_error_with_type: IntCounterVec,
-    /// Requests that were refused because their caller may not do that.
+    /// Requests that were rejected because the caller is not authorized.
     pub service_errors_unauthorized: IntCounterVec,
-    /// Requests that were refused because nobody could say whether their caller may do that.
+    /// Requests that were rejected because authorization could not be decided.
     pub service_errors_authorize_failed: IntCounterVec,
-    /// How long requests took; polls wait, and are not slow because of it.
+    /// Request latency. Long polls wait by design, which does not make them slow.
     pub service_latency: HistogramVec,
-    /// Requests that are being answered.
+    /// Requests in flight.
     pub service_pending_requests: IntGaugeVec,
     /// Replication tasks that a peer has not acknowledged.
     pub replication_tasks_lag: IntGaugeVec,
     /// Age of the oldest of them.
     pub replication_lag_seconds: prometheus::GaugeVec,
-    /// Namespaces of which a peer is getting a full resend.
+    /// Namespaces that are being resynced to a peer.
     pub replication_seeding: IntGaugeVec,
     /// Whether a peer was disconnected for longer than tasks are kept for it.
     pub replication_gap: IntGaugeVec,
-    /// How often a shard has panicked, and was started again.
+    /// How often a shard has panicked and was restarted.
     pub shard_panics: prometheus::IntCounter,
-    /// Shards that panic again and again.
+    /// Shards that panic repeatedly.
     pub shards_failing: IntGauge,
-    /// Whether the quorum of this cluster has a leader, and so can decide.
+    /// Whether this cluster's quorum has a leader, and so can make decisions.
     pub quorum_leader: IntGauge,
-    /// How many members of the quorum can be lost before it has no majority.
+    /// How many more quorum members can fail without losing the majority.
     pub quorum_spare_members: IntGauge,
-    /// For how long this cluster may answer for namespaces about which the quorum decides.
+    /// The time left on this cluster's lease for the namespaces that the quorum governs.
     pub quorum_lease_seconds: prometheus::Gauge,
-    /// For how long a limit has kept tasks from being sent.
+    /// How long a limit has kept tasks from being sent.
     pub replication_held_back_seconds: prometheus::GaugeVec,
     /// Events of a namespace that a peer has not acknowledged.
     pub replication_lag_events: IntGaugeVec,
@@ -88,21 +88,21 @@ pub struct Families {
     pub replication_lag_bytes: IntGaugeVec,
     /// Age of the oldest of them.
     pub replication_namespace_lag_seconds: prometheus::GaugeVec,
-    /// Shards that this host has, or is taking over.
+    /// Shards that this host owns or is acquiring.
     pub numshards_gauge: IntGauge,
-    /// Bytes that a cache may hold.
+    /// The capacity of a cache, in bytes.
     pub cache_size: IntGaugeVec,
-    /// Bytes that it holds.
+    /// The bytes in a cache.
     pub cache_usage: IntGaugeVec,
-    /// Things in it.
+    /// The entries in a cache.
     pub cache_entries: IntGaugeVec,
-    /// Things that were taken out of it to make room.
+    /// The entries evicted from a cache.
     pub cache_evictions: IntGaugeVec,
-    /// Bytes of requests that wait for a shard's answer.
+    /// Bytes of the requests that are waiting for a shard's reply.
     pub history_requests_waiting_bytes: IntGauge,
-    /// Requests that were refused because too much waits.
+    /// Requests that were rejected because too many bytes were waiting.
     pub history_requests_refused: IntGauge,
-    /// Polls that wait.
+    /// Waiting polls.
     pub pending_polls: IntGauge,
     /// Task queues in memory.
     pub loaded_task_queue_count: IntGauge,
@@ -114,41 +114,41 @@ pub struct Families {
     pub replication_tasks_failed: IntCounterVec,
     /// From a peer's write of a task until it is durable here.
     pub replication_latency: HistogramVec,
-    /// Runs of which a peer made something else than we did.
+    /// Runs for which a peer's digest differs from ours.
     pub replication_digest_mismatches: IntCounterVec,
     /// Peers' tasks in quarantine.
     pub replication_quarantined: IntGaugeVec,
-    /// Names that stand for two namespaces, of which one is to be in both clusters.
+    /// Names that belong to two different namespaces, one of which should be in both clusters.
     pub namespace_name_collisions: IntGaugeVec,
-    /// Branches that gave way to one of a peer.
+    /// Branches that were superseded by a peer's branch.
     pub replication_conflicts: IntCounterVec,
     /// Events on branches that are not current.
     pub replication_lost_events: IntCounterVec,
     /// Their bytes.
     pub replication_lost_bytes: IntCounterVec,
-    /// Inputs of losing branches, by what became of them.
+    /// Inputs of losing branches, by outcome.
     pub replication_reapplied: IntCounterVec,
-    /// Shards that had to be taken over again.
+    /// Shards that had to be reacquired.
     pub sharditem_acquisition_lost_count: IntCounter,
     /// Namespaces that became active here.
     pub namespace_promotions: IntCounter,
-    /// Requests of runs to Nexus handlers and to the receivers of callbacks.
+    /// Requests from runs to Nexus handlers and callback receivers.
     pub nexus_outbound_requests: IntCounterVec,
-    /// How long writes were held back by handovers.
+    /// How long handovers paused writes.
     pub handover_pause_seconds: HistogramVec,
-    /// Handovers by how they ended.
+    /// Handovers by outcome.
     pub handovers: IntCounterVec,
-    /// Which program this is.
+    /// The version of this binary.
     pub build_information: IntGaugeVec,
 }
 
 impl Metrics {
-    /// Count a request to a Nexus handler or to the receiver of a callback.
+    /// Counts a request to a Nexus handler or a callback receiver.
     pub(crate) fn nexus_request(&self, namespace: &str, method: &str, outcome: &str) {
         self.families.nexus_outbound_requests.with_label_values(&[namespace, method, outcome]).inc();
     }
 
-    /// With all counts at zero. Every series has the cluster's name.
+    /// Creates the metrics, all at zero. Every series is labelled with the cluster's name.
     #[must_use]
     pub fn new(cluster: &str) -> Self {
         let labels = [("cluster".to_owned(), cluster.to_owned())].into();
@@ -158,18 +158,18 @@ impl Metrics {
         Self { registry, families }
     }
 
-    /// What can be counted.
+    /// The metric families.
     #[must_use]
     pub fn families(&self) -> &Families {
         &self.families
     }
 
-    /// Where other parts of the cluster register what they count.
+    /// The registry in which other parts of the cluster register their metrics.
     pub(crate) fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// As Prometheus reads them.
+    /// Renders the metrics in the Prometheus text format.
     #[must_use]
     pub fn render(&self) -> String {
         let mut text = Vec::new();
@@ -179,7 +179,7 @@ impl Metrics {
 }
 
 impl Metrics {
-    /// Counts shards' reports, and logs those that operators should know of.
+    /// Returns a callback that counts the shards' reports, and logs those that matter to operators.
     #[must_use]
     pub fn reporter(&self, metadata: Metadata, now: Clock) -> Arc<dyn Fn(ShardId, Report) + Send + Sync> {
         let families = Arc::clone(&self.families);
@@ -271,7 +271,7 @@ impl Metrics {
 }
 
 impl Metrics {
-    /// A handover is over.
+    /// Records a finished handover.
     pub fn handover(&self, namespace: &str, to: &ClusterName, outcome: &Outcome) {
         let (name, paused) = match outcome {
             Outcome::Moved { paused, .. } => ("moved", Some(*paused)),
@@ -315,12 +315,12 @@ impl Meter for Metrics {
     }
 }
 
-/// A count of the core, which is never negative.
+/// Converts a count from the core, which is never negative.
 fn unsigned(count: i64) -> u64 {
     u64::try_from(count).unwrap_or_default()
 }
 
-/// What dashboards call an error.
+/// The `error_type` label for a status code, as dashboards expect it.
 fn error_type(code: Code) -> Option<&'static str> {
     Some(match code {
         Code::Ok => return None,
@@ -342,13 +342,13 @@ fn error_type(code: Code) -> Option<&'static str> {
     })
 }
 
-/// Whether operators should know of an error. Mistakes of callers do not count.
+/// Whether an error is the server's fault, and so matters to operators. Caller errors do not count.
 fn is_our_fault(code: Code) -> bool {
     matches!(code, Code::Unknown | Code::Internal | Code::Unavailable | Code::DataLoss | Code::DeadlineExceeded)
 }
 
 impl Families {
-    /// What a peer does not have of a namespace.
+    /// Records the unreplicated data of a namespace for a peer.
     pub fn lag(&self, namespace: &str, peer: &str, exposure: &Exposure, age: Duration) {
         let labels = [namespace, peer];
         let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
@@ -357,7 +357,7 @@ impl Families {
         self.replication_namespace_lag_seconds.with_label_values(&labels).set(age.as_secs_f64());
     }
 
-    /// What the shards of this host have in memory.
+    /// Records the memory use of this host's shards.
     pub fn memory(&self, memory: &Memory) {
         let of_workflows = ["mutablestate"];
         let gauge = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
@@ -582,13 +582,13 @@ impl Families {
     }
 }
 
-/// Times, in seconds.
+/// Registers a histogram of durations, in seconds.
 pub(crate) fn times(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> HistogramVec {
     let opts = HistogramOpts::new(name, help).buckets(LATENCIES.to_vec());
     registered(registry, HistogramVec::new(opts, labels).expect(CONSTANT))
 }
 
-/// Something that is counted.
+/// Registers a counter.
 pub(crate) fn counter(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
     registered(registry, IntCounterVec::new(Opts::new(name, help), labels).expect(CONSTANT))
 }
@@ -612,7 +612,7 @@ fn registered<C: Collector + Clone + 'static>(registry: &Registry, family: C) ->
 
 const CONSTANT: &str = "names are constants, each used once";
 
-/// Buckets of latencies in seconds. An answer of this host takes about a millisecond, a poll about a minute.
+/// Latency buckets in seconds. A call that this host serves takes about a millisecond, a long poll about a minute.
 const LATENCIES: [f64; 16] =
     [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 70.0];
 

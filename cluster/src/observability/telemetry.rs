@@ -1,9 +1,9 @@
-//! Sends traces of calls between hosts to a collector, by OTLP.
+//! Exports traces of calls to a collector over OTLP.
 //!
-//! A call has a span on each host, one below it for the way to another host, and one for the write of the store that
-//! answers it. The W3C trace context connects them: that of the caller is used, and other hosts get ours. The standard
-//! environment variables say where traces go (`OTEL_EXPORTER_OTLP_ENDPOINT`, `OTEL_SERVICE_NAME`, `OTEL_TRACES_SAMPLER`
-//! and others). Without an endpoint, calls are not traced.
+//! A call has a span on each host, a child span for the hop to another host, and one for the store write that serves
+//! it. W3C trace context links them: the caller's context is adopted, and ours is propagated to other hosts. The
+//! standard environment variables configure the export (`OTEL_EXPORTER_OTLP_ENDPOINT`, `OTEL_SERVICE_NAME`,
+//! `OTEL_TRACES_SAMPLER` and others). Without an endpoint, calls are not traced.
 
 #![allow(
     clippy::disallowed_methods,
@@ -41,7 +41,7 @@ use tracing::{Instrument, Level, Span, Subscriber, field::Empty, info_span, warn
 use tracing_opentelemetry::{OpenTelemetryLayer, OpenTelemetrySpanExt as _};
 use tracing_subscriber::{Layer, filter::Targets, registry::LookupSpan};
 
-/// The collector of this process's spans.
+/// The tracer provider of this process.
 static PROVIDER: OnceLock<SdkTracerProvider> = OnceLock::new();
 
 /// The endpoint in the environment; `None` if there is none, or traces are switched off.
@@ -53,12 +53,12 @@ pub fn endpoint() -> Option<String> {
     said("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").or_else(|| said("OTEL_EXPORTER_OTLP_ENDPOINT")).filter(|_| !is_off)
 }
 
-/// Sends the spans of calls to an endpoint such as `http://127.0.0.1:4317` by gRPC. To be called within a runtime, and
-/// once in a process.
+/// Returns a layer that exports the spans of calls over gRPC to an endpoint such as `http://127.0.0.1:4317`. Must be
+/// called within a runtime, and only once per process.
 ///
 /// # Errors
 ///
-/// What is wrong with the endpoint.
+/// If the endpoint is invalid.
 pub fn layer<S>(endpoint: &str) -> Result<impl Layer<S> + Send + Sync, String>
 where
     S: Subscriber + for<'a> LookupSpan<'a> + Send + Sync,
@@ -81,7 +81,7 @@ where
     Ok(layer.with_filter(Targets::new().with_target(TARGET, Level::INFO)))
 }
 
-/// Send the remaining spans. Takes a few seconds at most.
+/// Flushes the remaining spans. Takes a few seconds at most.
 pub async fn end() {
     let Some(provider) = PROVIDER.get() else { return };
     match tokio::task::spawn_blocking(|| provider.shutdown()).await {
@@ -91,7 +91,7 @@ pub async fn end() {
     }
 }
 
-/// The same routes, and each call is followed if somebody collects spans.
+/// Wraps routes so that each call is traced, if spans are exported.
 pub(crate) fn followed(routes: Routes) -> Routes {
     if PROVIDER.get().is_none() {
         return routes;
@@ -123,7 +123,7 @@ where
         let of_answer = span.clone();
         let told = answer.inspect(move |outcome| {
             if let Ok(response) = outcome {
-                // A successful call has its status after the answer, where this does not look.
+                // A successful call has its status in the trailers, which are not inspected here.
                 let code = response.headers().get("grpc-status").and_then(|code| code.to_str().ok()).unwrap_or("0");
                 of_answer.record("rpc.grpc.status_code", code);
             }
@@ -132,7 +132,7 @@ where
     }
 }
 
-/// The span of a call. If the call names its caller's span, it is below that.
+/// Creates the span of a call, as a child of the caller's span if the request names one.
 fn span<B>(request: &Request<B>) -> Span {
     let (service, method) = request.uri().path().trim_start_matches('/').rsplit_once('/').unwrap_or_default();
     let span = info_span!(
@@ -149,19 +149,19 @@ fn span<B>(request: &Request<B>) -> Span {
         temporalWorkflowID = Empty,
     );
     let of_caller = TraceContextPropagator::new().extract(&Taken(request.headers()));
-    // A span that is not collected has no parent.
+    // A span that is not recorded cannot have a parent.
     let _nobody = span.set_parent(of_caller);
     span
 }
 
-/// The caller's address, if the connection shows it.
+/// The caller's address, if the connection provides it.
 fn peer<B>(request: &Request<B>) -> Option<String> {
     let plain = || request.extensions().get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
     let secured = request.extensions().get::<Caller>().map(|caller| caller.address);
     secured.or_else(plain).map(|address| address.to_string())
 }
 
-/// Headers that are read.
+/// Reads the trace context from headers.
 struct Taken<'a>(&'a HeaderMap);
 
 impl Extractor for Taken<'_> {
@@ -174,7 +174,7 @@ impl Extractor for Taken<'_> {
     }
 }
 
-/// Headers that are written.
+/// Writes the trace context to headers.
 struct Given<'a>(&'a mut MetadataMap);
 
 impl Injector for Given<'_> {

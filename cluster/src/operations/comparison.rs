@@ -1,4 +1,4 @@
-//! In what two clusters hold a run differently.
+//! The differences between two clusters' copies of a run.
 
 use proto::meridian::verification::v1::{Aspect, Kind, RunDigest};
 
@@ -34,7 +34,7 @@ pub(super) fn compare(here: Option<&RunDigest>, there: Option<&RunDigest>) -> Ve
             (ours, theirs) => aspects.push(aspect(Kind::Branch, told(ours), told(theirs))),
         }
     }
-    // Of other events other states are made.
+    // Different events already explain a different state.
     let is_explained = aspects.iter().any(|aspect| !matches!(aspect.kind(), Kind::CurrentRun | Kind::Status));
     if here.state != there.state && !is_explained {
         aspects.push(aspect(Kind::State, format!("{:016x}", here.state), format!("{:016x}", there.state)));

@@ -1,4 +1,4 @@
-//! Digests of what this cluster has stored, for comparing it with another one.
+//! Digests of what this cluster has stored, for comparison with another cluster.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ use tonic::Status;
 
 use super::{Operations, refused, routing::told, run_id};
 
-/// Digests by shard, for the number of shards in the request.
+/// Returns one digest per shard, using the shard count in the request.
 pub(super) async fn sum(
     operations: &Operations,
     request: SumRunDigestsRequest,
@@ -47,7 +47,7 @@ pub(super) async fn sum(
     }
 }
 
-/// Digests of runs, of all or of some shards, or of runs that are named.
+/// Returns the digests of the runs in all or some shards, or of the named runs.
 pub(super) async fn list(
     operations: &Operations,
     request: ListRunDigestsRequest,
@@ -81,7 +81,7 @@ pub(super) async fn list(
     }
 }
 
-/// Digests of the batches of one branch, from the host that has the run.
+/// Returns the digests of the batches of one branch, from the host that owns the run.
 pub(super) async fn batches(
     operations: &Operations,
     request: ListBatchDigestsRequest,
@@ -127,7 +127,7 @@ async fn batches_here(
     Ok(ListBatchDigestsResponse { batches: batches.collect(), next_event_id: page.next.map_or(0, |next| next.0) })
 }
 
-/// The digest of one run, if it is here.
+/// The digest of one run, if this cluster has the run.
 async fn named(operations: &Operations, namespace: NamespaceId, name: &RunName) -> Result<Option<RunDigest>, Status> {
     let run = run_id(&name.run_id)?.ok_or_else(|| Status::invalid_argument("run_id is missing"))?;
     let workflow = WorkflowKey { namespace, workflow: name.workflow_id.as_str().into() };
@@ -163,7 +163,7 @@ async fn scan(
     page.map_err(|cause| metadata::status::unavailable(&cause))
 }
 
-/// The digest of a run, and one number that stands for all of it that clusters must have alike.
+/// The digest of a run, and a hash of the parts of it that must be equal across clusters.
 fn of_run(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
     let summary = Summary::of(run.state.clone());
     let summary = summary.map_err(|why| Status::data_loss(format!("run {} of {}: {why}", run.run, run.workflow)))?;
@@ -190,7 +190,7 @@ fn shard_count(count: u32) -> Result<u32, Status> {
     }
 }
 
-/// Where a page begins: behind a run.
+/// Decodes a page token: the run after which the page starts.
 fn place(token: &[u8]) -> Result<Option<(WorkflowId, RunId)>, Status> {
     if token.is_empty() {
         return Ok(None);
@@ -205,11 +205,11 @@ fn token(last: &ScannedRun) -> Vec<u8> {
     [last.run.as_bytes().as_slice(), last.workflow.as_str().as_bytes()].concat()
 }
 
-/// Runs that are read at a time.
+/// The number of runs read at a time.
 const SCANNED: usize = 1000;
-/// Events that are read at a time.
+/// The number of events read at a time.
 const EVENTS: usize = 1000;
-/// What Temporal allows.
+/// Temporal's limit.
 const MOST_SHARDS: u32 = 1 << 20;
 
 #[cfg(test)]

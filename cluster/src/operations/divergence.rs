@@ -1,8 +1,9 @@
-//! `meridian.divergence.v1.DivergenceService`: what became of events that two clusters wrote at the same time.
+//! `meridian.divergence.v1.DivergenceService`: the outcome of events that two clusters wrote concurrently.
 //!
-//! Nothing is copied for this. A branch that lost is read from the tree of its run, where it stays for as long as the
-//! run is kept. For inputs, the shard says what it decided, or what the winner shows. So clusters with the same tree
-//! list the same events. But only the cluster that was active then knows why an input was not applied to the winner.
+//! Nothing is copied for this report. A losing branch is read from its run's history tree, where it stays as long as
+//! the run is retained. For inputs, the shard reports what it decided, or what the winning branch shows. So clusters
+//! with the same tree list the same events, but only the cluster that was active at the time knows why an input was not
+//! reapplied to the winner.
 
 use hosts::is_moved;
 use prost::Message as _;
@@ -58,7 +59,7 @@ impl DivergenceService for Operations {
             for task in tasks.iter().filter(|task| task.run.workflow.namespace == namespace) {
                 let run = match self.divergence(task.run.workflow.clone(), Some(task.run.run)).await {
                     Ok(run) => only(run, request.winning_version),
-                    // It was deleted meanwhile.
+                    // The run was deleted in the meantime.
                     Err(status) if status.code() == tonic::Code::NotFound => None,
                     Err(status) => return Err(status),
                 };
@@ -77,7 +78,7 @@ impl DivergenceService for Operations {
 }
 
 impl Operations {
-    /// Runs of a shard that diverged, after one of them.
+    /// A page of a shard's diverged runs, starting after the given one.
     async fn diverged(&self, shard: ShardId, after: Option<TaskKey>) -> Result<Vec<HistoryTask>, Status> {
         let load = Load::Tasks { category: Category::Divergence, after, limit: TASKS };
         match self.store.load(shard, load).await {
@@ -87,7 +88,7 @@ impl Operations {
         }
     }
 
-    /// Every conflict of a run, from the host that has the run.
+    /// Every conflict of a run, from the host that owns the run.
     async fn divergence(&self, workflow: WorkflowKey, run: Option<RunId>) -> Result<RunDivergence, Status> {
         let request = DescribeDivergenceRequest {
             namespace: workflow.namespace.to_string(),
@@ -112,7 +113,7 @@ impl Operations {
         }
     }
 
-    /// The same for a run on this host.
+    /// Like `divergence`, for a run on this host.
     async fn divergence_here(&self, workflow: WorkflowKey, run: Option<RunId>) -> Result<RunDivergence, Status> {
         let ask = |run, call| self.history.call(Ask { workflow: workflow.clone(), run, call });
         let Answer::Divergence(diverged) = ask(run, Call::Divergence).await.map_err(refused)? else {
@@ -189,7 +190,7 @@ impl Operations {
     }
 }
 
-/// Count an event, and list it unless there are too many.
+/// Counts an event, and lists it unless the list is full.
 fn add(told: &mut Conflict, run: RunId, event: &HistoryEvent, outcome: Option<Outcome>) {
     let is_input = event.attributes.as_ref().is_some_and(is_input);
     let (fate, reason) = fate(is_input, outcome, event);
@@ -245,7 +246,7 @@ fn item(item: VersionHistoryItem) -> VersionItem {
     VersionItem { event_id, version: item.version.0 }
 }
 
-/// Where a page begins: a shard, and the place behind which.
+/// Decodes a page token: a shard, and the position after which the page starts.
 fn place(token: &[u8]) -> Result<(ShardId, Option<TaskKey>), Status> {
     if token.is_empty() {
         return Ok((ShardId(1), None));
@@ -260,11 +261,11 @@ fn token(shard: ShardId, id: TaskId) -> Vec<u8> {
     [shard.0.to_be_bytes().as_slice(), &id.0.to_be_bytes()].concat()
 }
 
-/// Runs that are looked at at a time.
+/// The number of diverged runs read at a time.
 const TASKS: usize = 100;
-/// Events that are read at a time.
+/// The number of events read at a time.
 const EVENTS: usize = 1000;
-/// Events of a conflict that are listed; the rest is counted.
+/// The maximum number of events listed per conflict; the rest are only counted.
 const LISTED: usize = 1000;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `meridian.drill.v1.DrillService`: keeps what drills left. Who runs `meridian drill` carries them out.
+//! `meridian.drill.v1.DrillService`: stores the records of drills. The drills themselves are executed by
+//! `meridian drill`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,13 +21,13 @@ use crate::{
     outbound::notifications::{News, Notifications},
 };
 
-/// Answers whoever carries out drills, or asks for them. Clones share everything.
+/// Implements the service. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Drills {
     store: Arc<dyn Store>,
     clusters: Clusters,
     notifications: Notifications,
-    /// Held while drills are written. Other hosts of the cluster are seen by the versions of documents.
+    /// Held while drills are written. Writes by other hosts of the cluster are detected through document versions.
     writing: Arc<Mutex<()>>,
 }
 
@@ -41,7 +42,7 @@ impl Drills {
         Ok((Some(version), kept))
     }
 
-    /// The drill at a place, unless that belongs to another one since a moment.
+    /// The drill at a storage position, unless another drill has just taken that position.
     async fn read(&self, place: &Place) -> Result<Option<(i64, Drill)>, Unavailable> {
         let Some((version, bytes)) = self.store.document(&name(place.number)).await? else { return Ok(None) };
         let drill = Drill::decode(bytes).map_err(|error| Unavailable(format!("drill {}: {error}", place.id)))?;
@@ -58,7 +59,7 @@ impl Drills {
         found.map(|(_, drill)| drill).ok_or_else(|| Status::not_found(format!("there is no drill {id}")))
     }
 
-    /// Replace a drill by what `change` makes of it. Answers it.
+    /// Replaces a drill with the result of `change`, and returns the result.
     async fn write(
         &self,
         id: &str,
@@ -92,7 +93,7 @@ impl Drills {
         }
     }
 
-    /// Tell every connected cluster. One that does not answer hears of the next drill.
+    /// Forwards a call to every connected cluster. A cluster that does not respond only learns of later drills.
     async fn pass_on<F>(&self, call: impl Fn(DrillServiceClient<PeerChannel>) -> F)
     where
         F: Future<Output = ()>,
@@ -181,16 +182,16 @@ fn name(number: u32) -> String {
 /// The document that lists drills.
 const KEPT: &str = "drills";
 
-/// How many drills are kept.
+/// The maximum number of drills that are retained.
 const MOST: usize = 500;
 
-/// How many are listed.
+/// The maximum number of drills that are listed.
 const LISTED: usize = 100;
 
 const LONGEST_ID: usize = 100;
 
-/// Bytes of the evidence of a drill.
+/// The maximum size of a drill's evidence, in bytes.
 const LARGEST: usize = 1 << 20;
 
-/// How long another cluster may take to write a drill down.
+/// How long another cluster may take to store a drill.
 const PATIENCE: Duration = Duration::from_secs(1);

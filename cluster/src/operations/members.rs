@@ -1,4 +1,4 @@
-//! `meridian.membership.v1.MembershipService`: which processes a cluster has, and which shards each of them.
+//! `meridian.membership.v1.MembershipService`: the processes of a cluster, and the shards that each owns.
 
 use config::Service;
 use hosts::Trouble;
@@ -49,7 +49,7 @@ impl MembershipService for Operations {
         let Some(host) = hosts.all_others().into_iter().find(|host| host.member().id == member.id) else {
             return self.set_draining_here(is_draining).await.map(Response::new);
         };
-        // By its id: if it restarts just now, it counts as another process.
+        // Name the process by id: if it is restarting, it counts as a different process.
         let request = SetDrainingRequest { process: member.id.to_string(), is_draining };
         let mut client = MembershipServiceClient::new(host.channel());
         host.ask(client.set_draining(request)).await.map_err(|trouble| match trouble {
@@ -60,7 +60,7 @@ impl MembershipService for Operations {
 }
 
 impl Operations {
-    /// Let this process have no shards and task queues any more, or its share again.
+    /// Drains this process of its shards and task queues, or returns it to service.
     async fn set_draining_here(&self, is_draining: bool) -> Result<SetDrainingResponse, Status> {
         if is_draining && let Some(service) = irreplaceable(&self.membership.view()) {
             let service = service.as_str();
@@ -84,7 +84,7 @@ impl Operations {
     }
 }
 
-/// The process that an operator names.
+/// The process that an operator specifies by address, id or host name.
 fn find<'v>(view: &'v View, named: &str) -> Result<&'v Member, Status> {
     if named.is_empty() {
         return Err(Status::invalid_argument("process is missing"));

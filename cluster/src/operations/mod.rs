@@ -1,5 +1,5 @@
-//! Operators' calls beside the public API, in a file for each service: tasks in quarantine, events that two clusters
-//! wrote at the same time, and comparing two clusters.
+//! Operator services outside the public API, one per file: quarantined tasks, events that two clusters wrote
+//! concurrently, and the comparison of two clusters.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ mod routing;
 pub(crate) mod status;
 mod verification;
 
-/// Answers operators. Clones share everything.
+/// Implements the operator services. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Operations {
     pub(crate) history: History,
@@ -66,7 +66,7 @@ impl Operations {
     }
 }
 
-/// An operator's error for a refusal of a shard.
+/// Converts a shard's failure to the status that an operator receives.
 fn refused(failure: Failure) -> Status {
     match failure {
         Failure::NotFound(text) => Status::not_found(text),
@@ -77,19 +77,19 @@ fn refused(failure: Failure) -> Status {
     }
 }
 
-/// A run, if one is named.
+/// Parses an optional run id.
 fn run_id(text: &str) -> Result<Option<RunId>, Status> {
     let run = Some(text).filter(|text| !text.is_empty()).map(RunId::parse).transpose();
     run.map_err(|_| Status::invalid_argument("run_id is not a UUID"))
 }
 
-/// Default size of a page.
+/// The default page size.
 const PAGE: usize = 100;
 
-/// More than these no page has.
+/// The maximum page size.
 const LONGEST_PAGE: usize = 1000;
 
-/// The size of a page when so many entries were asked for.
+/// The effective page size for a requested one.
 fn page_size(wanted: i32) -> usize {
     usize::try_from(wanted).ok().filter(|size| *size > 0).unwrap_or(PAGE).min(LONGEST_PAGE)
 }

@@ -1,6 +1,6 @@
-//! `meridian.quarantine.v1.QuarantineService`: tasks of peers that could not be applied, and what is to become of them.
+//! `meridian.quarantine.v1.QuarantineService`: lists, retries and skips tasks of peers that could not be applied.
 //!
-//! Only tasks that were named are changed. A dry run answers the same, and changes nothing.
+//! Only the tasks that a request names are changed. A dry run returns the same response and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{Operations, page_size, refused, run_id};
 use crate::multi_host::AllShards;
 
-/// All tasks in quarantine, by their names.
+/// All quarantined tasks, by name.
 struct All {
     tasks: BTreeMap<(ShardId, TaskId), Kept>,
     /// The first task of each run.
@@ -44,13 +44,13 @@ impl All {
         all
     }
 
-    /// The task behind which this one waits.
+    /// The task that this one is queued behind.
     fn before(&self, shard: ShardId, task: &Kept) -> Option<TaskName> {
         let first = self.firsts.get(&(shard, task.run.clone())).copied();
         first.filter(|first| *first != task.task).map(|first| name(shard, first))
     }
 
-    /// What a retry means for each of these.
+    /// The expected outcome of retrying each of these tasks.
     fn retried(&self, names: &[TaskName]) -> Vec<Outcome> {
         let outcome = |wanted: &TaskName| {
             let Some(kept) = self.tasks.get(&key(wanted)) else { return outcome(*wanted, Action::NotThere) };
@@ -81,7 +81,7 @@ impl QuarantineService for Operations {
         if !request.dry_run {
             for outcome in outcomes.iter_mut().filter(|outcome| outcome.action() == Action::Tried) {
                 let (shard, task) = key(&outcome.name.unwrap_or_default());
-                // It may have been applied meanwhile.
+                // The task may have been applied in the meantime.
                 if !self.shards.retry_quarantined(shard, task).await.map_err(refused)? {
                     outcome.set_action(Action::NotThere);
                 }
@@ -116,7 +116,7 @@ impl QuarantineService for Operations {
 }
 
 impl Operations {
-    /// A page of tasks in quarantine.
+    /// A page of quarantined tasks.
     pub(super) async fn list(&self, request: ListQuarantinedRequest) -> Result<ListQuarantinedResponse, Status> {
         let filter = Filter::of(self, &request)?;
         let after = match &request.next_page_token[..] {
@@ -134,7 +134,7 @@ impl Operations {
         Ok(ListQuarantinedResponse { tasks, next_page_token })
     }
 
-    /// Whether names can be names of tasks here.
+    /// Validates task names against this cluster's shard count.
     fn check(&self, names: &[TaskName]) -> Result<(), Status> {
         if names.is_empty() {
             return Err(Status::invalid_argument("tasks is empty: name those that are meant"));
@@ -169,7 +169,7 @@ impl Operations {
     }
 }
 
-/// What is to be listed.
+/// Selects the tasks to list.
 struct Filter {
     namespace: Option<NamespaceId>,
     workflow: String,
@@ -219,7 +219,7 @@ fn outcome(name: TaskName, action: Action) -> Outcome {
     Outcome { name: Some(name), action: action.into(), behind: None }
 }
 
-/// The events that a task brings, as far as they can be read.
+/// The events that a task carries, as far as they can be decoded.
 fn events(task: &ReplicationTask) -> Vec<ToldEvent> {
     let Some(Attributes::HistoryTaskAttributes(history)) = &task.attributes else { return Vec::new() };
     let blobs = history.events.iter().chain(&history.events_batches);

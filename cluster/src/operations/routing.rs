@@ -1,4 +1,4 @@
-//! The way to the host that has a workflow.
+//! Routes a request to the host that owns a workflow.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use tonic::{Response, Status, metadata::MetadataValue};
 
 use super::Operations;
 
-/// Finds the host of a workflow, whose shard may be moving. Requests on this way change nothing, so they may be
-/// repeated.
+/// Finds the host of a workflow whose shard may be moving. The requests routed this way are read-only, so they are safe
+/// to retry.
 pub(super) struct Way<'a> {
     hosts: Option<&'a Hosts>,
     workflow: &'a WorkflowKey,
@@ -18,18 +18,18 @@ pub(super) struct Way<'a> {
 }
 
 impl Operations {
-    /// The way to a workflow.
+    /// The route to a workflow.
     pub(super) fn way_to<'a>(&'a self, workflow: &'a WorkflowKey) -> Way<'a> {
         Way { hosts: self.shards.hosts.as_ref(), workflow, tries: 0 }
     }
 }
 
 impl Way<'_> {
-    /// The host to ask now; `None` when it is this one. The last one did not have the workflow.
+    /// The host to try next; `None` if it is this host. The previous host, if any, did not have the workflow.
     ///
     /// # Errors
     ///
-    /// [`moved`], when it was looked for often enough.
+    /// [`moved`], after too many attempts.
     pub(super) async fn next(&mut self) -> Result<Option<Host>, Status> {
         let Some(hosts) = self.hosts else { return Ok(None) };
         while self.tries < TRIES {
@@ -47,7 +47,7 @@ impl Way<'_> {
     }
 }
 
-/// Another host's answer. If the host could not be reached, that counts as not having the workflow.
+/// Unwraps another host's response. An unreachable host counts as not having the workflow.
 pub(super) fn told<A>(answer: Result<Response<A>, Trouble>) -> Result<A, Status> {
     match answer {
         Ok(answer) => Ok(answer.into_inner()),
@@ -56,15 +56,15 @@ pub(super) fn told<A>(answer: Result<Response<A>, Trouble>) -> Result<A, Status>
     }
 }
 
-/// The error of a host that does not have what a call is about.
+/// The error of a host that does not own the target of a call.
 pub(super) fn moved() -> Status {
     let mut status = Status::unavailable("the workflow is on its way to another host; try again");
     status.metadata_mut().insert(MOVED, MetadataValue::from_static("true"));
     status
 }
 
-/// How often it is looked where a workflow is.
+/// The maximum number of attempts to find a workflow's host.
 const TRIES: u32 = 100;
 
-/// Before it is looked once more.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! `meridian.status.v1.StatusService`: operators' calls about the peers of a cluster.
+//! `meridian.status.v1.StatusService`: operator calls about the peers of a cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ use crate::{
     storage::removals::Removals,
 };
 
-/// Measures how far peers are behind. Clones share everything.
+/// Measures the replication lag of peers. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Lags {
     pub(crate) shards: AllShards,
@@ -39,29 +39,29 @@ pub(crate) struct Lags {
     pub(crate) now: Clock,
 }
 
-/// How far one peer is behind, over all shards.
+/// The lag of one peer, over all shards.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PeerLag {
-    /// Whether every shard has a stream to it.
+    /// Whether every shard has a stream to the peer.
     pub(crate) is_connected: bool,
-    /// Whether everything that it does not have was counted.
+    /// Whether all unreplicated data was counted.
     pub(crate) is_complete: bool,
-    /// What it does not have.
+    /// The data not yet replicated to the peer, by namespace.
     pub(crate) exposures: BTreeMap<NamespaceId, Exposure>,
-    /// Whether it was disconnected for longer than tasks are kept for it.
+    /// Whether the peer was disconnected for longer than tasks are retained for it.
     pub(crate) has_gap: bool,
-    /// Namespaces of which it is getting a full resend.
+    /// Namespaces that are being resynced to the peer.
     pub(crate) seeding: BTreeSet<NamespaceId>,
-    /// The limit that keeps more from being sent to it, and since when.
+    /// The limit that throttles sending to the peer, and since when.
     pub(crate) held_back: Option<(Limit, Timestamp)>,
-    /// What was received from it; `None`: nothing since the cluster was started.
+    /// The last contact with the peer; `None` if there was none since the cluster started.
     pub(crate) heard: Option<Heard>,
 }
 
 type OfShards = BTreeMap<ShardId, Vec<Standing>>;
 
 impl Lags {
-    /// The lag of every peer, by name. Counts everything that memory holds, and a little of what only the store does.
+    /// The lag of every peer, by name. Counts all tasks in memory, and a few of those that are only in the store.
     pub(crate) async fn by_peer(&self) -> BTreeMap<Arc<str>, PeerLag> {
         self.peers(&self.shards.standings(STORED).await)
     }
@@ -75,7 +75,7 @@ impl Lags {
         peers.collect()
     }
 
-    /// Namespaces that wait since the store was restored from a backup, and for which clusters each waits.
+    /// The namespaces that are catching up after a restore from a backup, each with the clusters that it waits for.
     pub(crate) async fn catching_up(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
         if !self.metadata.is_restored() {
             return BTreeMap::new();
@@ -94,24 +94,24 @@ impl Lags {
         resting
     }
 
-    /// How long ago something was last received from a peer; `None` when that is not known.
+    /// The time since the last contact with a peer; `None` if unknown.
     pub(crate) fn last_heard(&self, heard: Option<Heard>) -> Option<Duration> {
         heard.map(|heard| if heard.is_open { Duration::ZERO } else { self.age(Some(heard.at)) })
     }
 
-    /// Age of something that was written then.
+    /// The time elapsed since a timestamp.
     pub(crate) fn age(&self, since: Option<Timestamp>) -> Duration {
         since.map_or(Duration::ZERO, |since| (self.now)().since(since))
     }
 
-    /// Names that belong to two namespaces. Only the host that receives peers' changes knows them.
+    /// Names that belong to two namespaces. Only the host that receives namespace changes from peers knows them.
     async fn collisions(&self) -> Vec<NameCollision> {
         let Some(Owner::There(host)) = self.shards.hosts.as_ref().map(|hosts| hosts.of_duty(HEAR_PEERS)) else {
             return self.metadata.collisions().iter().map(collision).collect();
         };
         let mut client = StatusServiceClient::new(host.channel());
         let answer = timeout(PATIENCE, client.get_replication_status(GetReplicationStatusRequest {})).await;
-        // If that host is gone, another one takes over, and will find them again.
+        // If that host is gone, another one takes over and detects them again.
         answer.ok().and_then(Result::ok).map(|answer| answer.into_inner().collisions).unwrap_or_default()
     }
 
@@ -156,7 +156,7 @@ fn sum<'a>(
 }
 
 impl PeerLag {
-    /// What it does not have of all namespaces.
+    /// The unreplicated data of all namespaces.
     pub(crate) fn total(&self) -> Exposure {
         let mut total = Exposure::default();
         self.exposures.values().for_each(|exposure| total.merge(exposure));
@@ -211,16 +211,16 @@ fn collision(found: &Collision) -> NameCollision {
     }
 }
 
-/// A count on the wire.
+/// Converts a count for the wire.
 pub(crate) fn count(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// How many tasks of each shard are read for a peer that lacks more than memory has. That is enough to find out since
-/// when it is behind.
+/// How many tasks per shard are read from the store for a peer whose backlog exceeds what is in memory. That is enough
+/// to determine the age of the backlog.
 const STORED: usize = 128;
 
-/// How long another host may take to answer.
+/// How long another host may take to respond.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! `meridian.verification.v1.VerificationService`: whether two clusters hold the same.
+//! `meridian.verification.v1.VerificationService`: checks whether two clusters hold the same data.
 //!
-//! Digests by shard are compared first, then runs of the shards that differ. What differs then is looked at again when
-//! everything written before has been acknowledged, both ways: clusters that are at work are never alike at one moment.
-//! What has not changed on either side between two looks, and still differs, is a difference.
+//! Per-shard digests are compared first, then the runs of the shards that differ. Clusters under load are never
+//! identical at any one moment, so a run that differs is checked again once all earlier writes have been acknowledged
+//! in both directions. A run that is unchanged on both sides between two checks, and still differs, is reported as a
+//! difference.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -71,19 +72,19 @@ impl VerificationService for Operations {
     }
 }
 
-/// A comparison that is under way.
+/// A comparison in progress.
 struct Comparison {
     here: Operations,
     there: VerificationServiceClient<PeerChannel>,
     channel: PeerChannel,
     namespace: String,
-    /// The name of the peer, and ours.
+    /// The peer's name, and this cluster's.
     names: [String; 2],
     shards: u32,
     patience: Duration,
 }
 
-/// The runs that differed when they were last looked at, by workflow and run, with how often each side had written them.
+/// The runs that differed at the last check, by workflow and run id, with the record version on each side.
 type Suspects = BTreeMap<(String, RunId), [i64; 2]>;
 
 /// A run on both sides.
@@ -119,7 +120,7 @@ impl Comparison {
         })
     }
 
-    /// Compare, and report what is found.
+    /// Runs the comparison and streams its findings.
     async fn run(mut self, found: mpsc::Sender<Result<VerifyNamespaceResponse, Status>>) -> Result<(), Status> {
         let started = (self.here.now)();
         let (here, there) = self.sums().await?;
@@ -143,7 +144,7 @@ impl Comparison {
                 summary.caught_up = self.catch_up(looked, started).await?;
                 looked = (self.here.now)();
                 let (moving, still) = self.look_again(&suspects).await?;
-                // What is not acknowledged may be the way from one to the other.
+                // Unacknowledged writes may account for the difference.
                 let (moving, still) = match summary.caught_up {
                     true => (moving, still),
                     false => (moving.into_iter().chain(still).collect(), Vec::new()),
@@ -184,8 +185,8 @@ impl Comparison {
         Ok((here, there))
     }
 
-    /// The runs of these shards that differ at the moment. Both clusters list them in the same order, so neither list
-    /// has to be kept in memory.
+    /// The runs of these shards that currently differ. Both clusters list runs in the same order, so neither list has
+    /// to be kept in memory.
     async fn suspects(&mut self, shard_ids: Vec<u32>) -> Result<Suspects, Status> {
         let request = ListRunDigestsRequest {
             namespace: self.namespace.clone(),
@@ -214,7 +215,7 @@ impl Comparison {
         }
     }
 
-    /// Wait until everything that was written before a moment is acknowledged, both ways. Whether it is.
+    /// Waits until everything written before `looked` is acknowledged in both directions. Returns `false` on timeout.
     async fn catch_up(&mut self, looked: Timestamp, started: Timestamp) -> Result<bool, Status> {
         let [peer, us] = self.names.clone();
         let mut status = StatusServiceClient::new(self.channel.clone());
@@ -236,12 +237,13 @@ impl Comparison {
             if (self.here.now)().since(started) >= self.patience {
                 return Ok(false);
             }
-            // Operators' calls are not woken by acknowledgements.
+            // Acknowledgements do not wake operator calls, so poll.
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Look at runs once more: those that differ and have changed meanwhile, and those that differ and have not.
+    /// Rechecks runs. Returns those that differ and have changed since the last check, and those that differ and have
+    /// not.
     async fn look_again(&mut self, suspects: &Suspects) -> Result<(Vec<Pair>, Vec<Pair>), Status> {
         let (mut moving, mut still) = (Vec::new(), Vec::new());
         let names: Vec<_> = suspects.keys().cloned().collect();
@@ -275,7 +277,7 @@ impl Comparison {
         Ok((moving, still))
     }
 
-    /// Report a difference, with the first event that differs, and why one side is behind if that is known.
+    /// Reports a difference, with the first event that differs and, if known, why one side is behind.
     async fn tell(
         &mut self,
         found: &mpsc::Sender<Result<VerifyNamespaceResponse, Status>>,
@@ -292,7 +294,7 @@ impl Comparison {
         Ok(())
     }
 
-    /// The first event of the first batch that differs; 0: there is none.
+    /// The first event id of the first batch that differs; 0 if none does.
     async fn first_difference(&mut self, name: &RunName, versions: &str) -> Result<i64, Status> {
         let mut first_event_id = 1;
         while first_event_id > 0 {
@@ -319,7 +321,7 @@ impl Comparison {
         Ok(0)
     }
 
-    /// Why one side is behind: what it keeps in quarantine of the run.
+    /// Why one side is behind: its quarantined tasks of the run.
     async fn cause(&mut self, name: &RunName) -> Result<String, Status> {
         let request = ListQuarantinedRequest {
             namespace: self.namespace.clone(),
@@ -343,10 +345,10 @@ impl Comparison {
     }
 }
 
-/// One side's list, as far as it was read.
+/// A cursor over one side's list of runs.
 struct Side {
     request: ListRunDigestsRequest,
-    /// `None`: this cluster.
+    /// `None` for this cluster.
     client: Option<VerificationServiceClient<PeerChannel>>,
     runs: VecDeque<RunDigest>,
     is_over: bool,
@@ -357,7 +359,7 @@ impl Side {
         Self { request, client, runs: VecDeque::new(), is_over: false }
     }
 
-    /// Read the next page, if the last one is used up.
+    /// Reads the next page if the current one is exhausted.
     async fn fill(&mut self, here: &Operations) -> Result<(), Status> {
         while self.runs.is_empty() && !self.is_over {
             let page = match &mut self.client {
@@ -371,13 +373,13 @@ impl Side {
         Ok(())
     }
 
-    /// The next run, if it is this one.
+    /// Takes the next run if it has this sort key.
     fn take(&mut self, place: &(String, Vec<u8>)) -> Option<RunDigest> {
         self.runs.pop_front_if(|run| order(run) == *place)
     }
 }
 
-/// Where a run stands in the lists.
+/// The sort key of a run in the lists.
 fn order(run: &RunDigest) -> (String, Vec<u8>) {
     (run.workflow_id.clone(), run.run_id.to_vec())
 }
@@ -391,20 +393,20 @@ fn key(name: &RunName) -> (String, RunId) {
     (name.workflow_id.clone(), RunId::parse(&name.run_id).unwrap_or(RunId::from_bytes([0; 16])))
 }
 
-/// How often each side has written a run.
+/// The record version of a run on each side.
 fn records(pair: &Pair) -> [i64; 2] {
     [&pair.1, &pair.2].map(|side| side.as_ref().map_or(0, |run| run.record_version))
 }
 
-/// Default time to wait for tasks that are on their way.
+/// The default time to wait for in-flight replication tasks.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Looks at what keeps changing.
+/// The maximum number of rechecks of runs that keep changing.
 const ROUNDS: usize = 20;
-/// Between two looks at watermarks.
+/// The interval at which watermarks are polled.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How many runs are asked for at a time.
+/// The number of runs requested at a time.
 const NAMED: usize = 500;
-/// How many answers may wait for the caller.
+/// The number of responses buffered for the caller.
 const BUFFERED: usize = 100;
-/// A page of digests is well below this.
+/// The message size limit. A page of digests is well below it.
 const LONGEST: usize = 16 << 20;

@@ -1,5 +1,5 @@
-//! What one workflow wants of another that is not on this host: on another host of the cluster, or in a namespace that is
-//! active in another cluster.
+//! External requests from one workflow to another that is not on this host: it is on another host of the cluster, or in
+//! a namespace that is active in another cluster.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use replicator::{
 use tokio::time::timeout;
 use tonic::Status;
 
-/// Passes on what workflows want to where the other workflow is.
+/// Returns the callback that forwards external requests to the target workflow's host or cluster.
 pub(crate) fn call_elsewhere(hosts: Option<Hosts>, metadata: Metadata) -> CallElsewhere {
     Arc::new(move |request| {
         let (hosts, metadata) = (hosts.clone(), metadata.clone());
@@ -30,7 +30,7 @@ pub(crate) fn call_elsewhere(hosts: Option<Hosts>, metadata: Metadata) -> CallEl
     })
 }
 
-/// The cluster where the namespace of the other workflow is active, if it is another one than the caller's and not active
+/// The peer in which the target workflow's namespace is active, if that namespace is not the caller's and is not active
 /// here.
 fn abroad(metadata: &Metadata, request: &Request) -> Option<Peer> {
     let Call::Errand(errand) = &request.call else { return None };
@@ -76,7 +76,7 @@ fn message(request: Request) -> Option<DeliverRequest> {
     })
 }
 
-/// Answers other clusters.
+/// Serves external requests from other clusters.
 #[derive(Clone)]
 pub(crate) struct Errands {
     pub(crate) history: History,
@@ -99,17 +99,17 @@ impl ErrandService for Errands {
     }
 }
 
-/// Another host passes on what a workflow wants of one that is here.
+/// Serves an external request that another host forwards to a workflow on this host.
 ///
 /// # Errors
 ///
-/// `InvalidArgument`, naming the field that makes no sense.
+/// `InvalidArgument`, naming the invalid field.
 pub(crate) async fn deliver(history: &History, request: DeliverRequest) -> Result<DeliverResponse, Status> {
     let reply: Reply = history.call(named(request)?).await;
     Ok(DeliverResponse { outcome: Some(write(Answer::of(&reply))) })
 }
 
-/// The request that a message is.
+/// Decodes a message into a request.
 fn named(request: DeliverRequest) -> Result<Request, Status> {
     let invalid = |field: &str| Status::invalid_argument(format!("{field} is missing or makes no sense"));
     let namespace = NamespaceId::parse(&request.namespace_id).map_err(|_| invalid("namespace_id"))?;
@@ -148,7 +148,7 @@ fn read(response: DeliverResponse) -> Option<Answer> {
     })
 }
 
-/// How long another host or cluster may take. Then the call is repeated.
+/// How long another host or cluster may take. The call is then retried.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

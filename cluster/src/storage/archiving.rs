@@ -1,4 +1,4 @@
-//! Connects shards and namespaces to the archives, and counts what becomes of runs there.
+//! Connects shards and namespaces to the archives, and counts archival outcomes.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::{
     ports::Ports,
 };
 
-/// The archives of a cluster that has some.
+/// The archives of a cluster that has archival configured.
 pub(crate) struct Archiving {
     pub(crate) archives: Arc<Archives>,
     metadata: Metadata,
@@ -63,7 +63,7 @@ impl Archiving {
         }))
     }
 
-    /// Each run gets a task of its own, so that no shard waits while JSON is written.
+    /// Each run is archived in its own task, so that no shard waits while JSON is written.
     pub(crate) fn archiver(self: Arc<Self>) -> Archiver {
         Arc::new(move |shard, run| {
             let (archiving, (done, outcome)) = (self.clone(), oneshot::channel());
@@ -89,7 +89,7 @@ impl Archiving {
         kept.is_ok()
     }
 
-    /// Bring the gauges up to date.
+    /// Updates the gauges.
     pub(crate) async fn measure(&self, history: &History) {
         let all = history.unarchived().await;
         self.backlog.reset();
@@ -103,7 +103,7 @@ impl Archiving {
     }
 }
 
-/// What namespaces may choose.
+/// The archival options that namespaces may choose from.
 pub(crate) fn offer(archive: Option<&config::Archive>) -> Offer {
     let Some(archive) = archive else { return Offer::default() };
     let state = if archive.is_default { ArchivalState::Enabled } else { ArchivalState::Disabled };

@@ -1,4 +1,4 @@
-//! Visibility stores apart from the store: opens them, measures them, and answers `VisibilityService`.
+//! Visibility stores that are separate from the main store: opens them, measures them, and serves `VisibilityService`.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::{
 /// The visibility stores of a cluster. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Lists {
-    /// `None`: lists are in the store alone.
+    /// `None` if visibility records are only in the main store.
     pub(crate) queued: Option<Arc<Queued>>,
     shards: u32,
     now: Clock,
@@ -56,7 +56,7 @@ impl Lists {
         })
     }
 
-    /// Bring the metrics up to date.
+    /// Updates the metrics.
     pub(crate) fn measure(&self) {
         for (name, health) in self.queued.iter().flat_map(|queued| queued.health()) {
             let lag = health.behind_since.map(|since| (self.now)().since(since)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Which store a cluster keeps everything in, and what works beside it: archives, visibility, the removal of namespaces.
+//! The store that holds a cluster's data, and the components around it: archives, visibility, namespace removal.
 
 pub(crate) mod archiving;
 pub(crate) mod counted_store;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use config::{Keyspace, ListsIn, Location, Persistence};
 use store::{Address, Failed, Fence, Spawner, Store, Tls, cassandra, copy, mysql, postgres, sqlite};
 
-/// Open the store of a configuration.
+/// Opens the store of a configuration.
 ///
 /// `exclusive`: only this process may have it open. `fence`: what happens when another server becomes its primary.
 pub(crate) async fn open(
@@ -27,7 +27,7 @@ pub(crate) async fn open(
             let mut options = postgres::Options::from_address(&address(database));
             options.max_connections = database.max_connections;
             options.max_lifetime = database.max_connection_lifetime;
-            // Another server that does not know of this one would only take its shards away.
+            // Another server that is unaware of this one would only steal its shards.
             options.exclusive = exclusive;
             options.fence = fence;
             Arc::new(postgres::open(&options, spawner).await?)
@@ -46,7 +46,7 @@ pub(crate) async fn open(
     Ok(store)
 }
 
-/// How a keyspace is used.
+/// The connection options for a keyspace.
 pub(crate) fn keyspace(keyspace: &Keyspace) -> Result<cassandra::Options, Failed> {
     let usual = cassandra::Options::new(keyspace.nodes.clone(), keyspace.name.clone());
     Ok(cassandra::Options {
@@ -66,7 +66,7 @@ pub(crate) fn keyspace(keyspace: &Keyspace) -> Result<cassandra::Options, Failed
     })
 }
 
-/// The name that clients get, as for Temporal's plugins.
+/// The store name that clients see, the same as for Temporal's plugins.
 pub(crate) fn name(location: &Location) -> &'static str {
     match location {
         Location::Memory | Location::File(_) => "sqlite",
@@ -76,7 +76,7 @@ pub(crate) fn name(location: &Location) -> &'static str {
     }
 }
 
-/// The same of the visibility store that is read.
+/// Like `name`, for the visibility store that serves reads.
 pub(crate) fn name_of_lists(persistence: &Persistence) -> String {
     String::from(match persistence.lists.first().map(|lists| &lists.place) {
         None | Some(ListsIn::Store) => name(&persistence.location),

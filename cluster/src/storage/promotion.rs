@@ -1,7 +1,7 @@
-//! When a replica of the cluster's database is promoted, the process starts anew.
+//! Restarts the process when a replica of the cluster's database is promoted.
 //!
-//! The new primary may lack the last commits, and everything in memory may be ahead of it. The process replaces itself with the
-//! same program and arguments, so no supervisor is needed. It then treats the database as a restored backup.
+//! The new primary may lack the last commits, so everything in memory may be ahead of it. The process replaces itself
+//! with the same binary and arguments, so no supervisor is needed. It then treats the database as a restored backup.
 
 #![allow(clippy::disallowed_methods, reason = "this is about the real process")]
 
@@ -15,19 +15,20 @@ use tracing::{Instrument as _, Span, error, warn};
 
 use crate::storage;
 
-/// Open the store of a cluster. From now on the process starts anew when another server becomes its primary.
+/// Opens the store of a cluster, and restarts the process whenever another server becomes the store's primary.
 pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Store>, store::Failed> {
     let variable = format!("{LAST_LIFE}{}", config.cluster.initial_failover_version);
     let last_life: Option<i64> = env::var(&variable).ok().and_then(|life| life.parse().ok());
     let (store, replaced) = loop {
         let replaced = CancellationToken::new();
         let told = replaced.clone();
-        // The new primary may be an old one that came back, and does not know of the life since.
+        // The new primary may be a former one that came back, and is unaware of the store incarnation since then.
         let first_life = last_life.map_or(1, |life| life.saturating_add(1));
         let fence = Fence { first_life, replaced: Arc::new(move || told.cancel()) };
         match storage::open(&config.persistence.location, config.host.is_none(), Some(fence), spawn).await {
             Ok(store) => break (store, replaced),
-            // The database's name may lead here and there for a while, and nobody would start the process again.
+            // The database's host name may resolve to different servers for a while, and nothing would restart the
+            // process.
             Err(cause) if last_life.is_some() => warn!(%cause, "the new primary cannot be opened yet"),
             Err(cause) => return Err(cause),
         }
@@ -45,7 +46,7 @@ pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Sto
     Ok(store)
 }
 
-/// This program, even if a package has replaced its file.
+/// The path of this binary, even if a package upgrade has replaced the file.
 fn program() -> PathBuf {
     env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
 }
@@ -61,7 +62,8 @@ fn start_anew(_: &mut Command) -> std::io::Error {
     std::io::ErrorKind::Unsupported.into()
 }
 
-/// With the id of a cluster, the variable in which a process tells its successor the life that the store had.
+/// The prefix, followed by a cluster's id, of the environment variable in which a process passes the store incarnation
+/// to its successor.
 const LAST_LIFE: &str = "MERIDIAN_LAST_LIFE_";
 
 const RETRY: Duration = Duration::from_secs(1);

@@ -1,6 +1,7 @@
-//! Deletes the runs of removed namespaces, and at last their records.
+//! Deletes the runs of removed namespaces, and finally their records.
 //!
-//! Each host does that for the shards that it has. What is left to do is in the store, so a host that starts goes on where it was.
+//! Each host handles the shards that it owns. The remaining work is in the store, so a restarted host resumes where it
+//! left off.
 
 use std::{
     collections::BTreeMap,
@@ -23,14 +24,14 @@ use tokio::{select, sync::mpsc, time::sleep};
 
 use crate::ports::Clock;
 
-/// The removed namespaces of which runs are left. Clones share them.
+/// The removed namespaces that still have runs. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Removals(Arc<Mutex<Left>>);
 
-/// Namespaces, and about how many runs are left of each.
+/// Namespaces, each with its approximate number of remaining runs.
 type Left = BTreeMap<NamespaceId, (Arc<Namespace>, i64)>;
 
-/// What deletes them.
+/// The dependencies of the deletion task.
 pub(crate) struct Parts {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) history: History,
@@ -39,17 +40,17 @@ pub(crate) struct Parts {
 }
 
 impl Removals {
-    /// By name, about how many runs of each are left.
+    /// The approximate number of remaining runs, by namespace name.
     pub(crate) fn left(&self) -> BTreeMap<String, i64> {
         self.lock().values().map(|(namespace, runs)| (namespace.name.clone(), *runs)).collect()
     }
 
-    /// From now on delete what is left of removed namespaces.
+    /// Starts deleting what remains of removed namespaces.
     pub(crate) async fn start(&self, parts: Parts, spawn: &Spawner) {
         let (removed, heard) = mpsc::unbounded_channel();
         let listener = move |namespace: &Arc<Namespace>| {
             if namespace.is_removed() {
-                // Nobody listens when the process ends.
+                // The receiver is gone when the process is stopping.
                 let _ = removed.send(namespace.clone());
             }
         };
@@ -58,7 +59,7 @@ impl Removals {
     }
 
     async fn run(self, parts: Parts, mut heard: mpsc::UnboundedReceiver<Arc<Namespace>>) {
-        // Those that are looked at, and since when each has been empty.
+        // The namespaces being cleaned up, and since when each has been empty.
         let mut open: BTreeMap<NamespaceId, (Arc<Namespace>, Option<Timestamp>)> = BTreeMap::new();
         loop {
             let has_open = !open.is_empty();
@@ -75,7 +76,7 @@ impl Removals {
             }
             for (namespace, since) in open.values().cloned().collect::<Vec<_>>() {
                 let now = (parts.clock)();
-                // A write that was under way when the namespace was removed may end later.
+                // A write that was in flight when the namespace was removed may complete later.
                 if since.is_some_and(|since| now < since + LATEST_WRITE) {
                     continue;
                 }
@@ -96,7 +97,7 @@ impl Removals {
         }
     }
 
-    /// Delete the runs of a namespace that are in shards of this host. Answers whether nothing is left of it anywhere.
+    /// Deletes a namespace's runs in the shards of this host. Returns whether no run remains in any shard.
     async fn empty(&self, parts: &Parts, namespace: &Arc<Namespace>) -> Result<bool, Unavailable> {
         let held = parts.history.held();
         let mut after: Option<(WorkflowId, RunId)> = None;
@@ -114,7 +115,7 @@ impl Removals {
             let here = runs.iter().filter(|run| held.contains(&parts.history.shard_of(&key(run))));
             let requests = here.map(|run| Request { workflow: key(run), run: Some(run.run), call: Call::Delete });
             for some in requests.collect::<Vec<_>>().chunks(TOGETHER) {
-                // What fails is tried again with the next look.
+                // Failed deletions are retried in the next pass.
                 join_all(some.iter().map(|request| parts.history.call(request.clone()))).await;
                 self.pass(namespace.id, some.len());
                 sleep(PAUSE).await;
@@ -145,9 +146,9 @@ impl Removals {
 }
 
 impl Parts {
-    /// Nothing is left of a namespace but its record. Answers whether that is dealt with, too.
+    /// Handles the record of a namespace that has no runs left. Returns whether the cleanup is complete.
     async fn let_go(&self, namespace: &Namespace, now: Timestamp) -> Result<bool, Unavailable> {
-        // Other clusters may still have it as it was, and must not bring it back.
+        // Other clusters may still have the old record, and must not resurrect the namespace.
         if namespace.is_global {
             return Ok(true);
         }
@@ -158,22 +159,22 @@ impl Parts {
         gone.map(|()| true).map_err(|status| Unavailable(status.message().to_owned()))
     }
 
-    /// How many runs of a namespace are listed.
+    /// The number of a namespace's runs in visibility.
     async fn count(&self, namespace: &Namespace) -> i64 {
         let Ok(all) = filter::parse("", Names::new(&BTreeMap::new())) else { return 0 };
         self.store.count(namespace.id, &all).await.map_or(0, |count| count.total)
     }
 }
 
-/// How long after the removal a write may become durable that was under way then.
+/// How long after the removal a write that was in flight may still become durable.
 const LATEST_WRITE: Duration = Duration::from_secs(10);
 
-/// When to look again at what is left.
+/// The interval between passes.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Runs that are read at once.
+/// The number of runs read at a time.
 const PAGE: usize = 200;
 
-/// Runs that are deleted at the same time, and the pause after that: other work goes on meanwhile.
+/// The number of runs deleted concurrently, and the pause after each batch, which lets other work proceed.
 const TOGETHER: usize = 20;
 const PAUSE: Duration = Duration::from_millis(20);

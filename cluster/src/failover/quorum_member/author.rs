@@ -1,9 +1,9 @@
-//! Who wants something of the quorum, as its journal says it.
+//! Who made a request to the quorum, as recorded in its journal.
 
 use frontend::Subject;
 use tonic::{Request, metadata::MetadataValue};
 
-/// The name for the journal.
+/// The requester's name in the journal.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Author(String);
 
@@ -19,13 +19,14 @@ impl Author {
         Self(subject.map_or_else(|| "an operator".into(), |subject| subject.chars().take(LONGEST).collect()))
     }
 
-    /// Of a request. One without a subject is from another cluster or host, or nobody has to show a token here.
+    /// The author of a request. A request has no subject if it is from another cluster or host, or if no token is
+    /// required here.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         let passed_on = || String::from_utf8(request.metadata().get_bin(HEADER)?.to_bytes().ok()?.into()).ok();
         Self::named(request.extensions().get::<Subject>().map(|subject| subject.0.clone()).or_else(passed_on))
     }
 
-    /// A request that is passed on in this one's name.
+    /// Marks a request as forwarded on behalf of this author.
     pub(crate) fn signs<T>(&self, mut request: Request<T>) -> Request<T> {
         request.metadata_mut().insert_bin(HEADER, MetadataValue::from_bytes(self.0.as_bytes()));
         request
@@ -38,5 +39,5 @@ impl Author {
 
 const HEADER: &str = "meridian-author-bin";
 
-/// Characters of a name.
+/// The maximum length of a name, in characters.
 const LONGEST: usize = 200;

@@ -1,4 +1,4 @@
-//! The task that has the member: it passes on what happens, and does what the member wants.
+//! The task that owns the member: it feeds events to the member and executes its outputs.
 
 use std::{
     collections::BTreeMap,
@@ -27,44 +27,44 @@ use tracing::{error, info, warn};
 
 use super::{Quorum, SteadyClock, follower, ways::Ways};
 
-/// What can happen to the member.
+/// An input to the member.
 pub(crate) enum Event {
-    /// Others say something.
+    /// Packets from other members.
     Packets(Vec<wire::Packet>),
-    /// Somebody wants something to be decided.
+    /// A proposal for the quorum to decide.
     Wish { who: String, why: String, what: What, is_yielded: bool, answer: oneshot::Sender<Result<(), String>> },
-    /// Found a group. Answered with whether it did.
+    /// Bootstrap a group. The reply says whether the member did.
     Found(oneshot::Sender<bool>),
-    /// Tell how it looks.
+    /// Report the member's view of the group.
     Look(oneshot::Sender<Look>),
-    /// Where a namespace is by the record of the cluster.
+    /// A namespace's active cluster and failover version, according to this cluster's record.
     Record(NamespaceId, ClusterName, FailoverVersion),
-    /// An operator gave a namespace to this cluster without the quorum.
+    /// An operator forced a namespace to this cluster without the quorum.
     Force(NamespaceId, FailoverVersion),
-    /// The cluster was restored, and is no member of the group of its backup any more.
+    /// The cluster was restored, and has been removed from the group that its backup belonged to.
     Dismissed,
-    /// How the cluster is.
+    /// The cluster's health.
     State(Option<Trouble>, BTreeMap<NamespaceId, Standing>),
-    /// The shards wait for the wanted partner of a namespace.
+    /// The shards wait for the requested synchronous replica of a namespace.
     Paired(NamespaceId),
-    /// What was to be written is written. `None`: somebody else has the member.
+    /// The member's state was persisted, with this document version. `None`: another process owns the member.
     Written(Option<i64>),
 }
 
-/// How the member sees the group.
+/// The member's view of the group.
 pub(crate) struct Look {
     pub(crate) me: Peer,
     pub(crate) group: u64,
     pub(crate) leader: Option<Peer>,
     pub(crate) lease: Option<Duration>,
-    /// Id, whether it has a vote, when it was last heard, and what it complains of.
+    /// For each member: its id, whether it is a voter, the time since the last contact, and the fault that it reports.
     pub(crate) members: Vec<(MemberId, bool, Option<Duration>, Option<String>)>,
     pub(crate) findings: Vec<String>,
-    /// Members that say nothing to a leader.
+    /// Members that do not respond to the leader.
     pub(crate) silent: Vec<Peer>,
 }
 
-/// What the member needs.
+/// The member's dependencies.
 pub(crate) struct Parts {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) me: Peer,
@@ -73,17 +73,17 @@ pub(crate) struct Parts {
     pub(crate) spawn: Spawner,
     pub(crate) seed: u64,
     pub(crate) ways: Ways,
-    /// Where clusters are told who confirms writes; `None` for a witness.
+    /// The namespace records, in which the synchronous replica is set; `None` for a witness.
     pub(crate) namespaces: Option<Namespaces>,
-    /// Hands a namespace over in peace, because the quorum asks for it.
+    /// Starts a graceful handover of a namespace at the quorum's request.
     pub(crate) hand_over: Arc<dyn Fn(NamespaceId, ClusterName) + Send + Sync>,
 }
 
-/// Start the member.
+/// Starts the member.
 ///
 /// # Errors
 ///
-/// When the store does not answer, or what it has cannot be read.
+/// If the store is unavailable, or the stored state cannot be decoded.
 pub(crate) async fn start(parts: Parts) -> Result<Quorum, Unavailable> {
     let life = parts.store.life().await?;
     let kept = parts.store.document(DOCUMENT).await?;
@@ -91,7 +91,7 @@ pub(crate) async fn start(parts: Parts) -> Result<Quorum, Unavailable> {
     let identity = Identity {
         me: parts.me.clone(),
         life: life.number(),
-        // Whether it joined a quorum after the backup, other clusters say (`restore`).
+        // Whether the cluster joined a quorum after the backup is learned from the other clusters (`restore`).
         is_restored: life != Life::FIRST && bytes.as_deref().is_some_and(quorum::belonged),
     };
     let steady = parts.steady.clone();
@@ -115,7 +115,7 @@ pub(crate) async fn start(parts: Parts) -> Result<Quorum, Unavailable> {
     Ok(quorum)
 }
 
-/// Whether the cluster has to ask before it answers.
+/// Whether the cluster must check its lease before it serves a call.
 fn governs(tenure: &Tenure) -> bool {
     tenure.is_lost || !tenure.decisions.namespaces.is_empty()
 }
@@ -123,14 +123,14 @@ fn governs(tenure: &Tenure) -> bool {
 struct Driver {
     member: Member,
     parts: Parts,
-    /// Of the member's document.
+    /// The version of the member's document in the store.
     version: Option<i64>,
     events: mpsc::UnboundedSender<Event>,
     said: watch::Sender<Arc<Tenure>>,
     governs: Arc<AtomicBool>,
-    /// Who waits for what becomes of a wish.
+    /// The callers that wait for the result of a proposal, by ticket.
     asked: BTreeMap<u64, oneshot::Sender<Result<(), String>>>,
-    /// The last entry whose deeds are in the log of this process or of an earlier one.
+    /// The last log index whose journal entries have been logged, by this process or an earlier one.
     logged: u64,
 }
 
@@ -141,7 +141,7 @@ impl Driver {
         loop {
             let tick = async {
                 match self.member.group() {
-                    // It belongs to no group, so time means nothing to it.
+                    // A member without a group needs no ticks.
                     0 => std::future::pending().await,
                     _ => sleep_until(next).await,
                 }
@@ -161,7 +161,7 @@ impl Driver {
         }
     }
 
-    /// Answers whether the member goes on.
+    /// Returns whether the member keeps running.
     fn handle(&mut self, event: Event) -> bool {
         match event {
             Event::Packets(packets) => {
@@ -203,7 +203,7 @@ impl Driver {
         true
     }
 
-    /// Do what the member wants. Whoever answers callers is told first what it may.
+    /// Executes the member's outputs. The lease state is published first, so that the frontend knows what it may serve.
     fn carry_out(&mut self) {
         self.say();
         while let Some(output) = self.member.poll() {
@@ -212,7 +212,7 @@ impl Driver {
                 Output::Write(bytes) => self.write(bytes),
                 Output::Send(peer, packet) => self.parts.ways.send(&peer, *packet),
                 Output::Decided(decisions) => {
-                    // Several entries may be applied at once.
+                    // Several entries may be applied in one step.
                     let logged = std::mem::replace(&mut self.logged, decisions.index);
                     for deed in decisions.journal.iter().filter(|deed| logged < deed.index) {
                         info!(index = deed.index, what = deed.what, who = deed.who, why = deed.why, kind = ?deed.kind, "the quorum has decided");
@@ -220,7 +220,7 @@ impl Driver {
                 }
                 Output::Answer(ticket, verdict) => {
                     if let Some(answer) = self.asked.remove(&ticket) {
-                        // Whoever asked may have gone.
+                        // The caller may be gone.
                         let _ = answer.send(verdict);
                     }
                 }
@@ -256,7 +256,7 @@ impl Driver {
                 }
                 sleep(AGAIN).await;
             };
-            // The member may have ended.
+            // The member may have stopped.
             let _ = events.send(Event::Written(written));
         }));
     }
@@ -283,18 +283,18 @@ impl Driver {
     }
 }
 
-/// Answers the version of the document from now on; `None`: somebody else has written it.
+/// Returns the document's new version; `None` if another process has written the document.
 async fn write(store: &dyn Store, expected: Option<i64>, bytes: &Bytes) -> Result<Option<i64>, Unavailable> {
     if let Some(version) = store.put_document(DOCUMENT, expected, bytes.clone()).await? {
         return Ok(Some(version));
     }
-    // A write whose outcome was not known may have come through.
+    // An earlier write with an unknown outcome may have succeeded.
     let there = store.document(DOCUMENT).await?;
     Ok(there.filter(|(_, there)| there == bytes).map(|(version, _)| version))
 }
 
-/// What the member's document is called.
+/// The name of the member's document in the store.
 const DOCUMENT: &str = "quorum";
 
-/// How long to wait before something is written again.
+/// The delay before a failed write is retried.
 const AGAIN: Duration = Duration::from_millis(200);

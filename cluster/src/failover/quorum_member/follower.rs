@@ -1,4 +1,4 @@
-//! What the quorum decided becomes true in the namespaces of this cluster.
+//! Applies the quorum's decisions to the namespace records of this cluster.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,13 +18,13 @@ use tracing::warn;
 
 use super::{Quorum, driver::Event};
 
-/// From now on tell the member where namespaces are, and move them where it says.
+/// Starts reporting namespace records to the member, and applying the failovers that the quorum decides.
 pub(crate) async fn start(quorum: &Quorum, namespaces: &Namespaces, spawn: &Spawner) {
     let events = quorum.events.clone();
     let listener = move |namespace: &Arc<Namespace>| {
         if namespace.is_global {
             let event = Event::Record(namespace.id, namespace.active.clone(), namespace.failover_version);
-            // Without a member nobody has to know.
+            // If the member has stopped, the event is not needed.
             let _ = events.send(event);
         }
     };
@@ -54,7 +54,7 @@ async fn follow(mut tenure: watch::Receiver<Arc<Tenure>>, namespaces: Namespaces
     }
 }
 
-/// Let a cluster have every write of a namespace before a caller is told of it, or none.
+/// Sets or clears a namespace's synchronous replica: the cluster that must have every write before it is acknowledged.
 pub(crate) async fn pair(
     namespaces: Namespaces,
     events: mpsc::UnboundedSender<Event>,
@@ -76,11 +76,11 @@ pub(crate) async fn pair(
             }
         }
     }
-    // The member may have ended.
+    // The member may have stopped.
     let _ = events.send(Event::Paired(id));
 }
 
-/// Answers whether it was written, or never can be.
+/// Writes a decision to the namespace record. Returns whether it was written, or never can be.
 async fn take_over(namespaces: &Namespaces, name: &str, governed: Governed) -> bool {
     let decide = move |old: &Namespace, _, federation: &_| {
         Ok(change::decided(old, &governed.holder, governed.version, governed.since, federation))
@@ -94,5 +94,5 @@ async fn take_over(namespaces: &Namespaces, name: &str, governed: Governed) -> b
     }
 }
 
-/// How long to wait before something is written again.
+/// The delay before a failed write is retried.
 const AGAIN: Duration = Duration::from_millis(100);

@@ -1,5 +1,5 @@
-//! How this cluster is, as the quorum wants to know it: whether its store takes writes as fast as usual, whether its
-//! shards run, and what keeps it from taking a namespace over.
+//! The health that this cluster reports to the quorum: whether its store accepts writes at its usual latency, whether
+//! its shards are running, and what keeps it from taking over a namespace.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::timeout};
 use super::{Quorum, SteadyClock, driver::Event};
 use crate::{multi_host::AllShards, ports::Spawner};
 
-/// From now on look how the cluster is, as long as the quorum decides about anything.
+/// Starts the health checks. They run while the quorum governs at least one namespace.
 pub(crate) fn start(quorum: &Quorum, store: Arc<dyn Store>, shards: AllShards, spawn: &Spawner) {
     let (tenure, events, steady) = (quorum.tenure.clone(), quorum.events.clone(), quorum.steady.clone());
     let pulse = Pulse { store, steady, version: None, usual: VecDeque::new(), failing_since: None };
@@ -26,7 +26,8 @@ pub(crate) fn start(quorum: &Quorum, store: Arc<dyn Store>, shards: AllShards, s
             let (of_store, now) = (pulse.feel().await, (pulse.steady)());
             let failing = shards.here.trouble();
             shards_failing_since = failing.as_ref().map(|_| shards_failing_since.unwrap_or(now));
-            // The cause may be a run, which goes where its namespace goes. So the policy's minimum stay has to apply.
+            // The cause may be a run, which would follow its namespace in a failover. So the policy's minimum stay must
+            // apply.
             let of_shards = failing.zip(shards_failing_since);
             let of_shards =
                 of_shards.map(|(text, since)| Trouble { text, lasted: now.saturating_sub(since), is_down: false });
@@ -41,12 +42,12 @@ pub(crate) fn start(quorum: &Quorum, store: Arc<dyn Store>, shards: AllShards, s
     }));
 }
 
-/// Wait until the quorum decides about a namespace. Answers whether there is still a member.
+/// Waits until the quorum governs a namespace. Returns whether the member is still running.
 async fn wait_for_work(tenure: &mut watch::Receiver<Arc<Tenure>>) -> bool {
     tenure.wait_for(|tenure| !tenure.decisions.namespaces.is_empty()).await.is_ok()
 }
 
-/// Whom callers wait for in every shard, and which clusters are near in every one.
+/// The synchronous replica that all shards wait for, and the clusters that are nearly caught up in every shard.
 async fn confirmation(shards: &AllShards, namespace: NamespaceId) -> (Option<Partner>, BTreeSet<ClusterName>) {
     let all = shards.here.confirmations(namespace).await;
     let is_everywhere = all.len() == shards.here.shard_count() as usize;
@@ -78,18 +79,18 @@ async fn standings(shards: &AllShards, namespaces: Vec<NamespaceId>) -> BTreeMap
     standings
 }
 
-/// Writes something small again and again, as callers' writes do.
+/// Probes the store with repeated small writes, like those of callers.
 struct Pulse {
     store: Arc<dyn Store>,
     steady: SteadyClock,
     version: Option<i64>,
-    /// How long writes took that were no slower than usual.
+    /// The latencies of recent writes that were not slow.
     usual: VecDeque<Duration>,
     failing_since: Option<Duration>,
 }
 
 impl Pulse {
-    /// What is wrong, and for how long.
+    /// Probes once. Returns the fault, if any, and how long it has lasted.
     async fn feel(&mut self) -> Option<Trouble> {
         let began = (self.steady)();
         let written = timeout(LONGEST, self.store.put_document(DOCUMENT, self.version, Bytes::new())).await;
@@ -101,7 +102,7 @@ impl Pulse {
                 self.judge(took)
             }
             Ok(Ok(None)) => {
-                // An earlier process wrote it, or a write came through whose answer was lost.
+                // An earlier process wrote the document, or a write succeeded and its response was lost.
                 let known = timeout(LONGEST, self.store.document(DOCUMENT)).await;
                 self.version = known.ok().and_then(Result::ok).flatten().map(|(version, _)| version);
                 self.judge(took)
@@ -121,7 +122,7 @@ impl Pulse {
         }
     }
 
-    /// Whether a write took much longer than usual, or too long whatever is usual.
+    /// Describes the fault if a write took much longer than usual, or exceeded the absolute limit.
     fn judge(&mut self, took: Duration) -> Option<String> {
         let mut sorted: Vec<_> = self.usual.iter().copied().collect();
         sorted.sort_unstable();
@@ -142,26 +143,26 @@ impl Pulse {
     }
 }
 
-/// What is written is called so.
+/// The name of the document that the probe writes.
 const DOCUMENT: &str = "pulse";
 
-/// A cluster that has not confirmed a write after this time is left out, if that is allowed.
+/// A synchronous replica that has not confirmed a write within this time is dropped, if that is allowed.
 const LATE: Duration = Duration::from_millis(1_500);
 
-/// Between two looks.
+/// The interval between health checks.
 const BEAT: Duration = Duration::from_millis(500);
 
-/// A write that takes longer gets no answer.
+/// A write that takes longer counts as timed out.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// A store is slow when a write takes so long, and so many times longer than usual.
+/// A write is slow if it takes longer than both this and `SLOWER` times the median latency.
 const SLOW: Duration = Duration::from_millis(50);
 const SLOWER: u32 = 20;
 
-/// A store that was always slow, or became so step by step, has nothing to be compared with.
+/// The absolute limit. A store that was always slow, or slowed down gradually, has no useful baseline.
 const SLOWEST: Duration = Duration::from_millis(250);
 
-/// Writes by which it is known what is usual.
+/// The number of writes in the baseline.
 const REMEMBERED: usize = 120;
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! The quorum's member of this cluster, or of a witness: what surrounds the [`quorum::Member`], which decides everything.
+//! The quorum member of this cluster, or of a witness: the runtime around [`quorum::Member`], which makes all
+//! decisions.
 //!
-//! One task has the member (`driver`). What it wants to be sent goes through `ways`, what is decided becomes true in the
-//! namespaces through `follower`, and `health` says how the cluster is. After a backup was restored, `restore` says how
-//! each namespace goes on. [`Quorum`] is how the rest of the cluster asks for something and learns for which namespaces it
-//! may answer.
+//! One task owns the member (`driver`). `ways` sends its packets, `follower` applies its decisions to the namespace
+//! records, and `health` reports the cluster's health to it. After a restore from a backup, `restore` rules on how each
+//! namespace resumes. The rest of the cluster uses [`Quorum`] to submit proposals and to learn which namespaces it may
+//! serve.
 
 mod author;
 mod driver;
@@ -43,42 +44,42 @@ pub(crate) use self::{
     ways::Ways,
 };
 
-/// Tells the time on a clock that nobody sets and that goes on while the machine sleeps.
+/// Reads a monotonic clock that keeps running while the machine is suspended.
 pub type SteadyClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// How the quorum stands.
+/// The status of the quorum.
 pub(crate) struct Standing {
-    /// Whether it can decide.
+    /// Whether the quorum has a leader, and so can make decisions.
     pub(crate) is_led: bool,
-    /// How many members can be lost before it cannot.
+    /// How many more members can fail without losing the majority.
     pub(crate) spare: usize,
-    /// How long this cluster may answer for what it has.
+    /// The time left on this cluster's lease.
     pub(crate) lease: Duration,
 }
 
-/// A member that was heard within this time is there.
+/// A member counts as present if the last contact was within this time.
 const HEARD: Duration = Duration::from_secs(2);
 
-/// The way to the member. Clones share it.
+/// A handle to the member. Clones share the member.
 #[derive(Clone)]
 pub(crate) struct Quorum {
     cluster: ClusterName,
     events: mpsc::UnboundedSender<Event>,
     tenure: watch::Receiver<Arc<Tenure>>,
-    /// Whether there is anything for which the cluster may have to ask.
+    /// Whether any call may need a lease check.
     governs: Arc<AtomicBool>,
     steady: SteadyClock,
 }
 
 impl Quorum {
-    /// Tells the frontend for which namespaces the cluster may answer.
+    /// Returns the check by which the frontend learns whether the cluster may serve a namespace.
     pub(crate) fn lease(&self, namespaces: &Namespaces) -> Lease {
         let (quorum, namespaces) = (self.clone(), namespaces.clone());
         Arc::new(move |namespace| {
             if quorum.governs.load(Ordering::Relaxed) {
                 quorum.check(namespace)?;
             }
-            // The caller's copy may be from before the namespace went on.
+            // The caller's copy of the record may predate the namespace's resumption.
             let is_waiting = |namespace: &Namespace| namespaces.is_waiting(namespace);
             if is_waiting(namespace) && namespaces.get_by_id(namespace.id).is_none_or(|now| is_waiting(&now)) {
                 let (name, cluster) = (&namespace.name, &quorum.cluster);
@@ -122,29 +123,30 @@ impl Quorum {
         })
     }
 
-    /// Everything that is decided, as far as this cluster knows.
+    /// All decisions that this cluster knows of.
     pub(crate) fn decisions(&self) -> Arc<quorum::Decisions> {
         self.tenure.borrow().decisions.clone()
     }
 
-    /// Changes whenever something is decided.
+    /// A receiver that is notified of every decision.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<Tenure>> {
         self.tenure.clone()
     }
 
-    /// Whether every move of a namespace is a decision of the quorum.
+    /// Whether every failover of a namespace must be decided by the quorum.
     pub(crate) fn moves(&self, namespace: NamespaceId) -> bool {
         let tenure = self.tenure.borrow();
         tenure.decisions.namespaces.get(&namespace).is_some_and(|governed| governed.policy.mode == Mode::Automatic)
     }
 
-    /// Have a namespace moved, and wait until this cluster knows it. Answers its failover version.
+    /// Proposes a failover and waits until this cluster has applied the decision. Returns the namespace's failover
+    /// version.
     ///
-    /// `is_yielded`: this cluster has it and answers no more.
+    /// `is_yielded`: this cluster is the active one and has stopped serving the namespace.
     ///
     /// # Errors
     ///
-    /// Why it is not moved, or that this is not known.
+    /// The reason why the failover was rejected, or that its outcome is unknown.
     pub(crate) async fn shift(
         &self,
         namespace: &Namespace,
@@ -175,7 +177,8 @@ impl Quorum {
         now.map(|governed| governed.version).ok_or_else(|| Status::aborted("there was another failover meanwhile"))
     }
 
-    /// Wait until the cluster that has a namespace under a version, or a higher one, has accepted it.
+    /// Waits until the namespace's active cluster has accepted this failover version, or the namespace has a higher
+    /// one.
     pub(crate) async fn accepted(&self, namespace: NamespaceId, version: FailoverVersion) {
         let mut tenure = self.tenure.clone();
         let is_accepted = |tenure: &Arc<Tenure>| {
@@ -183,15 +186,15 @@ impl Quorum {
                 version < governed.version || version == governed.version && governed.tenancy != Tenancy::Vacant
             })
         };
-        // The sender ends with the process.
+        // The sender is dropped only when the process ends.
         let _ = tenure.wait_for(is_accepted).await;
     }
 
-    /// Make this cluster the active one of a namespace although no majority is there.
+    /// Makes this cluster the active cluster of a namespace without a majority.
     ///
     /// # Errors
     ///
-    /// When there is a majority.
+    /// If the namespace record cannot be changed.
     async fn force(&self, namespaces: &Namespaces, namespace: &Namespace) -> Result<FailoverVersion, Status> {
         let here = self.cluster.clone();
         let take = move |old: &Namespace, now, federation: &Federation| {
@@ -205,11 +208,11 @@ impl Quorum {
         Ok(taken.failover_version)
     }
 
-    /// Whether the quorum can decide, and what this cluster may do.
+    /// Returns whether the quorum can make decisions, and the state of this cluster's lease.
     ///
     /// # Errors
     ///
-    /// When there is no quorum.
+    /// If there is no quorum.
     pub(crate) async fn standing(&self) -> Result<Standing, Status> {
         if self.tenure.borrow().decisions.members.is_empty() {
             return Err(Status::failed_precondition("there is no quorum"));
@@ -222,7 +225,7 @@ impl Quorum {
         Ok(Standing { is_led: look.leader.is_some(), spare, lease: look.lease.unwrap_or_default() })
     }
 
-    /// Have something decided.
+    /// Submits a proposal and waits for its result.
     async fn wish(&self, who: &str, why: &str, what: What, is_yielded: bool) -> Result<(), Status> {
         let (answer, verdict) = oneshot::channel();
         let event = Event::Wish { who: who.to_owned(), why: why.to_owned(), what, is_yielded, answer };
@@ -235,7 +238,7 @@ impl Quorum {
         answer.await.map_err(|_| gone())
     }
 
-    /// Give a namespace a policy.
+    /// Sets the policy of a namespace.
     async fn set_policy(&self, namespace: &Namespace, policy: Policy, who: &str, why: &str) -> Result<(), Status> {
         let what = What::SetPolicy {
             namespace: namespace.id,

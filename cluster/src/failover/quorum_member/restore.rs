@@ -1,8 +1,9 @@
-//! What the quorum says about the namespaces of a cluster that was restored from a backup.
+//! How the quorum rules on the namespaces of a cluster that was restored from a backup.
 //!
-//! The backup may be older than a move, a policy or the quorum itself. So the cluster asks its peers whether it is a member.
-//! If so, it waits until the quorum has taken it back. A namespace under a policy then gets its new failover version by an
-//! entry of the log. That entry names a revision, so it does nothing if the quorum has moved the namespace meanwhile.
+//! The backup may predate a failover, a policy or the quorum itself. So the cluster asks its peers whether it is a
+//! member. If it is, it waits until the quorum has readmitted it. A namespace under a policy then gets its new failover
+//! version through a log entry. That entry names a revision, so it has no effect if the quorum has failed the namespace
+//! over in the meantime.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,7 @@ use super::{
     ways::Ways,
 };
 
-/// Rules for the namespaces of `metadata`.
+/// Returns the arbiter that rules on the namespaces of `metadata`.
 pub(crate) fn arbiter(quorum: Quorum, ways: Ways, metadata: Metadata) -> Arbiter {
     let restore = Arc::new(Restore { quorum, ways, metadata, answers: Mutex::default() });
     Arc::new(move |namespace, peers| {
@@ -30,7 +31,7 @@ pub(crate) fn arbiter(quorum: Quorum, ways: Ways, metadata: Metadata) -> Arbiter
     })
 }
 
-/// What a member answers to a restored cluster of this name.
+/// This member's reply to a restored cluster that asks whether it is a member.
 pub(crate) fn membership(cluster: &str, look: &Look, tenure: &Tenure) -> Membership {
     let decisions = &tenure.decisions;
     let was_removed = decisions.index != 0 && !decisions.members.contains_key(&look.me.id);
@@ -51,7 +52,7 @@ struct Restore {
     quorum: Quorum,
     ways: Ways,
     metadata: Metadata,
-    /// Answers of peers that cannot change while this cluster is no member.
+    /// Cached responses of peers, which cannot change while this cluster is not a member.
     answers: Mutex<BTreeMap<ClusterName, Membership>>,
 }
 
@@ -65,7 +66,7 @@ impl Restore {
         if namespace.failover_version < governed.version {
             return Err("a decision of the quorum is not written yet".into());
         }
-        // Without a member, what was decided last is all that this cluster will know.
+        // A cluster that is not a member learns of no further decisions.
         let is_member = tenure.decisions.named(&self.quorum.cluster).is_some();
         if governed.policy.mode == Mode::Manual || !is_member {
             return Ok(Ruling::Ungoverned);
@@ -102,7 +103,7 @@ impl Restore {
         let request = GreetRequest { cluster: self.quorum.cluster.to_string() };
         let answer = match self.ways.ask(peer.name.as_str(), &peer.address, request).await {
             Ok(answer) => answer.membership(),
-            // Temporal, release 0.1, or a cluster of several processes.
+            // The peer is Temporal, release 0.1, or a multi-host cluster.
             Err(status) if status.code() == Code::Unimplemented => Membership::Unspecified,
             Err(status) => return Err(format!("cluster {} says nothing of a quorum: {}", peer.name, status.message())),
         };
@@ -112,7 +113,8 @@ impl Restore {
         Ok(answer)
     }
 
-    /// Have the quorum give a namespace that is active here a version which no lost event has, and wait for the record.
+    /// Has the quorum assign a failover version that no lost event has to a namespace that is active here. Waits until
+    /// the namespace record has that version.
     async fn take_new_version(
         &self,
         mut namespace: Arc<Namespace>,

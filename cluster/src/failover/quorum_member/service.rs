@@ -1,4 +1,4 @@
-//! The calls of other members, and those of operators.
+//! The gRPC services for other members and for operators.
 
 use std::time::Duration;
 
@@ -27,12 +27,12 @@ use super::{
     ways::Ways,
 };
 
-/// Answers other members, and operators. Clones share everything.
+/// Implements both services. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) quorum: Quorum,
     pub(crate) ways: Ways,
-    /// The namespaces and clusters; `None`: this is a witness.
+    /// The namespaces and clusters; `None` for a witness.
     pub(crate) metadata: Option<Metadata>,
     /// Whether the cluster has several processes.
     pub(crate) is_one_of_several: bool,
@@ -48,7 +48,7 @@ impl Service {
         self.metadata.as_ref().ok_or_else(|| Status::failed_precondition("this is a witness: ask a cluster"))
     }
 
-    /// Look who is there where members say nothing. One whose store was restored has another id, and is taken back.
+    /// Probes the addresses of unresponsive members. A member whose store was restored has a new id, and is readmitted.
     pub(crate) async fn keep_company(self) {
         loop {
             sleep(GREETINGS).await;
@@ -81,7 +81,7 @@ impl MemberService for Service {
     }
 
     async fn tell(&self, request: Request<TellRequest>) -> Result<Response<TellResponse>, Status> {
-        // Without a member nobody listens, and whoever sends it tries again.
+        // If the member has stopped, the packets are dropped; the sender retries.
         let _ = self.quorum.events.send(Event::Packets(request.into_inner().packets));
         Ok(Response::new(TellResponse {}))
     }
@@ -139,11 +139,11 @@ impl QuorumService for Service {
             let (answer, founded) = oneshot::channel();
             self.quorum.ask(Event::Found(answer), founded).await?;
         }
-        // It is reached where the operator says, whatever it says itself.
+        // The address that the operator gave overrides the one that the member reports.
         let peer = Peer { address, ..peer };
         let told = (&peer).into();
         self.quorum.wish(author.as_str(), "", What::Join(peer.clone()), false).await?;
-        // It votes once it has followed the log. Until then the quorum is no stronger.
+        // The new member becomes a voter once it has caught up with the log. Until then it adds no fault tolerance.
         let until = Instant::now() + LONGEST_GREETING;
         while Instant::now() < until
             && !self.look().await?.members.iter().any(|(id, votes, ..)| *id == peer.id && *votes)
@@ -183,7 +183,7 @@ impl QuorumService for Service {
             notice = policy.keep(&keep, &before).map_err(Status::invalid_argument)?.unwrap_or_default().into();
         }
         if policy.order.is_empty() {
-            // As it is now, it is wanted.
+            // By default, prefer the current active cluster.
             policy.order.push(namespace.active.clone());
             policy.order.extend(namespace.clusters.iter().filter(|cluster| **cluster != namespace.active).cloned());
         }
@@ -220,7 +220,7 @@ impl QuorumService for Service {
             let text = format!("namespace {} is not in cluster {here}", namespace.name);
             return Err(Status::failed_precondition(text));
         }
-        // The cluster that has it may have got a lease a moment ago.
+        // The active cluster may have just been granted a lease.
         let until = Instant::now() + LEASE + DRIFT;
         while Instant::now() < until {
             if self.look().await?.leader.is_some() {
@@ -237,8 +237,8 @@ impl QuorumService for Service {
     }
 }
 
-/// How long a new member may take to follow the log while somebody waits.
+/// How long `add_member` waits for a new member to catch up with the log.
 const LONGEST_GREETING: Duration = Duration::from_secs(5);
 
-/// How often members are greeted that say nothing.
+/// How often unresponsive members are probed.
 const GREETINGS: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! The ways to the other members. A packet may get lost: the member sends again what matters.
+//! The transport to the other members. Packets may be lost: the member retransmits what matters.
 
 use std::{
     collections::BTreeMap,
@@ -21,53 +21,54 @@ use tracing::debug;
 
 use crate::ports::Connector;
 
-/// Ways to members. Clones share them.
+/// The connections to the other members. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Ways {
-    /// Connected clusters are reached as always; `None` for a witness, which knows none.
+    /// Connected clusters are reached over their existing channels; `None` for a witness, which knows no clusters.
     pub(crate) clusters: Option<Clusters>,
     pub(crate) connect: Connector,
     pub(crate) sign: Sign,
     pub(crate) spawn: Spawner,
-    /// What waits for each member, and the address at which it is.
+    /// The address and send queue of each member.
     lanes: Arc<Mutex<BTreeMap<MemberId, Lane>>>,
 }
 
-/// An address, and what waits to be sent there.
+/// An address and its send queue.
 type Lane = (String, mpsc::Sender<Packet>);
 
 impl Ways {
-    /// The header in which a witness that refuses a caller gives its own name.
+    /// The header in which a witness gives its own name when it rejects a caller.
     pub(crate) const WITNESS_NAME: &str = "meridian-witness-bin";
 
     pub(crate) fn new(clusters: Option<Clusters>, connect: Connector, sign: Sign, spawn: Spawner) -> Self {
         Self { clusters, connect, sign, spawn, lanes: Arc::default() }
     }
 
-    /// Send a packet, or drop it if too many wait.
+    /// Queues a packet, or drops it if the queue is full.
     pub(crate) fn send(&self, to: &Peer, packet: Packet) {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         let lane = lanes.entry(to.id).or_insert_with(|| (to.address.clone(), self.lane(to)));
         if lane.0 != to.address {
             *lane = (to.address.clone(), self.lane(to));
         }
-        // A full lane leads to a member that does not answer.
+        // A full queue means that the member is not responding.
         let _ = lane.1.try_send(packet);
     }
 
-    /// Who is at an address.
+    /// Asks the member at an address for its identity.
     pub(crate) async fn greet(&self, name: &str, address: &str) -> Result<GreetResponse, Status> {
         self.ask(name, address, GreetRequest::default()).await
     }
 
-    /// The same with a question.
+    /// Like `greet`, with an explicit request.
     pub(crate) async fn ask(&self, name: &str, address: &str, request: GreetRequest) -> Result<GreetResponse, Status> {
         let mut client = MemberServiceClient::new(self.channel(name, address));
         let answer = timeout(PATIENCE, client.greet(request)).await;
         answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))).map(tonic::Response::into_inner)
     }
 
-    /// The same for a witness whose name is not known yet. If it wants a secret, its refusal says which one.
+    /// Like `greet`, for a witness whose name is not known yet. If the witness requires a secret, its rejection says
+    /// which.
     pub(crate) async fn greet_witness(&self, address: &str) -> Result<GreetResponse, Status> {
         let refusal = match self.greet("", address).await {
             Ok(answer) => return Ok(answer),
@@ -75,7 +76,7 @@ impl Ways {
         };
         let name = refusal.metadata().get_bin(Self::WITNESS_NAME).and_then(|name| name.to_bytes().ok());
         let Some(name) = name.and_then(|name| String::from_utf8(name.into()).ok()) else { return Err(refusal) };
-        // It must not get the secret of a cluster by taking that one's name.
+        // A witness must not obtain a cluster's secret by claiming that cluster's name.
         if self.clusters.as_ref().is_some_and(|all| all.view().records.contains_key(&name.as_str().into())) {
             return Err(Status::failed_precondition(format!("the witness has the name of cluster {name}")));
         }
@@ -102,7 +103,7 @@ impl Ways {
                 let Ok(permit) = under_way.clone().acquire_owned().await else { return };
                 let mut client = MemberServiceClient::new(ways.channel(to.name.as_str(), &to.address));
                 let name = to.name.clone();
-                // A slow answer holds up no later packet.
+                // A slow response must not block later packets.
                 (ways.spawn)(Box::pin(async move {
                     match timeout(PATIENCE, client.tell(TellRequest { packets })).await {
                         Ok(Ok(_)) => {}
@@ -117,9 +118,9 @@ impl Ways {
     }
 }
 
-/// Packets that wait for one member.
+/// The maximum number of packets queued for one member.
 const WAITING: usize = 1024;
-/// Calls to one member that are not answered.
+/// The maximum number of in-flight calls to one member.
 const UNDER_WAY: usize = 16;
-/// How long a member may take to answer.
+/// How long a member may take to respond.
 const PATIENCE: Duration = Duration::from_secs(2);

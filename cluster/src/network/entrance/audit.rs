@@ -1,4 +1,4 @@
-//! The audit log: a file with a line of JSON for each thing that somebody did, or was not allowed to do.
+//! The audit log: a file with one line of JSON for each action that a caller performed or was denied.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -24,7 +24,7 @@ pub(crate) struct AuditLog {
 
 struct Open {
     file: File,
-    /// When it was looked whether somebody has moved the file.
+    /// When the file was last checked for rotation.
     looked: Timestamp,
     /// Whether the last line could not be written.
     is_failing: bool,
@@ -49,11 +49,11 @@ struct Line<'a> {
 }
 
 impl AuditLog {
-    /// Append to the file of a configuration.
+    /// Opens the configured file for appending.
     ///
     /// # Errors
     ///
-    /// When it cannot be written.
+    /// If the file cannot be written.
     pub(crate) fn open(config: &config::Audit) -> Result<Self, Problem> {
         let problem = |error| Problem::new("global.audit.file", format!("{}: {error}", config.file.display()));
         let open = Open { file: append(&config.file).map_err(problem)?, looked: Timestamp::ZERO, is_failing: false };
@@ -66,7 +66,8 @@ impl Audit for AuditLog {
         self.has_all
     }
 
-    /// Writes at once: what a crash must not lose is with the system before the call is answered.
+    /// Writes synchronously, so that the record is with the operating system before the response and survives a process
+    /// crash.
     fn note(&self, deed: &Deed<'_>) {
         let line = Line {
             time: prost_types::Timestamp::from(deed.time).to_string(),
@@ -95,7 +96,7 @@ impl Audit for AuditLog {
 }
 
 impl Open {
-    /// Whoever rotates logs moves the file away. Then begin a new one.
+    /// Opens a new file if log rotation has moved the current one away.
     fn follow(&mut self, path: &Path, now: Timestamp) -> io::Result<()> {
         if now.since(self.looked) < LOOK_EVERY {
             return Ok(());
@@ -114,7 +115,7 @@ fn append(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o640).open(path)
 }
 
-/// How often it is looked whether the file was moved.
+/// How often the file is checked for rotation.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads the secrets that this cluster shares with others, at the start and again and again.
+//! Reads the secrets that this cluster shares with others, at startup and periodically.
 
 use std::{
     collections::BTreeMap,
@@ -14,14 +14,14 @@ use tracing::{info, warn};
 
 use crate::ports::Ports;
 
-/// What was read of each file last: its text, or what is wrong.
+/// The last result of reading each file: its contents, or the error.
 type Known = BTreeMap<String, Result<String, String>>;
 
-/// Read the files.
+/// Reads the files.
 ///
 /// # Errors
 ///
-/// The first one that cannot be used.
+/// The problem with the first unusable file.
 pub(crate) fn load(files: &BTreeMap<String, PathBuf>) -> Result<(ClusterTokens, Known), Problem> {
     let (tokens, mut known) = (ClusterTokens::default(), Known::new());
     for (cluster, file) in files {
@@ -34,7 +34,7 @@ pub(crate) fn load(files: &BTreeMap<String, PathBuf>) -> Result<(ClusterTokens, 
     Ok((tokens, known))
 }
 
-/// Read the files now, and look from time to time whether they have changed.
+/// Reads the files, and starts polling them for changes.
 ///
 /// # Errors
 ///
@@ -64,7 +64,7 @@ pub(crate) fn keep(files: &BTreeMap<String, PathBuf>, ports: &Ports) -> Result<C
     Ok(tokens)
 }
 
-/// Take over the secrets of a file. Answers its text.
+/// Loads the secrets of a file into `tokens`. Returns the file's contents.
 fn read(tokens: &ClusterTokens, cluster: &str, file: &Path) -> Result<String, String> {
     let problem = |text: String| format!("{} {text}", file.display());
     let text = fs::read_to_string(file).map_err(|error| problem(format!("cannot be read: {error}")))?;
@@ -72,7 +72,7 @@ fn read(tokens: &ClusterTokens, cluster: &str, file: &Path) -> Result<String, St
     Ok(text)
 }
 
-/// How often it is looked whether the files have changed.
+/// How often the files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The service of the operator's own that says who may do what.
+//! The client of the operator's external authorization service.
 
 use authorization::{Decision, Decisions, Question};
 use frontend::Decider;
@@ -10,7 +10,7 @@ use crate::{
     ports::Clock,
 };
 
-/// The service, and what it has answered.
+/// The service's configuration, and its cached decisions.
 pub(crate) struct Asked {
     config: config::Decider,
     known: Decisions,

@@ -1,4 +1,4 @@
-//! Fetches the keys that sign tokens, at the start and again and again.
+//! Fetches the token signing keys, at startup and periodically.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::{
     ports::{Clock, Ports},
 };
 
-/// Ask the sources of a guard now, and from time to time.
+/// Fetches the keys from a guard's sources, and starts refreshing them periodically.
 pub(crate) async fn keep(guard: Guard, ports: &Ports) {
     let mut asker = Asker { guard, clock: ports.now.clone(), failing: BTreeMap::new() };
     asker.ask().await;
@@ -26,12 +26,12 @@ pub(crate) async fn keep(guard: Guard, ports: &Ports) {
 struct Asker {
     guard: Guard,
     clock: Clock,
-    /// What was wrong with sources when they were asked last.
+    /// The error of each source whose last fetch failed.
     failing: BTreeMap<usize, String>,
 }
 
 impl Asker {
-    /// Ask the sources that are due.
+    /// Fetches from the sources that are due.
     async fn ask(&mut self) {
         for Wanted { source, address } in self.guard.wanted(self.now()) {
             let answer = fetch(&address, PATIENCE).await;
@@ -60,8 +60,8 @@ impl Asker {
     }
 }
 
-/// How often it is looked whether a source is due.
+/// How often the sources are checked for being due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a source may take.
+/// How long a source may take to respond.
 const PATIENCE: Duration = Duration::from_secs(5);

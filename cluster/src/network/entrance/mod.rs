@@ -1,4 +1,4 @@
-//! What stands before the public port: keys of tokens, a service that decides, and the audit log.
+//! Access control for the public port: token signing keys, the external authorizer, and the audit log.
 
 mod audit;
 pub(crate) mod cluster_tokens;
@@ -17,11 +17,11 @@ use tonic::transport::server::TcpConnectInfo;
 use self::{audit::AuditLog, decider::Asked};
 use crate::ports::Ports;
 
-/// Everything that a configuration asks for.
+/// Builds the access control that a configuration specifies.
 ///
 /// # Errors
 ///
-/// [`Failed`] when it cannot be used. A source of keys that does not answer is tried again.
+/// [`Failed`] if the configuration cannot be used. An unresponsive key source is not an error: it is retried.
 pub(crate) async fn entrance(config: &Config, ports: &Ports) -> Result<Entrance, Failed> {
     let failed = |problem: Problem| Failed(problem.to_string());
     let guard = guard(config).map_err(failed)?;
@@ -38,16 +38,17 @@ pub(crate) async fn entrance(config: &Config, ports: &Ports) -> Result<Entrance,
     })
 }
 
-/// What tells callers by their tokens and certificates, without keys; `None`: everybody may do everything.
+/// Builds the guard that identifies callers by token and certificate, without its keys; `None` if authorization is
+/// disabled.
 ///
 /// # Errors
 ///
-/// The first permission or pattern that cannot be used.
+/// The first invalid permission or pattern.
 pub(crate) fn guard(config: &Config) -> Result<Option<Guard>, Problem> {
     config.authorization.as_ref().map(Guard::new).transpose()
 }
 
-/// Tells where calls come from.
+/// Returns a function that determines where a call comes from.
 pub(crate) fn origins(clusters: Clusters) -> Origins {
     Arc::new(move |extensions| {
         let plain = || extensions.get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);

@@ -1,4 +1,4 @@
-//! Carries the requests of runs to Nexus handlers and to the receivers of callbacks.
+//! Sends the requests of runs to Nexus handlers and callback receivers.
 
 use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError},
@@ -33,9 +33,9 @@ use crate::{
     ports::{Clock, Ports},
 };
 
-/// The courier of all shards of a host.
+/// The outbound dispatcher for all shards of a host.
 pub(crate) struct Courier {
-    /// Shards begin before the frontend does.
+    /// Set later, because shards start before the frontend does.
     inside: OnceLock<NexusService>,
     metadata: Metadata,
     metrics: Metrics,
@@ -99,13 +99,13 @@ impl Courier {
         }
     }
 
-    /// From now on requests are sent.
+    /// Enables sending, once the frontend exists.
     pub(crate) fn begin(&self, frontend: Frontend) {
         self.inside.get_or_init(|| NexusService { frontend, metadata: self.metadata.clone() });
     }
 }
 
-/// One request on its way.
+/// One attempt to send a request.
 struct Trip<'a> {
     courier: &'a Courier,
     inside: &'a NexusService,
@@ -132,7 +132,8 @@ impl Trip<'_> {
             Some(Target::Worker(workers)) => {
                 let asked = async {
                     let answer = self.inside.dispatch(Asker::Run(PATIENCE), workers, request(SYSTEM_URL.into())).await;
-                    // Errors of one operation's code, and a namespace that moves, hold up no other operation.
+                    // Errors in one operation's code, and a namespace that is failing over, must not block other
+                    // operations.
                     let is_down = matches!(answer, Ok(Answer::Silence(_)));
                     (
                         answer.map_or_else(|error| tasks::failed(*error), |answer| tasks::delivery(answer, is_start)),
@@ -161,7 +162,7 @@ impl Trip<'_> {
             };
             return told.await.map_or_else(|error| tasks::failed(*error), |()| Delivery::Accepted);
         }
-        // It was allowed when it came, but that may have been long ago, or in another cluster.
+        // The URL was allowed when it was registered, but that may have been long ago, or in another cluster.
         match self.allowed.check_url(&self.from.name, &to.url) {
             Ok(()) => self.send_out(origin(&to.url), calling::callback(to, completion), false).await,
             Err(why) => Delivery::Failed(handler_error(503, why)),
@@ -188,7 +189,8 @@ impl Trip<'_> {
         self.guarded(destination, sent).await
     }
 
-    /// Send a request, unless its destination has failed too often. `sent` also says whether it has failed again.
+    /// Sends a request unless the destination's circuit breaker is open. `sent` also returns whether the destination
+    /// failed.
     async fn guarded(&self, destination: &str, sent: impl Future<Output = (Delivery, bool)>) -> Delivery {
         let (to, now) = ((self.from.id, destination.to_owned()), &self.courier.clock);
         let breakers = || self.courier.breakers.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,6 +1,6 @@
-//! Nexus between this cluster and everybody else. The `courier` carries what runs want: to workers and runs through the
-//! frontend, and to web servers `outside`. The `system` endpoint is the server's own.
-//! The `service` takes what comes in, from other clusters and over HTTP.
+//! Nexus traffic to and from this cluster. `courier` sends the requests of runs: to workers and runs through the
+//! frontend, and to web servers through `outside`. The `system` endpoint is served by the server itself. `service`
+//! handles inbound requests, from other clusters and over HTTP.
 
 mod courier;
 mod outside;
@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 pub(crate) use self::{courier::Courier, service::NexusService};
 
-/// The handler error for a refusal of the frontend.
+/// The handler error for a status from the frontend.
 pub(crate) fn error_of(status: &Status) -> Failure {
     let http = match status.code() {
         Code::InvalidArgument | Code::AlreadyExists | Code::OutOfRange => 400,
@@ -21,7 +21,7 @@ pub(crate) fn error_of(status: &Status) -> Failure {
         Code::PermissionDenied => 403,
         Code::NotFound => 404,
         Code::ResourceExhausted => 429,
-        // A namespace that moves, a run that is still to come, a peer that is still to be upgraded.
+        // A namespace is failing over, a run has not been replicated yet, or a peer has not been upgraded yet.
         Code::Unavailable | Code::Aborted | Code::FailedPrecondition | Code::Unimplemented => 503,
         Code::DeadlineExceeded => 520,
         Code::Ok | Code::Cancelled | Code::Unknown | Code::Internal | Code::DataLoss => 500,
@@ -29,5 +29,5 @@ pub(crate) fn error_of(status: &Status) -> Failure {
     handler_error(http, status.message())
 }
 
-/// Bytes of the body of a request or a response.
+/// The maximum size of a request or response body, in bytes.
 const LARGEST_BODY: usize = 3 << 20;

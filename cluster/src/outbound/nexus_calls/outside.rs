@@ -1,4 +1,4 @@
-//! Requests that leave the cluster. They go only where the operator allows it.
+//! Requests that leave the cluster. They go only to destinations that the operator allows.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use tokio::time::timeout;
 use super::LARGEST_BODY;
 use crate::network::web::{self, Broken};
 
-/// The way out for one request of a namespace.
+/// Sends one HTTP request on behalf of a namespace.
 pub(crate) struct Outside<'a> {
     pub(crate) client: &'a web::Client,
     pub(crate) allowed: &'a Destinations,
     pub(crate) namespace: &'a str,
-    /// For all of it: names, connections, redirects and the body.
+    /// The total timeout: name resolution, connections, redirects and the body.
     pub(crate) patience: Duration,
 }
 
 impl Outside<'_> {
-    /// Send a request whose URL is allowed, if it could be written. What is forbidden is tried again later, because the
-    /// operator may allow it by then.
+    /// Sends a request whose URL is allowed, if the request could be built. A forbidden destination is retried later,
+    /// because the operator may have allowed it by then.
     pub(crate) async fn send(&self, request: Result<Request<Bytes>, String>, is_start: bool) -> Delivery {
         let request = match request {
             Ok(request) => request,
@@ -46,7 +46,7 @@ impl Outside<'_> {
 
     async fn follow(&self, mut request: Request<Bytes>, is_start: bool) -> Result<Delivery, Broken> {
         for _ in 0..=MOST_REDIRECTS {
-            // Exactly the addresses that were checked are dialled. A name may mean others a moment later.
+            // Only the addresses that were checked are dialled: the name may resolve differently a moment later.
             let mut addresses = web::resolve(request.uri()).await.map_err(Broken::Other)?;
             let mut forbidden = "it has no address".to_owned();
             addresses.retain(|address| self.allowed.check_address(*address).map_err(|why| forbidden = why).is_ok());
@@ -54,7 +54,7 @@ impl Outside<'_> {
                 return Err(Broken::Other(forbidden));
             }
             let response = self.client.exchange(request.clone(), &addresses, LARGEST_BODY).await?;
-            // The other redirects would make it a GET.
+            // Other redirects would turn the request into a GET.
             if ![StatusCode::TEMPORARY_REDIRECT, StatusCode::PERMANENT_REDIRECT].contains(&response.status()) {
                 return Ok(calling::delivery(&response, is_start));
             }

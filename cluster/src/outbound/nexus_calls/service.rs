@@ -1,5 +1,5 @@
-//! Takes requests to the Nexus handlers of this cluster, and callbacks to its runs: from runs, from other clusters, and
-//! over HTTP.
+//! Handles requests to the Nexus handlers of this cluster, and callbacks to its runs: from runs, from other clusters,
+//! and over HTTP.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ use super::{LARGEST_BODY, error_of};
 /// A value, or a handler error.
 type Handled<T> = Result<T, Box<Failure>>;
 
-/// The way in.
+/// The entry point for inbound Nexus requests.
 #[derive(Clone)]
 pub(crate) struct NexusService {
     pub(crate) frontend: Frontend,
@@ -41,7 +41,7 @@ pub(crate) struct NexusService {
 }
 
 impl NexusService {
-    /// Give a request to one of these workers.
+    /// Dispatches a request to one of these workers.
     pub(crate) async fn dispatch(&self, asker: Asker, to: &Worker, request: api::Request) -> Handled<Answer> {
         let task_queue = Some(TaskQueue { name: to.task_queue.clone(), ..TaskQueue::default() });
         let request = wire::DispatchRequest { namespace: to.namespace.clone(), task_queue, request: Some(request) };
@@ -49,14 +49,14 @@ impl NexusService {
         Ok(response.answer.unwrap_or(Answer::Response(api::Response::default())))
     }
 
-    /// Tell the run that waits for an operation how that ended.
+    /// Delivers an operation's completion to the run that waits for it.
     pub(crate) async fn complete(&self, asker: Asker, operation: Reference, completion: Completion) -> Handled<()> {
         let id =
             NamespaceId::parse(&operation.namespace_id).map_err(|_| handler_error(400, "invalid callback token"))?;
         let namespace = match self.metadata.namespaces().get_by_id(id) {
             Some(namespace) if namespace.is_removed() => return Err(handler_error(404, "operation not found").into()),
             Some(namespace) => namespace.name.clone(),
-            // The handler's namespace may move back to a cluster that has it.
+            // The handler's namespace may fail back to a cluster that has the caller's namespace.
             None => return Err(handler_error(503, "this cluster does not have the namespace of the caller").into()),
         };
         let request = wire::CompleteRequest { namespace, operation: Some(operation), completion: Some(completion) };
@@ -67,7 +67,7 @@ impl NexusService {
             .map_err(|status| error_of(&status).into())
     }
 
-    /// Answer a request that came over HTTP.
+    /// Handles a request that arrived over HTTP.
     pub(crate) async fn answer(&self, route: Route, head: Parts, body: Incoming) -> Handled<http::Response<Bytes>> {
         if head.method != Method::POST {
             return Err(handler_error(400, "invalid request method: expected POST").into());
@@ -97,7 +97,7 @@ impl NexusService {
         Ok(serving::response(self.dispatch(asker, &workers, request).await?, knows_causes))
     }
 
-    /// The name of a handler's endpoint, if it is called by one, and its workers.
+    /// The name of a handler's endpoint, if it is addressed through one, and its workers.
     fn find(&self, handler: Handler) -> Handled<(String, Worker)> {
         let spec = match handler {
             Handler::Queue(workers) => return Ok((String::new(), workers)),
@@ -111,7 +111,7 @@ impl NexusService {
     }
 }
 
-/// A duration as headers have it, such as `1.5s`.
+/// Parses a duration in header format, such as `1.5s`.
 fn duration(text: &str) -> Option<Duration> {
     let units = [("ms", 0.001), ("s", 1.0), ("m", 60.0)];
     let seconds =
@@ -145,8 +145,8 @@ impl nexus_service_server::NexusService for NexusService {
     }
 }
 
-/// How long a caller waits who does not say so.
+/// The timeout of a caller that specifies none.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Bytes of the headers of a request.
+/// The maximum size of a request's headers, in bytes.
 const LARGEST_HEAD: usize = 64 << 10;

@@ -1,4 +1,4 @@
-//! The Nexus endpoint that the server itself answers. Through it, a workflow signals another one with start.
+//! The Nexus endpoint that the server itself serves. A workflow uses it to signal-with-start another workflow.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tonic::Code;
 
 use super::error_of;
 
-/// Carry out an operation of a run in `namespace`. `caller` leads to that run.
+/// Executes an operation of a run in `namespace`. `caller` links to that run.
 pub(crate) async fn start(
     frontend: &Frontend,
     namespace: &str,

@@ -1,4 +1,4 @@
-//! How one message reaches one receiver.
+//! Delivers one notification to one receiver.
 
 use std::{fs, process::Stdio, time::Duration};
 
@@ -11,12 +11,12 @@ use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
 use crate::network::web::{self, Question};
 
-/// What the log says of the receiver with a [`name`]: no more than an origin or a program.
+/// The loggable form of a receiver's [`name`]: only a URL's origin, or a command's executable.
 pub(crate) fn shown(name: &str) -> String {
     web::shown(name.split(' ').next().unwrap_or_default())
 }
 
-/// What a receiver is called in the outbox.
+/// The name of a receiver in the outbox.
 pub(crate) fn name(receiver: &Receiver) -> String {
     match receiver {
         Receiver::Url { url, .. } => url.clone(),
@@ -24,11 +24,11 @@ pub(crate) fn name(receiver: &Receiver) -> String {
     }
 }
 
-/// Have a message taken.
+/// Delivers a notification.
 ///
 /// # Errors
 ///
-/// Why it was not. It may have been.
+/// Why delivery failed. The receiver may have processed the notification anyway.
 pub(crate) async fn deliver(receiver: &Receiver, notice: &Notice, now: Timestamp) -> Result<(), String> {
     match receiver {
         Receiver::Url { url, secret } => {
@@ -48,7 +48,7 @@ pub(crate) async fn deliver(receiver: &Receiver, notice: &Notice, now: Timestamp
     }
 }
 
-/// A signature as Standard Webhooks has it.
+/// Computes a Standard Webhooks signature.
 fn sign(secret: &str, id: &str, time: &str, body: &[u8]) -> Result<String, String> {
     let secret = secret.trim();
     let key = match secret.strip_prefix("whsec_") {
@@ -61,14 +61,14 @@ fn sign(secret: &str, id: &str, time: &str, body: &[u8]) -> Result<String, Strin
     Ok(format!("v1,{}", STANDARD.encode(tag)))
 }
 
-/// Start a program that reads a message. It has taken it when it ends with 0.
+/// Runs a command with a notification on its standard input. Exit code 0 means that it was delivered.
 async fn run(words: &[String], body: &[u8]) -> Result<(), String> {
     let (program, arguments) = words.split_first().ok_or("names no program")?;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| format!("cannot be started: {error}"))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that does not read may still have done its work.
+        // A command that does not read its input may still have done its work.
         let _unread = stdin.write_all(body).await;
     }
     let output = child.wait_with_output().await.map_err(|error| error.to_string())?;
@@ -86,7 +86,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 mod tests {
     use super::*;
 
-    /// The example in the documents of the scheme.
+    /// The example from the scheme's documentation.
     #[test]
     fn signatures_are_those_that_others_check() {
         let secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";

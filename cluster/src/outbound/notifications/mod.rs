@@ -1,7 +1,7 @@
-//! Tells people and programs that a namespace moved or should move, and that a drill failed.
+//! Notifies people and programs that a namespace has failed over or should, and that a drill failed.
 //!
-//! What is to be told is first written down (`outbox`), and told again until it is taken (`delivery`). The cluster to which a
-//! namespace moves, or should, tells it: that one lives. Of the hosts of a cluster, one does.
+//! A notification is first persisted (`outbox`), then retried until the receiver accepts it (`delivery`). The target
+//! cluster of the failover sends it, because that cluster is up. Within a cluster, one host does the sending.
 
 mod delivery;
 mod outbox;
@@ -31,11 +31,11 @@ use tracing::{info, warn};
 use self::outbox::Message;
 use crate::{failover::quorum_member::Quorum, ports::Clock};
 
-/// Takes what is to be told. Clones share everything.
+/// Accepts events to notify about. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Notifications(Option<mpsc::UnboundedSender<News>>);
 
-/// Something that may have to be told.
+/// An event that may require a notification.
 pub(crate) enum News {
     /// A namespace has changed.
     Namespace(Arc<Namespace>),
@@ -43,7 +43,7 @@ pub(crate) enum News {
     Drill(Box<Drill>),
 }
 
-/// What it needs.
+/// The notifier's dependencies.
 pub(crate) struct Parts {
     pub(crate) receivers: Vec<Receiver>,
     pub(crate) cluster: ClusterName,
@@ -51,12 +51,12 @@ pub(crate) struct Parts {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Clock,
     pub(crate) quorum: Quorum,
-    /// `None`: this process is the whole cluster.
+    /// `None` if this process is the whole cluster.
     pub(crate) hosts: Option<Hosts>,
 }
 
 impl Notifications {
-    /// From now on tell what happens to namespaces, if there is anybody to tell.
+    /// Starts sending notifications about namespaces, if any receivers are configured.
     pub(crate) async fn start(parts: Parts, namespaces: &Namespaces, spawn: &Spawner) -> Self {
         if parts.receivers.is_empty() {
             return Self(None);
@@ -76,7 +76,7 @@ impl Notifications {
         Self(Some(news))
     }
 
-    /// Something happened.
+    /// Submits an event.
     pub(crate) fn tell(&self, news: News) {
         if let Some(sender) = &self.0 {
             let _ = sender.send(news);
@@ -86,12 +86,12 @@ impl Notifications {
 
 struct Teller {
     parts: Parts,
-    /// Those of the receivers, in their order.
+    /// The names of the receivers, in the same order.
     names: Vec<String>,
-    /// The outbox and the version of its document, while this host is the one that tells.
+    /// The version of the outbox's document and the outbox, while this host is the notifier.
     kept: Option<(Option<i64>, Outbox)>,
     known: BTreeMap<NamespaceId, Arc<Namespace>>,
-    /// Receivers that did not take something: when to try again, and how long to wait then.
+    /// Receivers whose last delivery failed: when to retry, and the current backoff.
     resting: BTreeMap<String, (Instant, Duration)>,
 }
 
@@ -117,7 +117,7 @@ impl Teller {
         }
     }
 
-    /// Whether this host tells. Whoever begins to looks for what nobody noticed.
+    /// Returns whether this host is the notifier. A host that takes on the role checks for failovers that were missed.
     async fn take_duty(&mut self) -> bool {
         if self.parts.hosts.as_ref().is_some_and(|hosts| !hosts.is_my_duty(DUTY)) {
             self.kept = None;
@@ -155,7 +155,8 @@ impl Teller {
         match news {
             News::Namespace(namespace) => {
                 let before = self.known.insert(namespace.id, namespace.clone());
-                // A change of its clusters begins a failover history, too. After a restart that would look like a move.
+                // A change of its clusters also starts a failover history. After a restart, that would look like a
+                // failover.
                 let stays = |before: &Arc<Namespace>| {
                     let is_same = before.failover_version == namespace.failover_version || !before.is_global;
                     is_same && before.active == namespace.active && before.failover_history.is_empty()
@@ -182,7 +183,7 @@ impl Teller {
         }
     }
 
-    /// Tell of a move that a namespace's record shows.
+    /// Queues a notification for the failover that a namespace's record shows.
     async fn note_move(&mut self, from: Option<&ClusterName>, namespace: &Namespace) {
         let (name, version) = (&namespace.name, namespace.failover_version);
         let decisions = self.decisions();
@@ -192,7 +193,8 @@ impl Teller {
         self.note(self.moved(namespace, from, version, at, deed), at).await;
     }
 
-    /// The message that a namespace came to this cluster. The record and the journal give it the same id.
+    /// The notification that a namespace failed over to this cluster. Its id is the same whether it is derived from the
+    /// record or from the journal.
     fn moved(
         &self,
         namespace: &Namespace,
@@ -231,7 +233,8 @@ impl Teller {
         self.note(message, now).await;
     }
 
-    /// Tell where the quorum has moved a namespace, or would. A record shows only the last of several quick moves.
+    /// Queues notifications for the failovers that the quorum made or advised. A record shows only the last of several
+    /// quick failovers.
     async fn look_at_journal(&mut self) {
         let decisions = self.decisions();
         let seen = self.kept.as_ref().map_or(0, |(_, outbox)| outbox.journal_index);
@@ -239,7 +242,7 @@ impl Teller {
             let (name, why, index) = (&deed.what, &deed.why, deed.index);
             let message = match &deed.kind {
                 Kind::Moved { from, to, version } if *to == self.parts.cluster => {
-                    // It is told when the namespace is known here.
+                    // The notification is sent once the namespace is known here.
                     let Some(namespace) = self.known.values().find(|known| known.name == *name) else { continue };
                     self.moved(namespace, Some(from), *version, deed.at, Some(deed))
                 }
@@ -286,7 +289,7 @@ impl Teller {
         .await;
     }
 
-    /// Try every receiver that something waits for and that does not rest.
+    /// Attempts delivery to every receiver that has pending notifications and is not in backoff.
     async fn deliver(&mut self) {
         let now = (self.parts.clock)();
         let Some((_, outbox)) = &self.kept else { return };
@@ -334,7 +337,7 @@ impl Teller {
         .await;
     }
 
-    /// Change the outbox, and write it. Another host may have become the one that tells; then it does this, too.
+    /// Changes the outbox and persists it. If another host has become the notifier, that host makes the same change.
     async fn change(&mut self, change: impl FnOnce(&mut Outbox)) {
         let Some((version, mut outbox)) = self.kept.take() else { return };
         let before = outbox.clone();
@@ -353,7 +356,7 @@ impl Teller {
         };
         match written {
             Some(version) => self.kept = Some((Some(version), outbox)),
-            // A write whose outcome was not known may have come through.
+            // An earlier write with an unknown outcome may have succeeded.
             None => {
                 let there = load(&*self.parts.store).await.ok();
                 self.kept = there.filter(|(_, there)| *there == outbox);
@@ -370,12 +373,13 @@ fn id_of_move(namespace: &Namespace, version: FailoverVersion) -> String {
     format!("moved-{}-{version}", namespace.id)
 }
 
-/// When a namespace got its failover version, if that was a move. A restored cluster takes a new version without one.
+/// When a namespace got its failover version, if that was a failover. A restored cluster takes a new version without
+/// one.
 fn last_move(namespace: &Namespace, topology: &Topology) -> Option<Timestamp> {
     let ((at, version), earlier) = namespace.failover_history.split_last()?;
     let has_moved = match earlier.last() {
         Some((_, before)) => topology.owner(*before) != topology.owner(*version),
-        // A namespace begins under the first version of a cluster, and its first failover stays within two rounds.
+        // A namespace starts at a cluster's initial version, and its first failover stays within two increments.
         None => *version < topology.leap(topology.current(), FailoverVersion::EMPTY)?,
     };
     (has_moved && *version == namespace.failover_version).then_some(*at)
@@ -387,21 +391,21 @@ async fn load(store: &dyn Store) -> Result<(Option<i64>, Outbox), Unavailable> {
     Ok((Some(version), outbox))
 }
 
-/// The document in which the outbox is.
+/// The document that stores the outbox.
 const DOCUMENT: &str = "notifications";
 
-/// The duty of the host that tells.
+/// The singleton key of the host that sends notifications.
 const DUTY: &str = "notifications";
 
-/// How often it is looked whether this host has to tell.
+/// How often this host checks whether it is the notifier.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// Clocks of clusters may differ by this much, or a failover may be noticed twice; it is still told once.
+/// The allowed clock skew between clusters. A failover may therefore be detected twice, but is still notified once.
 const MARGIN: Duration = Duration::from_secs(60);
 
-/// How long to wait before the store is asked again.
+/// The delay before a failed store operation is retried.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// How long a receiver rests that did not take a message, at first and at most.
+/// The initial and the maximum backoff of a receiver after a failed delivery.
 const SHORTEST: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(300);

@@ -1,4 +1,4 @@
-//! What is still to be told, and what was noticed already. Everything here is data.
+//! The pending notifications, and the ids already seen. This module does no I/O.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use proto::meridian::persistence::v1::{Notice, Outbox};
 use replicator::time::Timestamp;
 use serde::Serialize;
 
-/// What happened, for people and programs.
+/// The body of a notification, for people and programs.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Message {
-    /// The same whenever this is told again.
+    /// Stays the same across redeliveries.
     pub(crate) id: String,
     /// What happened: `moved`, `should-move` or `drill-failed`.
     pub(crate) event: &'static str,
-    /// A sentence. Chats show it.
+    /// A sentence that chat tools display.
     pub(crate) text: String,
     pub(crate) time: String,
-    /// The cluster that tells it.
+    /// The cluster that sends the notification.
     pub(crate) cluster: String,
     pub(crate) namespaces: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,7 +31,7 @@ pub(crate) struct Message {
     pub(crate) why: String,
 }
 
-/// Remember an id, so that no later message has it. Answers whether it is new.
+/// Records an id, so that no later notification with it is sent. Returns whether the id is new.
 pub(crate) fn notice(outbox: &mut Outbox, id: &str) -> bool {
     if outbox.noticed.iter().any(|known| known == id) {
         return false;
@@ -42,7 +42,7 @@ pub(crate) fn notice(outbox: &mut Outbox, id: &str) -> bool {
     true
 }
 
-/// Add a message for all receivers. Answers whether it is new.
+/// Adds a notification for all receivers. Returns whether it is new.
 pub(crate) fn add(outbox: &mut Outbox, message: &Message, at: Timestamp, receivers: &[String]) -> bool {
     if !notice(outbox, &message.id) {
         return false;
@@ -54,7 +54,7 @@ pub(crate) fn add(outbox: &mut Outbox, message: &Message, at: Timestamp, receive
     true
 }
 
-/// A receiver has taken these.
+/// Records that these notifications were delivered to a receiver.
 pub(crate) fn taken(outbox: &mut Outbox, receiver: &str, ids: &[String]) {
     for notice in outbox.notices.iter_mut().filter(|notice| ids.contains(&notice.id)) {
         notice.receivers.retain(|waiting| waiting != receiver);
@@ -62,7 +62,7 @@ pub(crate) fn taken(outbox: &mut Outbox, receiver: &str, ids: &[String]) {
     outbox.notices.retain(|notice| !notice.receivers.is_empty());
 }
 
-/// Forget receivers that nobody names any more, and what is too old for anybody. Answers what nobody took.
+/// Removes receivers that are not configured any more, and expired notifications. Returns the expired notifications.
 pub(crate) fn tidy(outbox: &mut Outbox, receivers: &[String], now: Timestamp) -> Vec<Notice> {
     for notice in &mut outbox.notices {
         notice.receivers.retain(|waiting| receivers.contains(waiting));
@@ -75,10 +75,10 @@ pub(crate) fn tidy(outbox: &mut Outbox, receivers: &[String], now: Timestamp) ->
 /// How many ids are remembered.
 const NOTICED: usize = 200;
 
-/// How many messages may wait. Beyond that the oldest go.
+/// The maximum number of pending notifications. Beyond it, the oldest are dropped.
 const MOST: usize = 1_000;
 
-/// What is older interests nobody.
+/// Notifications older than this are dropped.
 const OLDEST: Duration = Duration::from_secs(24 * 3600);
 
 #[cfg(test)]

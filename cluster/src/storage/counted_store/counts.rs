@@ -1,4 +1,4 @@
-//! Metrics of a store, under the names that dashboards for Temporal use.
+//! Store metrics, under the names that Temporal dashboards use.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,11 +18,11 @@ use crate::observability::metrics::{Metrics, counter, times};
 pub(crate) struct Counts {
     runs: Family,
     lists: Family,
-    /// Set as soon as they are known.
+    /// Set as soon as the namespaces are loaded.
     namespaces: Arc<OnceLock<Namespaces>>,
 }
 
-/// Runs and everything else, or lists.
+/// One set of metrics: either for visibility, or for runs and everything else.
 #[derive(Clone)]
 struct Family {
     requests: IntCounterVec,
@@ -34,7 +34,7 @@ struct Family {
 /// An operation of a store.
 #[derive(Clone, Copy)]
 pub(crate) struct Operation {
-    /// As Temporal calls it.
+    /// Temporal's name for the operation.
     pub(crate) name: &'static str,
     /// The service that uses it.
     pub(crate) service: &'static str,
@@ -44,16 +44,16 @@ pub(crate) struct Operation {
 /// The namespace of an operation.
 #[derive(Clone, Copy)]
 pub(crate) enum About {
-    /// None: it is for the cluster itself.
+    /// No namespace: the operation is for the cluster itself.
     System,
     /// Runs of a namespace.
     Runs(NamespaceId),
-    /// Lists of a namespace.
+    /// The visibility records of a namespace.
     Lists(NamespaceId),
 }
 
 impl Counts {
-    /// With all counts at zero.
+    /// Creates the metrics, all at zero.
     pub(crate) fn new(metrics: &Metrics) -> Self {
         let family = |prefix: &str, what: &str| Family {
             requests: counter(metrics.registry(), &format!("{prefix}persistence_requests"), what, &LABELS),
@@ -78,13 +78,13 @@ impl Counts {
         }
     }
 
-    /// Namespaces have names from now on.
+    /// Supplies the namespaces whose names are used as labels.
     pub(crate) fn know(&self, namespaces: Namespaces) {
         // This is called only once.
         let _ = self.namespaces.set(namespaces);
     }
 
-    /// An answer, and what is to be counted of it.
+    /// Wraps a store future so that its request, latency and error are recorded.
     pub(crate) fn measured<'a, T: Send + 'a>(
         &self,
         operation: Operation,
@@ -120,7 +120,7 @@ impl Counts {
     }
 }
 
-/// Why a write was none.
+/// The error type of a commit, if it failed.
 pub(crate) fn of_commit(answer: &Result<CommitOutcome, Unavailable>) -> Option<&'static str> {
     match answer {
         Ok(CommitOutcome::Committed) => None,
@@ -131,7 +131,7 @@ pub(crate) fn of_commit(answer: &Result<CommitOutcome, Unavailable>) -> Option<&
     }
 }
 
-/// Why a shard's read found nothing.
+/// The error type of a shard's read, if it failed or found nothing.
 pub(crate) fn of_load(answer: &Loaded) -> Option<&'static str> {
     match answer {
         Loaded::Current(None) | Loaded::NoRuns | Loaded::Run(None) => Some(NOT_FOUND),
@@ -140,7 +140,7 @@ pub(crate) fn of_load(answer: &Loaded) -> Option<&'static str> {
     }
 }
 
-/// Why there is no history.
+/// The error type of a history read, if it failed.
 pub(crate) fn of_history<T>(answer: &Result<T, HistoryError>) -> Option<&'static str> {
     answer.as_ref().err().map(|error| match error {
         HistoryError::NotFound => NOT_FOUND,
@@ -149,7 +149,7 @@ pub(crate) fn of_history<T>(answer: &Result<T, HistoryError>) -> Option<&'static
     })
 }
 
-/// Why there is no list.
+/// The error type of a visibility query, if it failed.
 pub(crate) fn of_list<T>(answer: &Result<T, VisibilityError>) -> Option<&'static str> {
     answer.as_ref().err().map(|error| match error {
         VisibilityError::InvalidArgument(_) => "serviceerror_InvalidArgument",
@@ -157,7 +157,7 @@ pub(crate) fn of_list<T>(answer: &Result<T, VisibilityError>) -> Option<&'static
     })
 }
 
-/// Why there is no answer.
+/// The error type of any other operation, if it failed.
 pub(crate) fn failed<T>(answer: &Result<T, Unavailable>) -> Option<&'static str> {
     answer.as_ref().err().map(|_| UNAVAILABLE)
 }
@@ -169,7 +169,7 @@ const NOT_FOUND: &str = "serviceerror_NotFound";
 const DATA_LOSS: &str = "serviceerror_DataLoss";
 const TIMEOUT: &str = "persistence_TimeoutError";
 
-/// Where what is about no namespace is counted.
+/// The label for operations without a namespace.
 const SYSTEM: &str = "system";
 
 /// The label for a namespace that is gone or not known yet.

@@ -1,4 +1,4 @@
-//! A store that counts its operations, keeps them within their limits, and forwards them to another one.
+//! A store wrapper that records metrics for operations and rate-limits them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,7 +24,7 @@ pub(crate) use counts::Counts;
 use counts::{About, Operation, failed, of_commit, of_history, of_list, of_load};
 pub(crate) use throttle::Throttle;
 
-/// A store, and what is counted of it.
+/// A store with its metrics and rate limits.
 pub(crate) struct Counted {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) counts: Counts,
@@ -32,7 +32,7 @@ pub(crate) struct Counted {
 }
 
 impl Counted {
-    /// What is about no namespace, and answers at once or not at all.
+    /// Measures an operation that has no namespace and is not throttled.
     fn system<'a, T>(
         &self,
         name: &'static str,
@@ -216,7 +216,7 @@ impl Store for Counted {
     }
 }
 
-/// Temporal's name for a write. One write here may be several in Temporal. Then the most important one gives the name.
+/// Temporal's name for a write. One write here may be several in Temporal; the most important one then gives the name.
 fn writing(transaction: &Transaction) -> Operation {
     let Some(run) = transaction.runs.first() else {
         return match transaction.tasks.is_empty() {
@@ -234,7 +234,7 @@ fn writing(transaction: &Transaction) -> Operation {
     of_runs(name, run.run.workflow.namespace)
 }
 
-/// What Temporal calls a read.
+/// Temporal's name for a read.
 fn reading(load: &Load) -> Operation {
     match load {
         Load::AcquireShard { .. } => of_shard("GetOrCreateShard"),

@@ -1,4 +1,5 @@
-//! Limits of operations a second. One that is beyond its limit waits: a shard would answer a refusal with more reads.
+//! Limits on operations per second. An operation over its limit waits, because a shard would react to a rejection with
+//! more reads.
 
 use std::{
     collections::BTreeMap,
@@ -11,10 +12,10 @@ use frontend::Limits;
 use store::Answer;
 use tokio::time::{Instant, sleep_until};
 
-/// Spaces operations out, after a burst of as many as a second may have.
+/// Spaces operations out, after a burst of one second's worth.
 pub(crate) struct Throttle {
     limits: Limits,
-    /// By limit: when the operations so far are paid for.
+    /// For each limit, the time until which the rate is reserved by the operations so far.
     paid: Mutex<BTreeMap<Setting, Instant>>,
 }
 
@@ -23,7 +24,7 @@ impl Throttle {
         Self { limits, paid: Mutex::default() }
     }
 
-    /// Begin an operation as soon as a limit allows it.
+    /// Starts an operation as soon as a limit allows it.
     pub(crate) fn pass<'a, T: 'a>(
         &self,
         limit: Setting,
@@ -32,7 +33,7 @@ impl Throttle {
         let Some(rate) = (self.limits)(limit, "").filter(|rate| *rate > 0) else { return begin() };
         let (now, mut all) = (Instant::now(), self.paid.lock().unwrap_or_else(PoisonError::into_inner));
         let paid = all.entry(limit).or_insert(now);
-        // Callers that gave up have left their places unused, so the wait has a bound.
+        // Callers that gave up have left their reservations unused, so the wait is capped.
         *paid = (*paid).clamp(now, now + BURST + LONGEST_WAIT) + BURST / rate;
         let Some(turn) = paid.checked_sub(BURST).filter(|turn| now < *turn) else { return begin() };
         Box::pin(async move {
