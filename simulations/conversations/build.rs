@@ -1,4 +1,4 @@
-//! Lists the files in `scripts/`, so that the program has them wherever it runs.
+//! Embeds the files in `scripts/`, so that the binary has them wherever it runs.
 
 #![allow(clippy::print_stdout, reason = "it is how a build script talks to cargo")]
 

@@ -1,5 +1,5 @@
-//! What written conversations cost without faults. No answer shows a write, a read or a message too many, but operators pay
-//! for it. These counts are the same on every machine, so a test can hold them.
+//! The cost of written conversations without faults. Responses do not reveal a redundant write, read or message, but
+//! operators pay for it. These counts are the same on every machine, so a test can compare them exactly.
 
 use std::{collections::BTreeMap, fmt::Write};
 
@@ -13,25 +13,25 @@ use crate::{play::measure, script::Conversation};
 #[derive(Clone, Copy)]
 enum Cost {
     Writes,
-    /// Those that writes put or remove.
+    /// Rows that writes put or delete.
     Rows,
-    /// Of runs, events, lists and the shard's record. Rows of tasks have bytes only in a database.
+    /// Bytes of runs, events, visibility records and the shard's record. Task rows have a size only in a database.
     BytesWritten,
     Reads,
     Frames,
     BytesSent,
-    /// Tasks that matching is offered, and offers that are withdrawn.
+    /// Tasks dispatched to matching, and tasks withdrawn from it.
     Offers,
-    /// Of other workflows, Nexus handlers, archives and peers.
+    /// Calls to other workflows, Nexus handlers, archives and peers.
     Calls,
-    /// How often a shard asks to be woken.
+    /// Wake-ups that shards requested.
     Wakes,
 }
 
 /// The headings of the table, in the order of [`Cost`].
 const HEADINGS: [&str; 9] = ["writes", "rows", "written", "reads", "frames", "sent", "offers", "calls", "wakes"];
 
-/// Of all clusters together.
+/// The costs, summed over all clusters.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Costs([usize; HEADINGS.len()]);
 
@@ -86,11 +86,11 @@ impl Costs {
     }
 }
 
-/// Play conversations without faults, and answer a table with a line for each of their files.
+/// Runs conversations without faults, and returns a table with one line per script file.
 ///
 /// # Errors
 ///
-/// Names every conversation that goes otherwise than it is written.
+/// Lists every conversation whose output differs from its recording.
 pub fn table(all: &[Conversation]) -> Result<String> {
     let (mut files, mut mistakes) = (BTreeMap::<&str, Costs>::new(), Vec::new());
     for conversation in all {
@@ -112,7 +112,7 @@ pub fn table(all: &[Conversation]) -> Result<String> {
     Ok(text)
 }
 
-/// What differs between a recorded table and another one, a line for each.
+/// The differences between a recorded table and the current one, one per line.
 #[must_use]
 pub fn changes(recorded: &str, now: &str) -> Vec<String> {
     let (recorded, now) = (cells(recorded), cells(now));
@@ -130,7 +130,7 @@ pub fn changes(recorded: &str, now: &str) -> Vec<String> {
     changes
 }
 
-/// Those of each file.
+/// The cells of a table, by file.
 fn cells(table: &str) -> BTreeMap<&str, Vec<&str>> {
     let lines = table.lines().skip(1).map(str::split_whitespace);
     lines.filter_map(|mut words| Some((words.next()?, words.collect()))).collect()

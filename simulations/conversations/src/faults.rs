@@ -1,16 +1,16 @@
-//! The faults that a seed draws between two steps. Only those are drawn that no caller should notice.
+//! The faults that a seed injects between two steps. Only faults that should be invisible to callers are generated.
 
 use replicator::workflow::MutableState;
 use simulations::{random::Random, trace::name};
 
 use crate::{script::Conversation, steps::Speakers};
 
-/// What a conversation can bear. Each includes those before it.
+/// The faults that a conversation tolerates. Each level includes those before it.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Bears {
-    /// It has faults of its own, or looks at what a fault would change.
+    /// The conversation injects its own faults, or inspects state that a fault would change.
     Nothing,
-    /// It says itself where the namespace is, and who hears whom.
+    /// The conversation itself controls where the namespace is active, and which clusters are connected.
     Evictions,
     Restarts,
     Failovers,
@@ -31,9 +31,9 @@ impl Bears {
     }
 }
 
-/// A fault, as a line of a conversation.
+/// Generates a fault, as a line of a conversation.
 pub(crate) fn draw(bears: Bears, speakers: &Speakers, random: &mut Random) -> Option<String> {
-    // A caller that waits would have to ask again, and its update would be lost until then.
+    // A waiting caller would have to retry, and its update would be lost until then.
     if bears == Bears::Nothing || !speakers.stage.callers.is_empty() || random.chance(500_000) {
         return None;
     }
@@ -49,7 +49,7 @@ pub(crate) fn draw(bears: Bears, speakers: &Speakers, random: &mut Random) -> Op
     })
 }
 
-/// Whether a run has nothing that ends with a failover: a workflow task that is started or repeated, or a sticky queue.
+/// Whether a run has no state that a failover discards: a started or retried workflow task, or a sticky queue.
 fn is_shared(run: &MutableState) -> bool {
     let task = run.workflow_task.pending.as_ref();
     run.local.sticky.is_none() && task.is_none_or(|task| task.is_recorded && task.started.is_none())

@@ -1,9 +1,11 @@
-//! What a cluster should answer in a written conversation is in the files in `scripts/`. Conversations that a seed draws
-//! ([`drawn`]) have no written answers. The simulator's checkers and the module `rules` judge them.
+//! Conversations: golden tests of clusters. Written conversations and their expected output are in `scripts/`. Those
+//! generated from a seed ([`drawn`]) have no recorded output; the simulator's checkers and the module `rules` check
+//! them.
 //!
-//! A conversation is what clients, workers and operators say to clusters, with everything that they see in return. The
-//! shards are real. Between two steps a seed draws faults that nobody should notice: a restart, an emptied cache, broken
-//! streams, a failover. Every answer has to stay the same. `docs/conversations.md` explains the steps.
+//! A conversation is a script of steps by clients, workers and operators, with everything that they observe in return.
+//! The shards are the production code. Between steps, a seed injects faults that should be invisible: a restart, a
+//! cache eviction, broken streams, a failover. Every response must stay the same. `docs/conversations.md` explains the
+//! steps.
 //!
 //! Modules in reading order.
 

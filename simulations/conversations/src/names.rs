@@ -1,4 +1,4 @@
-//! Short names for what is random or long. `w#2` is the second run of workflow `w`, and `x*1000` a thousand letters.
+//! Short names for random or long values. `w#2` is the second run of workflow `w`, and `x*1000` is a thousand letters.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ impl Names {
         self.by_id.insert(id, name);
     }
 
-    /// Give a run the next number of its workflow, unless it has one.
+    /// Assigns a run the next number of its workflow, unless it already has one.
     pub(crate) fn meet(&mut self, run: &RunKey) {
         let id = run.run.to_string();
         if !self.by_id.contains_key(&id) {
@@ -31,7 +31,7 @@ impl Names {
         }
     }
 
-    /// The text of a step, with what its names stand for.
+    /// Replaces the short names in a step with their values.
     pub(crate) fn expand(&self, text: &str) -> String {
         let mut long = String::new();
         for part in text.split_inclusive(ENDS) {
@@ -45,7 +45,7 @@ impl Names {
         long
     }
 
-    /// The other way. Ids without a name become `<id>`.
+    /// The inverse of `expand`. Ids without a name become `<id>`.
     pub(crate) fn shorten(&self, mut text: &str) -> String {
         let mut short = String::new();
         while let Some(first) = text.chars().next() {
@@ -70,8 +70,8 @@ impl Names {
     }
 }
 
-/// What stands between the words of a step.
+/// The characters that separate the words of a step.
 const ENDS: [char; 7] = [' ', '=', '[', ']', '}', ';', '"'];
 
-/// Characters of an id.
+/// The length of an id, in characters.
 const ID: usize = 36;

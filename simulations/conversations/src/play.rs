@@ -1,4 +1,4 @@
-//! Plays a conversation: to compare what is seen with what is written, or to write it down.
+//! Runs a conversation, either to compare its output with the recording or to record it.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use crate::{
 
 const PROMISE: &str = "a conversation goes as it is written";
 
-/// Play the conversation of a seed. Seeds take them in turn, and every third round has no faults.
+/// Runs the conversation of a seed. Seeds select conversations round-robin, and every third round has no faults.
 ///
 /// # Panics
 ///
@@ -59,7 +59,7 @@ pub fn of_seed(all: &[Conversation], seed: u64, keeps_lines: bool) -> Outcome {
     }
 }
 
-/// Play a conversation without faults, and answer what its steps cost.
+/// Runs a conversation without faults, and returns the cost of its steps.
 pub(crate) fn measure(conversation: &Conversation) -> Result<Costs> {
     let mut costs = Costs::default();
     play(conversation, None, &mut |stage, step, seen, was_disturbed| {
@@ -76,11 +76,11 @@ fn compare(step: &Step, seen: &[String], was_disturbed: bool) -> Result<()> {
     Ok(())
 }
 
-/// Play a conversation without faults, and put what is seen in the place of what was written.
+/// Runs a conversation without faults, and replaces its expected output with the actual one.
 ///
 /// # Errors
 ///
-/// When a step makes no sense, or a promise breaks. The steps before it are recorded.
+/// When a step is invalid, or an invariant is violated. The steps before it are recorded.
 pub fn record(conversation: &mut Conversation) -> Result<()> {
     let mut sights = Vec::new();
     let played = play(conversation, None, &mut |_, _, seen, _| {
@@ -91,7 +91,7 @@ pub fn record(conversation: &mut Conversation) -> Result<()> {
     played
 }
 
-/// Is told of each step: what was seen, and whether there was a fault before.
+/// Called after each step with its output, and with whether a fault was injected earlier.
 type Observer<'a> = &'a mut dyn FnMut(&Stage, &Step, &[String], bool) -> Result<()>;
 
 fn play(conversation: &Conversation, mut random: Option<Random>, observe: Observer<'_>) -> Result<()> {
@@ -116,7 +116,7 @@ fn play(conversation: &Conversation, mut random: Option<Random>, observe: Observ
     played.with_context(|| format!("{}:{line}, {:?}", conversation.file, conversation.title))
 }
 
-/// In the end all clusters have the same runs, and list them alike.
+/// Checks that all clusters end up with the same runs and the same visibility records.
 pub(crate) fn agree(stage: &mut Stage) -> Result<()> {
     stage.join_all();
     stage.wait(Duration::from_millis(333));
@@ -140,7 +140,7 @@ pub(crate) fn agree(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-/// A text without the numbers that faults may change.
+/// Removes from a text the numbers that faults may change.
 pub(crate) fn steady(text: &str) -> String {
     text.split('~').map(|part| part.trim_start_matches(|sign: char| sign.is_ascii_digit())).collect()
 }
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
     use crate::script::ALL;
 
-    /// The test of costs plays all of them without faults.
+    /// The costs test runs all conversations without faults.
     #[test]
     fn conversations_go_as_written_with_faults() {
         let count = ALL.len() as u64;

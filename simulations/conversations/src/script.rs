@@ -1,8 +1,8 @@
-//! Files of conversations: how they are read and written.
+//! Reads and writes script files of conversations.
 
 use std::sync::LazyLock;
 
-/// Steps, each with what is seen after it.
+/// A sequence of steps, each with its expected output.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Conversation {
     /// The name of its file.
@@ -13,24 +13,24 @@ pub struct Conversation {
     pub steps: Vec<Step>,
 }
 
-/// Something is said or done.
+/// One line of a script, with its expected output.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Step {
     /// Its line in the file, from 1.
     pub line: usize,
     /// The text of that line.
     pub says: String,
-    /// Answers, events and reports that follow.
+    /// The responses, events and reports that follow.
     pub sees: Vec<String>,
 }
 
-/// The conversations that came with the program.
+/// The conversations embedded in the binary.
 pub static ALL: LazyLock<Vec<Conversation>> = LazyLock::new(|| {
     let files: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/scripts.rs"));
     files.iter().flat_map(|(file, text)| read(file, text)).collect()
 });
 
-/// The conversations of a file.
+/// Parses the conversations of a file.
 #[must_use]
 pub fn read(file: &str, text: &str) -> Vec<Conversation> {
     let mut all: Vec<Conversation> = Vec::new();
@@ -52,7 +52,7 @@ pub fn read(file: &str, text: &str) -> Vec<Conversation> {
     all
 }
 
-/// The text of a file.
+/// Formats conversations as the text of a file.
 #[must_use]
 pub fn write(conversations: &[Conversation]) -> String {
     let one = |conversation: &Conversation| {
@@ -78,7 +78,7 @@ fn wrapped(indent: &str, text: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-/// How the lines begin that are no steps.
+/// The prefixes of lines that are not steps.
 const TITLE: &str = "== ";
 const SEEN: &str = "  ";
 const GOES_ON: &str = "      ";

@@ -1,19 +1,19 @@
-//! Gives the steps of a conversation more fields than their authors did, and now and then a value at the edge.
+//! Adds optional fields to the steps of a conversation, and occasionally an edge-case value.
 
 use simulations::random::Random;
 
-/// What the steps of one conversation get.
+/// Which fields are added to the steps of one conversation.
 #[derive(Clone, Copy)]
 pub(super) struct Taste {
-    /// How likely each harmless field is, in a million.
+    /// The probability of each harmless field, in parts per million.
     pub(super) plenty: u32,
-    /// How likely a step has another field.
+    /// The probability that a step gets an edge-case field.
     pub(super) daring: u32,
     pub(super) has_attributes: bool,
 }
 
 pub(super) fn garnish(step: &str, Taste { plenty, daring, has_attributes }: Taste, random: &mut Random) -> String {
-    // Steps about other steps come first.
+    // Step prefixes come first.
     let mut words: Vec<_> = step.split(' ').collect();
     let before = words.chunks(2).take_while(|pair| ["at", "on", "other"].contains(&pair[0])).count();
     let rest = words.split_off((2 * before).min(words.len())).join(" ");
@@ -30,7 +30,7 @@ pub(super) fn garnish(step: &str, Taste { plenty, daring, has_attributes }: Tast
                 false => fields.extend(given.into_iter().filter(|_| random.chance(plenty))),
             }
         }
-        // The step's own fields come last, so they count.
+        // The step's own fields come last, so they take precedence.
         let mut words: Vec<_> = part.split(' ').collect();
         place.into_iter().for_each(|place| drop(words.splice(place..place, fields.clone())));
         let is_command = place.is_some() && !part.starts_with("with") && table.starts_with("with");
@@ -49,10 +49,10 @@ pub(super) fn garnish(step: &str, Taste { plenty, daring, has_attributes }: Tast
     words.join(" ")
 }
 
-/// What a command has beside its attributes.
+/// The fields that a command has in addition to its attributes.
 const BESIDE: &str = "; and user_metadata.summary=3 event_group_markers.label=g";
 
-/// How many words a verb has, if a step begins with it. `_` is any word.
+/// The number of words in `verb`, if the step starts with it. `_` matches any word.
 fn begins(step: &str, verb: &str) -> Option<usize> {
     let mut words = step.split(' ');
     verb.split(' ')

@@ -1,4 +1,5 @@
-//! The state machine of a graceful failover, under inputs that a seed draws. A model says what it has to do after each.
+//! Tests the graceful failover state machine with generated inputs. A model specifies the expected behaviour after
+//! each.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,7 +18,7 @@ use simulations::{
     random::Random,
 };
 
-/// What happens to a handover.
+/// An input to the handover.
 #[derive(Clone, Debug)]
 enum Input {
     Near(ShardId),
@@ -27,11 +28,11 @@ enum Input {
     Confirmed,
     Hears(FailoverVersion),
     Abort,
-    /// Time passes until then.
+    /// The clock advances to this time.
     Time(Timestamp),
 }
 
-/// Play one handover to its end, and a little beyond.
+/// Runs one handover to completion, and a little beyond.
 pub(super) fn play(random: &mut Random) -> Verdict {
     let terms = Terms { to: "b".into(), version: FIRST, shards: 2, catch_up: CATCH_UP, max_pause: MAX_PAUSE };
     let (mut handover, mut model, mut inputs) = (Handover::new(BEGIN, terms), Model::new(), Vec::new());
@@ -68,23 +69,23 @@ fn check(handover: &mut Handover, model: &mut Model, input: Input) -> Verdict {
     same("when it wakes", handover.poll_timeout(), model.due())
 }
 
-/// What has happened so far.
+/// The expected state after the inputs so far.
 struct Model {
     now: Timestamp,
-    /// The shards that are not near, and those that are not drained.
+    /// The shards that have not nearly caught up, and those that are not drained.
     behind: BTreeSet<ShardId>,
     left: BTreeSet<ShardId>,
     lacks: Option<String>,
-    /// When writes began to wait.
+    /// When writes were paused.
     stopped: Option<Timestamp>,
-    /// The change of the record that is under way, and when one that failed is tried again.
+    /// The namespace record write in flight, and when a failed one is retried.
     writing: Option<Step>,
     again: Option<Timestamp>,
-    /// The first reason to give up.
+    /// The first reason to abandon the handover.
     why: Option<Kept>,
     /// Whether the switch is written, or is being written.
     is_past_return: bool,
-    /// Its version, and until when the new side may confirm that.
+    /// The version of the switch, and the deadline for the target cluster to confirm it.
     switched: Option<(FailoverVersion, Timestamp)>,
     /// The highest version that the namespace is known to have.
     heard: FailoverVersion,
@@ -109,7 +110,7 @@ impl Model {
         }
     }
 
-    /// Mostly what leads on.
+    /// Generates an input, mostly one that makes progress.
     fn draw(&self, random: &mut Random) -> Input {
         let (shard, fails) = (*random.pick(&SHARDS), random.chance(300_000));
         let soon = self.now + Duration::from_millis(*random.pick(&[1, 150, 1_000, 6_000]));
@@ -131,7 +132,7 @@ impl Model {
         }
     }
 
-    /// Answers what has to be done.
+    /// Applies an input and returns the expected step.
     fn hear(&mut self, input: Input) -> Option<Step> {
         let is_due = matches!(input, Input::Time(time) if self.due().is_some_and(|due| due <= time));
         self.now = if let Input::Time(time) = input { time } else { self.now };
@@ -150,7 +151,7 @@ impl Model {
             Input::Confirmed if !self.is_unconfirmed() => {
                 self.end = self.switched.map(|(version, _)| Outcome::Moved { version, paused: self.paused() });
             }
-            // While the switch is written, only the store's answer says which change came first.
+            // While the switch is being written, only the store's response shows which change came first.
             Input::Hears(version) if !matches!(self.writing, Some(Step::Switch { .. })) => {
                 self.heard = self.heard.max(version);
             }
@@ -173,7 +174,7 @@ impl Model {
         Some(step)
     }
 
-    /// Answers the version of a switch that has succeeded.
+    /// Returns the version of a successful switch.
     fn on_written(&mut self, written: Result<FailoverVersion, String>) -> Option<FailoverVersion> {
         match (self.writing.take()?, written) {
             (Step::Switch { .. }, Ok(version)) => {
@@ -256,14 +257,14 @@ impl Model {
 const INPUTS: usize = 60;
 const SHARDS: [ShardId; 2] = [ShardId(1), ShardId(2)];
 
-/// The versions of the namespace: at first, after the switch, and when it is taken back.
+/// The namespace's versions: initially, after the switch, and after it is taken back.
 const FIRST: FailoverVersion = FailoverVersion(1);
 const SECOND: FailoverVersion = FailoverVersion(2);
 const THIRD: FailoverVersion = FailoverVersion(11);
 
 const CATCH_UP: Duration = Duration::from_secs(30);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
-/// Then shards take writes again by themselves. No switch begins in the last `WRITE_TIME` of that.
+/// After this long, shards resume writes on their own. No switch starts in the last `WRITE_TIME` of the pause.
 const LONGEST_PAUSE: Duration = Duration::from_secs(7);
 const WRITE_TIME: Duration = Duration::from_secs(3);
 const CONFIRM_TIME: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! Draws the steps of a conversation that nobody wrote, from those of written ones.
+//! Generates the steps of a new conversation from those of written ones.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ pub(super) struct Stock(Vec<Part>);
 
 struct Part {
     file: String,
-    /// What it is about, if that is no workflow. The frontend keeps calls for one kind away from the others.
+    /// The kind of execution that it is about, unless that is a workflow. The frontend keeps calls for one kind away
+    /// from the others.
     subject: Option<&'static str>,
-    /// Whether it fits into others: it holds nothing up, and does not say where it happens.
+    /// Whether it can be mixed into other conversations: it holds nothing back, and names no cluster.
     fits: bool,
-    /// Whether it waits for minutes or days. Nothing may repeat itself meanwhile.
+    /// Whether it waits for minutes or days. Nothing may recur during such a wait.
     is_long: bool,
     steps: Vec<String>,
 }
@@ -32,14 +33,14 @@ impl Stock {
         Self(all.iter().map(Part::of).filter(|part| !part.steps.is_empty() && !is_costly(part)).collect())
     }
 
-    /// The conversations with which those of a seed begin. Much of the core is reached by one alone, so every round of seeds
-    /// has them all.
+    /// The written conversations with which those of a seed start. Much of the core is reached by only one
+    /// conversation, so every round of seeds covers all of them.
     pub(super) fn openings(&self, seed: u64) -> impl Iterator<Item = usize> {
         ((seed % ROUND) as usize..self.0.len()).step_by(ROUND as usize)
     }
 
-    /// The opening is followed by another conversation, or shuffled with it. Some of those that fit into others get a spell of
-    /// trouble, or clusters that are apart.
+    /// Appends another conversation to the opening, or interleaves the two. Some of the mixable ones also get a period
+    /// of faults, or a partition.
     pub(super) fn draw(&self, opening: usize, random: &mut Random) -> Vec<String> {
         let first = &self.0[opening];
         let is_related = random.chance(500_000);
@@ -50,7 +51,7 @@ impl Stock {
         }
         let (mut steps, other) = (first.steps.clone(), &random.pick(&others).steps);
         let is_whole = !first.fits || random.chance(600_000);
-        // Where other steps may come in.
+        // The first position at which other steps may be inserted.
         let from = if is_whole { steps.len() } else { 1 };
         steps = shuffle(steps, from, other, random);
         let extras = if first.subject.is_none() { &EXTRAS } else { &EXTRAS[..FOR_ANY_SUBJECT] };
@@ -59,7 +60,7 @@ impl Stock {
         }
         let (plenty, daring) =
             (*random.pick(&[300_000, 900_000]), if first.is_long { 0 } else { *random.pick(&[0, 0, 200_000]) });
-        // A start with a search attribute is refused in a new namespace.
+        // A new namespace rejects a start with a search attribute.
         let has_attributes = !steps.iter().any(|step| step.contains("namespace register"));
         let steps = steps.iter().map(|step| garnish(step, Taste { plenty, daring, has_attributes }, random)).collect();
         match random.below(if first.fits { 6 } else { 1 }) {
@@ -71,16 +72,16 @@ impl Stock {
 }
 
 impl Part {
-    /// Each step alone, and none hidden.
+    /// Splits lines into single steps, and hides the output of none.
     fn of(conversation: &Conversation) -> Self {
         let lines = conversation.steps.iter().map(|step| step.says.as_str()).filter(|line| !line.starts_with('#'));
         let bare = |step: &str| {
-            // Checkers hold that whoever takes a task also ends it.
+            // Checkers require that the worker that starts a task also completes it.
             let is_kept = |word: &&str| !["given", "!", "!!"].contains(word) && !word.starts_with("identity=");
             let words = step.split(' ').filter(is_kept);
             words.collect::<Vec<_>>().join(" ")
         };
-        // Links name failover versions, and each cluster has its own chance.
+        // Links contain failover versions, and each cluster has its own randomness.
         let is_steady = |step: &&str| !(step.starts_with("show") && step.contains("links") || step.contains("jitter"));
         let steps: Vec<_> = lines.flat_map(|line| line.split(" & ")).filter(is_steady).map(bare).collect();
         let subject = SUBJECTS.into_iter().find(|begins| steps.iter().any(|step| step.contains(begins)));
@@ -92,12 +93,12 @@ impl Part {
     }
 }
 
-/// What follows a word in a step.
+/// The value that follows `word` in a step.
 fn number_after<T>(word: &str, step: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
     Vec::from_iter(step.split(' ')).windows(2).filter(|pair| pair[0] == word).find_map(|pair| read(pair[1]))
 }
 
-/// The steps of both in their order. The second one joins in behind so many steps, or later.
+/// Interleaves two lists of steps, keeping the order of each. The second starts at position `from` or later.
 fn shuffle(mut one: Vec<String>, from: usize, other: &[String], random: &mut Random) -> Vec<String> {
     let mut place = from + random.index(one.len() + 1 - from);
     for step in other {
@@ -110,7 +111,7 @@ fn shuffle(mut one: Vec<String>, from: usize, other: &[String], random: &mut Ran
     one
 }
 
-/// From some step on the clusters do not hear each other, and both think that they are active. Some steps are said to both.
+/// Partitions the clusters for some steps, while both consider themselves active. Some steps are sent to both.
 fn apart(steps: Vec<String>, random: &mut Random) -> Vec<String> {
     let cut = random.index(steps.len() + 1);
     let join = cut + random.index(steps.len() + 1 - cut);
@@ -129,7 +130,7 @@ fn apart(steps: Vec<String>, random: &mut Random) -> Vec<String> {
     all
 }
 
-/// Something is out of order for some steps.
+/// Adds a fault that lasts for some steps.
 fn troubled(mut steps: Vec<String>, is_workflow: bool, random: &mut Random) -> Vec<String> {
     let (begins, ends) = random.pick(&SPELLS[if is_workflow { 0 } else { FOR_WORKFLOWS }..]);
     let from = random.index(steps.len() + 1);
@@ -139,7 +140,7 @@ fn troubled(mut steps: Vec<String>, is_workflow: bool, random: &mut Random) -> V
     steps
 }
 
-/// How a spell of trouble begins, and how it ends.
+/// The steps that start a period of faults, and those that end it.
 const SPELLS: [(&str, &str); 25] = [
     ("pause", "unpause"),
     ("poll", "fail-task"),
@@ -167,13 +168,13 @@ const SPELLS: [(&str, &str); 25] = [
     ("namespace stop b 1 5s", "wait 4s & namespace release"),
     ("namespace pair b & given confirmation", "given confirmation & wait 1s & given confirmation & namespace pair"),
 ];
-/// So many of the first need a workflow.
+/// The number of leading entries that need a workflow.
 const FOR_WORKFLOWS: usize = 5;
 
-/// The steps that begin something other than a workflow.
+/// The steps that start an execution other than a workflow.
 const SUBJECTS: [&str; 4] = ["activity start", "operation start", "schedule create", "batch start"];
 
-/// What may come at any place.
+/// Steps that may be inserted anywhere.
 const EXTRAS: [&str; 11] = [
     "wait 1s",
     "wait 3s",
@@ -187,20 +188,20 @@ const EXTRAS: [&str; 11] = [
     "poll",
     "signal extra",
 ];
-/// So many of them do not need a workflow.
+/// The number of leading entries that need no workflow.
 const FOR_ANY_SUBJECT: usize = 7;
 
-/// Where a step is said while the clusters are apart. Without a place, that is `b`.
+/// The clusters to which a step is sent during a partition. Without a prefix, that is `b`.
 const PLACES: [&[&str]; 4] = [&["at a "], &[""], &["at a ", ""], &["", "at a "]];
 
-/// The namespace begins a workflow again for inputs of a losing side.
+/// Configures the namespace to reset a closed workflow for inputs of a losing branch.
 const BEGINS_AGAIN: &str = "namespace update update_info.data={'meridian.closed-runs'=reset}";
 
-/// The side that lost the namespace takes it back before it has heard of the other one's runs.
+/// The cluster that lost the namespace takes it back before it has received the other cluster's runs.
 const TAKEN_BACK: [&str; 2] =
     ["at a namespace hear failover_version=2 replication_config.active_cluster_name=b", "move a"];
 
-/// Steps that are about one cluster's process, store or connections.
+/// Steps that concern one cluster's process, store or connections.
 const OF_ONE_CLUSTER: [&str; 8] =
     ["ends-apart", "restart", "doubt", "back-up", "restore", "release", "disconnect", "remove-cluster"];
 

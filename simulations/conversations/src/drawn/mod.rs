@@ -1,7 +1,7 @@
-//! Conversations that a seed draws. Nobody has written down their answers.
+//! Conversations generated from a seed. They have no recorded output.
 //!
-//! Each is played twice: without faults, and with some. Both times the checkers have to be content, and the clusters have to
-//! agree in the end. Until a namespace moves, no fault may change an answer.
+//! Each runs twice: without faults, and with some. Both times the checkers must pass, and the clusters must converge at
+//! the end. Until a namespace fails over, no fault may change a response.
 
 mod garnish;
 mod handover;
@@ -31,12 +31,12 @@ use crate::{
 
 const PROMISE: &str = "no fault changes an answer, and clusters agree, whatever is said to them";
 
-/// What clusters report when they cannot follow each other.
+/// Parts of the reports that clusters make when replication between them fails.
 const COMPLAINTS: [&str; 3] = ["has another state", "quarantines", "cannot send"];
 
 static STOCK: LazyLock<Stock> = LazyLock::new(|| Stock::of(&ALL));
 
-/// Play the conversations that a seed draws. If one breaks a promise, the finding has the fewest steps that do.
+/// Runs the conversations that a seed generates. A violation is reported with the fewest steps that reproduce it.
 #[must_use]
 pub fn of_seed(seed: u64, keeps_lines: bool) -> Outcome {
     let mut random = Random::of(seed, "drawn conversation", 0);
@@ -63,19 +63,19 @@ pub fn of_seed(seed: u64, keeps_lines: bool) -> Outcome {
     }
 }
 
-/// A step, and the seed of the fault before it.
+/// A step, and the seed of the fault injected before it.
 #[derive(Clone)]
 struct Turn {
     says: String,
     fault: Option<u64>,
 }
 
-/// Steps with what was seen after each.
+/// Steps, each with its output.
 type Transcript = Vec<(String, String)>;
 
-/// How a conversation went wrong.
+/// A violation found in a conversation.
 struct Wrong {
-    /// Is the same for the same mistake in a shorter conversation.
+    /// Identifies the violation, so that it is recognized in a shorter conversation.
     kind: String,
     text: String,
     /// The steps so far, with the faults.
@@ -98,17 +98,18 @@ fn judge(turns: &[Turn]) -> Result<Transcript, Wrong> {
     Ok(calm)
 }
 
-/// Play without faults; or with them, if it is known what is seen without.
+/// Runs the steps without faults, or with faults if `calm` has the output of the fault-free run.
 fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Transcript, Wrong> {
     let (mut said, mut transcript, mut difference) = (Vec::new(), Transcript::new(), None);
     let mut all_steps = || {
         let mut speakers = Speakers::new();
         speakers.stage.is_directed = bears < Bears::Restarts;
         speakers.stage.rules = Some(Rules::new().into());
-        // After a conflict it depends on the order of reads which side notices what first.
+        // After a conflict, the order of reads determines which cluster detects what first.
         let (mut is_comparable, mut has_admitted) = (Bears::Restarts <= bears, false);
         for (number, Turn { says, fault }) in turns.iter().enumerate() {
-            // An update that is only admitted is in memory alone. A restart forgets requests that handlers have not seen.
+            // An update that is only admitted exists only in memory. A restart loses requests that handlers have not
+            // received.
             let is_fragile = has_admitted || !speakers.stage.clusters[speakers.at].outbound.is_empty();
             let fault = fault.filter(|_| calm.is_some() && !is_fragile);
             let fault = fault.and_then(|seed| faults::draw(bears, &speakers, &mut Random::new(seed)));
@@ -127,11 +128,12 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
                 return Err("a caller is answered twice".into());
             }
             has_admitted |= seen.contains("Admitted") || says.contains("hang-up");
-            // Much is local to a cluster, such as the attempts of a request to a handler. A restart sends those in another order.
+            // Much state is local to a cluster, such as the attempts of a request to a handler. A restart reorders such
+            // requests.
             is_comparable &= !fault.is_some_and(|fault| fault.starts_with("move")) && !says.contains("handler");
-            // Only its memory tells a shard that a worker has tried to close a run.
+            // A shard keeps only in memory that a worker has tried to close a run.
             is_comparable &= !calm.is_some_and(|calm| calm[number].1.contains("workflow is closing"));
-            // Several workflows that are called at once answer in the order in which they are read.
+            // Workflows that are called concurrently respond in the order in which they are loaded.
             is_comparable &= calm.is_none_or(|calm| calm[number].1.matches("Initiated").count() < 3);
             let should = calm.filter(|_| is_comparable).map(|calm| &calm[number].1);
             if let Some(should) = should.filter(|should| steady(should) != steady(&seen)) {
@@ -139,7 +141,7 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
             }
             transcript.push((says.clone(), seen));
         }
-        // Events behind a started workflow task have not been sent.
+        // Events buffered behind a started workflow task have not been replicated.
         let is_buffering =
             speakers.stage.clusters.iter().flat_map(Cluster::states).any(|run| !run.local.buffered.is_empty());
         if !is_buffering
@@ -148,7 +150,7 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
         {
             agree(&mut speakers.stage).map_err(|apart| format!("clusters differ: {apart}"))?;
         }
-        // Unless the steps name clusters, the standby has only followed.
+        // Unless the steps name clusters, the standby has only applied replicated events.
         let rests: &[&str] = if bears < Bears::Restarts { &["at a rest", "at b rest"] } else { &["rest"] };
         for rest in rests.iter().filter(|_| calm.is_none()) {
             said.push((*rest).into());
@@ -167,7 +169,7 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
     }
 }
 
-/// Whether a step has forged something, has kept a cluster from reading, or has removed a run that a peer still asked for.
+/// Whether a step has forged data, blocked a cluster's reads, or removed a run that a peer later requested.
 fn may_complain(speakers: &Speakers) -> bool {
     let reads = ["branches", "fetches", "runs", "workflows"];
     speakers.stage.rules.as_ref().is_some_and(|rules| {
@@ -180,7 +182,7 @@ fn had(speakers: &Speakers, kinds: &[Trouble]) -> bool {
     speakers.stage.rules.as_ref().is_some_and(|rules| rules.borrow().past.had(kinds))
 }
 
-/// What is seen of a step. It may be about a run or a task that this conversation does not have.
+/// Runs a step and returns its output. The step may refer to a run or task that this conversation does not have.
 fn say(speakers: &mut Speakers, step: &str) -> Vec<String> {
     speakers.line(step).unwrap_or_else(|mistake| {
         let mut lines = speakers.stage.sights.take();
@@ -189,7 +191,7 @@ fn say(speakers: &mut Speakers, step: &str) -> Vec<String> {
     })
 }
 
-/// Leave out steps and faults for as long as the same goes wrong.
+/// Removes steps and faults for as long as the same violation occurs.
 fn shrink(mut turns: Vec<Turn>, mut wrong: Wrong, judge: impl Fn(&[Turn]) -> Result<Transcript, Wrong>) -> Wrong {
     loop {
         let before = wrong.steps.len();
@@ -274,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_finding_has_only_the_steps_that_matter() {
-        // A judge that objects to a second signal of a workflow.
+        // A check that reports a violation for a workflow's second signal.
         let strict = |turns: &[Turn]| {
             let transcript = judge(turns)?;
             if transcript.iter().filter(|(_, seen)| seen.contains("Signaled")).count() < 2 {

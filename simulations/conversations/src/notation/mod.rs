@@ -1,6 +1,7 @@
-//! Messages as short text: `task_queue=q retry_policy={initial_interval=2s} memo.colour=red`.
+//! A short text notation for messages: `task_queue=q retry_policy={initial_interval=2s} memo.colour=red`.
 //!
-//! A word in the place of a message is its first field. Times count from the beginning of the conversation: `@5s`.
+//! A single word in place of a message sets its first field. Times are relative to the start of the conversation:
+//! `@5s`.
 
 mod read;
 mod write;
@@ -13,7 +14,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, EnumDescriptor, EnumValueDes
 pub(crate) use read::{change, duration, message};
 pub(crate) use write::{changes, fields, show, time};
 
-/// A message whose fields can be found by their names.
+/// Converts a message to one whose fields can be accessed by name.
 pub(crate) fn reflect<M: Name>(message: &M) -> DynamicMessage {
     decode(&M::full_name(), &message.encode_to_vec())
 }
@@ -25,7 +26,7 @@ fn decode(name: &str, bytes: &[u8]) -> DynamicMessage {
     DynamicMessage::decode(descriptor, bytes).expect("it was just encoded")
 }
 
-/// The name of a value, without the name of its type.
+/// The name of an enum value, without its type's prefix.
 fn short_name(all: &EnumDescriptor, value: &EnumValueDescriptor) -> String {
     let first = all.default_value();
     value.name().trim_start_matches(first.name().strip_suffix("UNSPECIFIED").unwrap_or_default()).into()

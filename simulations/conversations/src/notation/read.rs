@@ -1,4 +1,4 @@
-//! From text to messages.
+//! Parses the notation into messages.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub(crate) fn message<M: Name + Default>(text: &str) -> Result<M> {
     change(&M::default(), text)
 }
 
-/// The same message with some other fields. `field=-` clears one.
+/// A copy of the message with these fields changed. `field=-` clears one.
 pub(crate) fn change<M: Name + Default>(message: &M, text: &str) -> Result<M> {
     let mut message = reflect(message);
     fill(&mut message, &Node::parse(&mut format!("{{{text}}}").as_str())?)?;

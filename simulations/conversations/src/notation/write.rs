@@ -1,4 +1,4 @@
-//! From messages to text.
+//! Formats messages in the notation.
 
 use prost::Name;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage, Value};
@@ -13,13 +13,13 @@ pub(crate) fn show(message: &impl Name) -> String {
     fields(&reflect(message), &|_| true)
 }
 
-/// Those with some names.
+/// The fields whose names `is_wanted` accepts.
 pub(crate) fn fields(message: &DynamicMessage, is_wanted: &dyn Fn(&str) -> bool) -> String {
     let wanted = message.fields().filter(|(field, _)| is_wanted(field.name()));
     joined(wanted.map(|(field, value)| format!("{}={}", field.name(), of_field(&field, value))))
 }
 
-/// The fields in which a message differs from an earlier one, but for those that vary anyway.
+/// The fields in which a message differs from an earlier one, except those in `VARYING`.
 pub(crate) fn changes(old: &DynamicMessage, new: &DynamicMessage) -> String {
     let change = |field: FieldDescriptor| {
         let [was, is] = [old, new].map(|message| message.has_field(&field).then(|| message.get_field(&field)));

@@ -1,4 +1,5 @@
-//! A cluster keeps its tasks for a peer that is away, up to its limit. It tells of a gap only if it has dropped some.
+//! A cluster retains its tasks for a disconnected peer, up to the backlog limit. It announces a gap only if it has
+//! dropped some.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +17,13 @@ use crate::stage::{id_of, number_of};
 
 #[derive(Default)]
 pub(super) struct Backlogs {
-    /// The tasks that each cluster has for its peers, whether each is for all of them, and the limit when it was written.
+    /// Each cluster's replication tasks, with whether the task is for all peers and the row limit when it was written.
     rows: BTreeMap<(usize, TaskId), (bool, u64)>,
-    /// Below which task of each cluster each peer has acknowledged everything.
+    /// For each cluster and peer, the task id below which the peer has acknowledged everything.
     acknowledged: BTreeMap<(usize, usize), TaskId>,
-    /// When each of those tasks was written, unless its cluster was restarted since.
+    /// When each replication task was written, unless its cluster has restarted since.
     times: BTreeMap<(usize, TaskId), Timestamp>,
-    /// The clusters that have dropped something, each with the peer that may lack it.
+    /// The clusters that have dropped tasks, each with the peer that may lack them.
     gaps: BTreeSet<(usize, usize)>,
 }
 
@@ -57,7 +58,7 @@ impl Rule for Backlogs {
             }
             Moment::Restarted | Moment::Step("doubt", _) => {
                 self.times.retain(|(of, _), _| *of != at);
-                // It stores acknowledgements only after two seconds.
+                // A shard persists acknowledgements only after two seconds.
                 let peers = (0..scene.stage.clusters.len()).filter(|_| !scene.is_calm(&[Trouble::Write], 2_200));
                 self.gaps.extend(peers.map(|peer| (at, peer)));
                 Ok(())
@@ -71,7 +72,7 @@ impl Rule for Backlogs {
 }
 
 impl Backlogs {
-    /// A cluster looks for old tasks when it begins a portion.
+    /// A cluster checks for expired tasks when it starts a segment.
     fn check_age(&mut self, scene: Scene<'_>) -> Verdict {
         self.times.retain(|task, _| self.rows.contains_key(task));
         let mut times = self.times.range((scene.at, TaskId(0))..(scene.at + 1, TaskId(0))).map(|(_, time)| *time);
@@ -90,7 +91,7 @@ impl Backlogs {
         }
         let usual = BacklogLimit::default();
         let counts_rows = (limit.bytes, limit.age) == (usual.bytes, usual.age) && limit.rows < usual.rows;
-        // Portions are made as tasks are written.
+        // Segments are formed as tasks are written.
         let had_other_limit = dropped.iter().any(|(_, (_, rows))| *rows != limit.rows);
         if !is_missed || !counts_rows || had_other_limit || scene.past.had(&[Trouble::Change, Trouble::Restore]) {
             return Ok(());
@@ -100,5 +101,5 @@ impl Backlogs {
     }
 }
 
-/// Tasks are dropped in portions, of which so many make the limit.
+/// Tasks are dropped in segments. This many segments make up the limit.
 const PORTIONS: u64 = 32;

@@ -1,4 +1,4 @@
-//! A batch job is offered to the server's own worker, and never goes back.
+//! A batch job is dispatched to the server's own worker, and its progress never decreases.
 
 use prost::Message;
 use replicator::{batch, io::Call, workflow::kinds::BatchJobState};

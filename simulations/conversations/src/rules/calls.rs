@@ -1,4 +1,5 @@
-//! A run calls another workflow as its event says. A call that gets no answer is repeated, after twice as long each time.
+//! A run sends the external request that its event describes. A request without a response is retried with exponential
+//! backoff.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,9 +22,9 @@ use super::{Moment, Rule, Scene, Trouble};
 
 #[derive(Default)]
 pub(super) struct Calls {
-    /// When each call was made that a valve has lost, and how often before.
+    /// For each request that an interceptor has dropped: when it was sent, and the number of earlier attempts.
     lost: BTreeMap<(usize, CallId), (Timestamp, u32)>,
-    /// The calls that each cluster has made since it took its shard.
+    /// The requests that each cluster has sent since it acquired its shard.
     made: BTreeSet<(usize, CallId)>,
 }
 
@@ -72,7 +73,7 @@ impl Calls {
         require(!due.any(|((_, id), _)| is_wanted(id)), "a call is repeated when its rest is over")
     }
 
-    /// Every call that a run wants was made, as far as the run and the shard have room.
+    /// Checks that every pending request of a run was sent, within the concurrency limits of the run and the shard.
     fn check_made(&self, scene: Scene<'_>) -> Verdict {
         let here = scene.here();
         let is_stuck = |channel| here.valves.get(channel).is_some_and(|it| it.held.is_some() || it.fault.is_some());
@@ -87,7 +88,7 @@ impl Calls {
         }
         let held = here.valves.get("calls").and_then(|valve| valve.held.as_ref()).map_or(0, Vec::len);
         require(held <= MOST || scene.past.had(&[Trouble::Restart]), "only so many calls are under way")?;
-        // Runs that found no room take turns with later answers.
+        // Runs that found no capacity take turns as later responses arrive.
         let has_room = self.made.len() < MOST;
         for run in here.states().filter(|run| has_room && scene.is_active(run.run.workflow.namespace)) {
             let id =
@@ -100,7 +101,7 @@ impl Calls {
     }
 }
 
-/// How long a call rests that was lost so often before.
+/// The backoff of a request that was lost `tries` times before.
 fn rest(tries: u32) -> Duration {
     (SHORTEST * 2u32.pow(tries.min(10))).min(LONGEST)
 }
@@ -118,7 +119,7 @@ fn check_kind(scene: Scene<'_>, id: &CallId, request: &Request) -> Verdict {
     require(is_meant, "a call is of the kind that its event names")
 }
 
-/// These delay a call that is due.
+/// The channels whose interception delays a request that is due.
 const OTHER_VALVES: [&str; 4] = ["queues", "range", "workflows", "writes"];
 const MOST: usize = 200;
 const MOST_OF_RUN: usize = 20;

@@ -1,5 +1,5 @@
-//! What a write may make of a run, beside what its events say: where its next workflow task waits, how large it gets, what
-//! it keeps on another branch, and for how long it is kept.
+//! How a write may change a run, beyond what its events record: the queue of its next workflow task, its size, the
+//! state that it keeps across a branch switch, and its retention.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -27,7 +27,7 @@ impl Rule for Changes {
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let Moment::Committed(transaction, before) = *moment else { return Ok(()) };
-        // Otherwise one write may hold several changes.
+        // Otherwise one write may contain several changes.
         let is_one_change = !scene.past.had(&[Trouble::Valve]);
         for old in before {
             let new = scene.here().state(&old.run).map(AsRef::as_ref);
@@ -51,7 +51,7 @@ impl Rule for Changes {
     }
 }
 
-/// A run has lost a conflict only if its last event says so.
+/// A run is marked as having lost a conflict only if its last event says so.
 fn check_end(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
     let Some(close) = run.execution.close().filter(|_| old.is_open()) else { return Ok(()) };
     let end = scene.event(run, close.event.0).and_then(|event| event.attributes.as_ref());
@@ -60,7 +60,7 @@ fn check_end(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdic
     same("whether it has lost", close.lost, says_so)
 }
 
-/// No event tells of these.
+/// Checks the state that no event records, which must survive a branch switch.
 fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
     let own =
         |run: &MutableState| (run.reset_request_id.clone(), run.execution.start.request_id.clone(), run.local.born);
@@ -76,7 +76,7 @@ fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
     )
 }
 
-/// Nothing waits behind a task that a worker took before a failover. That worker cannot end it here.
+/// No event is buffered behind a task that a worker started before a failover. That worker cannot complete it here.
 fn check_buffered(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
     let version = scene.here().records.get(&run.run.workflow.namespace).map(|record| record.failover_version);
     let has_grown = old.local.buffered.len() < run.local.buffered.len() && is_worked_on(run);
@@ -87,7 +87,7 @@ fn check_buffered(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> V
     )
 }
 
-/// A first attempt goes to the worker that has the run in its cache. If it fails there, any worker gets a first attempt.
+/// A first attempt goes to the sticky queue. If it fails there, the next task is a first attempt on the normal queue.
 fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
     let is_asked_to_stop = old.execution.cancel_requested.is_none() && run.execution.cancel_requested.is_some();
     require(
@@ -106,7 +106,7 @@ fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdi
     require(!is_plain || task.sticky == run.local.sticky.is_some(), "a task is sticky if its run is")
 }
 
-/// A timer ends a run that it would make too large.
+/// A timer terminates a run that it would push over the history limits.
 fn check_size(scene: Scene<'_>, transaction: &Transaction, old: &MutableState, run: &MutableState) -> Verdict {
     let limits = &scene.stage.settings.limits.usual;
     let is_due = |kind| matches!(kind, Kind::TimerFired | Kind::ActivityTaskTimedOut);
@@ -116,13 +116,13 @@ fn check_size(scene: Scene<'_>, transaction: &Transaction, old: &MutableState, r
         return Ok(());
     }
     let is_new = |task: &&WorkflowTask| task.is_recorded && old.next_event_id() <= task.scheduled;
-    // The timeout of a task is written whatever it lets out of the buffer.
+    // A workflow task timeout is written regardless of how many buffered events it flushes.
     let task = run.workflow_task.pending.as_ref().filter(is_new).filter(|_| old.local.buffered.is_empty());
     require(task.is_none_or(|task| task.scheduled.0 <= limits.history_count.most), "it has few enough events")?;
     require(task.is_none() || old.local.history_size <= limits.history_size.most, "it has few enough bytes")
 }
 
-/// A run calls only into namespaces that are not deleted, and are in the same clusters as its own.
+/// A run sends requests only to namespaces that are not deleted and are in the same clusters as its own.
 fn check_targets(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
     let members = |id| {
         let record = scene.here().records.get(&id);
@@ -144,7 +144,8 @@ fn check_targets(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Ve
     })
 }
 
-/// Retention waits a minute at a time while a run has to tell others of its end. On a standby it waits for two minutes.
+/// Retention is postponed a minute at a time while a run has to notify others that it closed. On a standby it is
+/// postponed for two minutes.
 fn check_retention(
     scene: Scene<'_>,
     transaction: &Transaction,
@@ -164,7 +165,7 @@ fn check_retention(
     let has_news = old.ties.wanting().next().is_some() || old.callbacks.are_fresh();
     let waits = may_tell && has_news || old.local.outstanding.archive.is_some();
     let kept = old.local.resolved.map_or(close.time, |time| time.max(close.time)) + record.retention;
-    // The retention may have changed while the write was held up.
+    // The retention may have changed while the write was held.
     let is_sure = !scene.past.had(&[super::Trouble::Valve]);
     match run.and_then(|run| run.execution.close()).map(|close| close.delete_after) {
         None if now < kept && is_sure => require(old.local.is_deleted, "it is kept for the present retention"),

@@ -1,4 +1,4 @@
-//! The checkers of worlds see decisions, offers and answers of conversations, too.
+//! Runs the checkers of worlds on the decisions, dispatches and responses of conversations.
 
 use replicator::{io::Output, workflow::MutableState};
 use simulations::checkers::{Checkers, Seen, verdict::Verdict};

@@ -1,4 +1,4 @@
-//! Messages have the fields that SDKs, operators and peers count on. `complete.txt` lists them.
+//! Messages have the fields that SDKs, operators and peers rely on. `complete.txt` lists them.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -14,7 +14,7 @@ use crate::notation::reflect;
 
 pub(super) struct Complete;
 
-/// The names of the fields, by the name of their message.
+/// The required field names, by message name.
 static REQUIRED: LazyLock<BTreeMap<&str, Vec<&str>>> = LazyLock::new(|| {
     let entries = include_str!("complete.txt").split(';').filter_map(|entry| entry.split_once(':'));
     entries.map(|(message, fields)| (message.trim(), fields.split_whitespace().collect())).collect()
@@ -65,7 +65,7 @@ impl Rule for Complete {
     }
 }
 
-/// A message and all that are in it.
+/// Checks a message and all messages nested in it.
 pub(super) fn check(message: &DynamicMessage) -> Verdict {
     check_but(message, &[])
 }
@@ -89,9 +89,9 @@ fn check_but(message: &DynamicMessage, but: &[&str]) -> Verdict {
     values.filter_map(Value::as_message).try_for_each(|inner| check_but(inner, but))
 }
 
-/// The server's own runs have no workers, and no timeouts.
+/// Fields that the server's own runs lack, because they have no workers and no timeouts.
 const OF_WORKERS: [&str; 3] = ["workflow_run_timeout", "workflow_task_timeout", "workflow_task_completed_event_id"];
-/// Those of their events that are like a workflow's.
+/// The events of the server's own runs that have the same form as a workflow's.
 const OF_SERVER: [EventType; 9] = [
     EventType::WorkflowExecutionStarted,
     EventType::WorkflowExecutionContinuedAsNew,

@@ -1,4 +1,4 @@
-//! What came from outside to a side that lost is not lost with it.
+//! External inputs of a losing branch or run are not lost with it.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ impl Rule for Conflicts {
     }
 }
 
-/// `loser`: a run that has lost, or has a branch that did.
+/// `loser` is a run that has lost a conflict, or has a branch that did.
 fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
     let (here, workflow) = (scene.here(), &loser.run.workflow);
     let runs = || here.states().filter(|run| run.run.workflow == *workflow);
@@ -40,7 +40,7 @@ fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
     else {
         return Ok(());
     };
-    // Inputs find no run if the workflow was over when they came, unless its namespace begins it again for them.
+    // Inputs have no target run if the workflow was closed when they arrived, unless its namespace resets it for them.
     let resets = here.records.get(&workflow.namespace).is_some_and(|record| record.closed_runs() == ClosedRuns::Reset);
     let was_over = runs().any(|run| run.execution.close().is_some_and(|close| close.next_run.is_none() && !close.lost));
     let has_point = runs().all(|run| EventId::NONE < run.workflow_task.last_completed || run.is_open());
@@ -52,7 +52,7 @@ fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
         let batches = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());
         batches.flat_map(|batch| batch.iter()).collect::<Vec<_>>()
     }));
-    // A branch on which the run came to its end has used its inputs.
+    // A branch on which the run closed has consumed its inputs.
     let used = branches.iter().filter(|events| {
         let end = events.last().and_then(|last| last.attributes.as_ref());
         end.is_some_and(|it| closes_run(it) && !matches!(it, E::WorkflowExecutionTerminatedEventAttributes(_)))
@@ -86,7 +86,7 @@ fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
     Ok(())
 }
 
-/// What tells an input from others.
+/// The key that identifies an input.
 fn input(event: &HistoryEvent) -> Option<String> {
     match event.attributes.as_ref()? {
         E::WorkflowExecutionSignaledEventAttributes(it) => {

@@ -1,4 +1,5 @@
-//! Each destination gets as many requests at a time as it may, and no more. An answer counts once, if its run still waits for it.
+//! Each destination gets as many concurrent requests as its limit allows, and no more. A response is applied once, and
+//! only if its run still waits for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +15,9 @@ use super::{Moment, Rule, Scene, Trouble};
 
 #[derive(Default)]
 pub(super) struct Couriers {
-    /// The requests that have got their last answer.
+    /// The requests that have received their final response.
     answered: BTreeSet<(usize, OutboundId)>,
-    /// A run that has just got an answer for which it no longer waits, and its length then.
+    /// A run that has just received a response for which it no longer waits, and its history length at that time.
     late: Option<(usize, RunKey, i64)>,
 }
 
@@ -78,7 +79,7 @@ fn check_room(scene: Scene<'_>) -> Verdict {
         *under_way.entry((id.run.workflow.namespace, destination)).or_default() += 1;
     }
     require(under_way.values().all(|count| *count <= MOST), "only so many go to one destination")?;
-    // A shard looks ten times a second for room that a run has not used.
+    // A shard checks ten times a second for capacity that a run has not used.
     for run in scene.decided().filter(|_| scene.is_calm(&[Trouble::Write], 200)) {
         for request in wanted(run).filter(|request| request.due <= scene.stage.now) {
             let is_full = under_way.get(&(run.run.workflow.namespace, request.destination)) == Some(&MOST);
@@ -89,5 +90,5 @@ fn check_room(scene: Scene<'_>) -> Verdict {
     Ok(())
 }
 
-/// So many requests of a namespace to one destination may be under way.
+/// The maximum number of requests in flight from one namespace to one destination.
 const MOST: usize = 32;

@@ -1,4 +1,5 @@
-//! In a namespace that was removed, callers can only delete runs. The active cluster first ends a run, and tells others of that.
+//! In a removed namespace, callers can only delete runs. The active cluster first closes a run, and notifies others of
+//! that.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ impl Rule for Dissolved {
     }
 }
 
-/// Whether others have yet to hear of a run's end. It stays for a minute then.
+/// Whether others have yet to be notified that a run closed. Such a run is kept for a minute.
 fn is_needed(scene: Scene<'_>, run: &MutableState) -> bool {
     let Some(close) = run.execution.close() else { return !run.execution.is_zombie() };
     let has_news = run.ties.wanting().next().is_some() || run.callbacks.are_fresh();

@@ -1,4 +1,4 @@
-//! Nothing that is due waits for a later chance: no timer, no removal, no call of another workflow, no input of a losing side.
+//! Work that is due is not deferred: no timer, removal, external request or reapplication.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ fn is_overdue(scene: Scene<'_>, task: &HistoryTask) -> bool {
             TaskKind::Timer(TimerTask::Archive) => is_free() && scene.is_calm(&[Trouble::Valve], 1_500),
             TaskKind::Timer(TimerTask::Retention) | TaskKind::Transfer(TransferTask::Delete) => is_free(),
             TaskKind::Timer(_) => is_decided(),
-            // A cluster looks every ten minutes whether its peers have heard of a removal.
+            // A cluster checks every ten minutes whether its peers have received a removal.
             TaskKind::Tombstone(ref it) => {
                 let is_back = |cluster| {
                     here.federation
@@ -61,7 +61,7 @@ fn is_overdue(scene: Scene<'_>, task: &HistoryTask) -> bool {
                     && is_level(scene, if it.awaits.is_empty() { 1 } else { 601_000 })
                     && scene.is_calm(&[Trouble::Valve], 601_000)
             }
-            // They wait for tasks in quarantine, for a while.
+            // Reapplications wait for quarantined tasks, for a limited time.
             TaskKind::Transfer(TransferTask::Reapply) => {
                 is_decided() && here.shard.quarantined().next().is_none() && scene.is_calm(&[Trouble::Valve], 6_000)
             }
@@ -70,7 +70,7 @@ fn is_overdue(scene: Scene<'_>, task: &HistoryTask) -> bool {
 }
 
 fn check_run(scene: Scene<'_>, run: &MutableState) -> Verdict {
-    // A call that got no answer is repeated after up to ten seconds.
+    // A request without a response is retried after up to ten seconds.
     let is_free = scene.is_calm(&[Trouble::Valve, Trouble::Cut, Trouble::Change], 10_500)
         || !scene.past.had(&[Trouble::Valve, Trouble::Cut, Trouble::Change]);
     let is_one = scene.stage.clusters.iter().all(|other| {
@@ -93,7 +93,8 @@ fn check_run(scene: Scene<'_>, run: &MutableState) -> Verdict {
     require(first.is_none_or(|due| scene.stage.now < due), "its timers have fired")
 }
 
-/// A run is kept beyond its time only while it has something to do. A standby gives the active cluster two minutes for that.
+/// A run outlives its retention only while it has pending work. A standby gives the active cluster two minutes for that
+/// work.
 fn check_kept(scene: Scene<'_>, run: &MutableState) -> Verdict {
     let (tasks, now, namespace) = (&run.local.outstanding, scene.stage.now, run.run.workflow.namespace);
     let is_held = scene.here().records.get(&namespace).is_none_or(|it| it.replication_state.pause().is_some());
@@ -104,7 +105,7 @@ fn check_kept(scene: Scene<'_>, run: &MutableState) -> Verdict {
     require(run.local.sticky.is_none(), "a closed run has no sticky queue")?;
     let is_busy = run.callbacks.due().next().is_some() || run.ties.wanting().next().is_some();
     let may_be_busy = scene.is_active(namespace) || now < close.time + Duration::from_secs(120 + 60);
-    // It looks again once a minute.
+    // The shard rechecks once a minute.
     let was_busy =
         !run.callbacks.table.is_empty() || run.execution.start.attributes.parent_workflow_execution.is_some();
     let has_reason = (is_busy || was_busy) && may_be_busy || tasks.archive.is_some() || tasks.reapply.is_some();
@@ -112,7 +113,8 @@ fn check_kept(scene: Scene<'_>, run: &MutableState) -> Verdict {
     require(!has_had_time || has_reason || is_held, "a run whose retention is over is removed")
 }
 
-/// A run that has just closed is kept for the retention of its namespace, and archived if that wants it.
+/// A run that has just closed is kept for its namespace's retention period, and archived if the namespace enables
+/// archival.
 fn check_closed(scene: Scene<'_>, run: &MutableState) -> Verdict {
     let (here, now) = (scene.here(), scene.stage.now);
     let Some((close, record)) = run.execution.close().zip(here.records.get(&run.run.workflow.namespace)) else {

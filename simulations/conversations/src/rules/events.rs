@@ -1,4 +1,5 @@
-//! What SDKs count on when they replay the events of a write: their order, their marks, and a task for those from outside.
+//! What SDKs rely on when they replay the events of a write: their order, their flags, and a workflow task for external
+//! events.
 
 use proto::temporal::api::{
     enums::v1::{EventType as Kind, TaskQueueKind},
@@ -80,7 +81,7 @@ fn check_event(scene: Scene<'_>, old: Option<&MutableState>, event: &HistoryEven
     require(queue.as_ref().is_some_and(|it| it.kind() == TaskQueueKind::Normal), "its queue has a kind")
 }
 
-/// Of the events that have waited behind a workflow task, those that end something come last.
+/// Among flushed buffered events, completions come last.
 fn check_flushed(old: &MutableState, news: &[&HistoryEvent]) -> Verdict {
     let is_of_kind = |event: &HistoryEvent| event.event_type() == Kind::WorkflowExecutionSignaled || is_end(event);
     let waited = Vec::from_iter(old.local.buffered.iter().filter(|event| is_of_kind(event)));
@@ -99,17 +100,18 @@ fn is_end(event: &HistoryEvent) -> bool {
     matches!(end, Some("COMPLETED" | "FAILED" | "TIMED_OUT" | "CANCELED" | "TERMINATED"))
 }
 
-/// A write ends with a signal.
+/// Checks a write whose last event is a signal.
 fn check_signal(scene: Scene<'_>, old: &MutableState, run: &MutableState, signal: &HistoryEvent) -> Verdict {
     let has_task = run.workflow_task.pending.as_ref().is_some_and(|task| !task.is_speculative());
     require(has_task, "a signal gets a task that peers know of")?;
-    // One event from outside may be beyond the limit. Inputs of a losing side come together, and count as one.
+    // One external event may exceed the limit. Reapplied inputs arrive together, and count as one.
     let most = scene.stage.settings.limits.usual.history_count.most + 1;
     let is_plain = old.local.buffered.is_empty() && old.next_event_id().0 <= most;
     require(!is_plain || Origin::named_by(signal).is_some() || signal.event_id <= most, "signals count one by one")
 }
 
-/// A worker may ask for more time only for a while. So a task that follows a completion at once goes on with that one's time.
+/// Workflow task heartbeats are allowed only for a limited time. So a task that immediately follows a completion keeps
+/// the completed task's original scheduled time.
 fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState, news: &[&HistoryEvent]) -> Verdict {
     let is_new = |task: &&WorkflowTask| task.is_recorded && old.next_event_id() <= task.scheduled;
     let Some(task) = run.workflow_task.pending.as_ref().filter(is_new) else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! A parent hears of the end of its child, and a child of its parent's end, as the parent's history wants.
+//! A parent is notified when its child closes, and a child when its parent closes, as the parent's history specifies.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ impl Rule for Family {
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
-        // A call that got no answer is repeated after some seconds. So this is looked at only in the end.
+        // A request without a response is retried after some seconds, so this rule is checked only at the end.
         if !matches!(moment, Moment::Step("rest", "ends")) || !is_level(scene, 100) || !scene.past.deleted.is_empty() {
             return Ok(());
         }
@@ -35,7 +35,7 @@ impl Rule for Family {
 }
 
 fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
-    // The children that have started and not ended, each with its first run.
+    // The children that have started and not closed, each with its first run.
     let mut children: BTreeMap<i64, (&Wanted, &str)> = BTreeMap::new();
     for event in scene.events(parent, EventId::FIRST) {
         match &event.attributes {
@@ -66,7 +66,7 @@ fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
         let child = namespace.and_then(|namespace| {
             scene.here().run(&WorkflowKey { namespace, workflow: wanted.workflow_id.as_str().into() }, None)
         });
-        // After a conflict, the child that a losing branch began may have won.
+        // After a conflict, the child that a losing branch started may have won.
         let is_twin = |child: &MutableState| {
             let named = child.execution.start.attributes.parent_workflow_execution.as_ref();
             1 < parent.histories.all().len()
@@ -78,7 +78,7 @@ fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
         else {
             continue;
         };
-        // The run that a reset makes takes the children over.
+        // The run created by a reset adopts the children.
         let was_reset = scene.events(parent, EventId::FIRST).any(|event| {
             matches!(&event.attributes, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
             if it.identity == "history-resetter")
@@ -97,7 +97,7 @@ fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
     Ok(())
 }
 
-/// The event of its parent that began a child.
+/// The parent's event that initiated a child.
 fn begun(child: &MutableState) -> VersionHistoryItem {
     let start = &child.execution.start.attributes;
     let version = FailoverVersion(start.parent_initiated_event_version);

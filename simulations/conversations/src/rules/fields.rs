@@ -10,7 +10,7 @@ use simulations::checkers::verdict::Verdict;
 
 use crate::notation::reflect;
 
-/// A message, and what stands beside it.
+/// A message, and the event or command that contains it, if any.
 #[derive(Clone)]
 pub(super) struct Fields(DynamicMessage, Option<DynamicMessage>);
 
@@ -50,10 +50,10 @@ impl Fields {
         self.get(name)?.1.as_i64().filter(|id| 0 < *id)
     }
 
-    /// Every field that is set here is the same in the other message, if that has one of its name.
+    /// Checks that every field set here has the same value in the other message, if that has a field of the same name.
     ///
-    /// `but` has names: `a` is left out, and `a>b` is called `b` there. A timeout may be cut down to another one of that
-    /// message, or to `limit`.
+    /// `but` lists exceptions: `a` is skipped, and `a>b` is called `b` in the other message. A timeout may be capped to
+    /// another timeout of that message, or to `limit`.
     pub(super) fn are_in(&self, other: &Self, but: &str, limit: Duration) -> Verdict {
         let beside = self.1.iter().flat_map(DynamicMessage::fields).filter(|(field, _)| BESIDE.contains(&field.name()));
         for (field, value) in self.0.fields().chain(beside) {
@@ -76,7 +76,7 @@ impl Fields {
         Ok(())
     }
 
-    /// The same for some fields only.
+    /// Like `are_in`, for the named fields only.
     pub(super) fn some_are_in(&self, other: &Self, names: &str) -> Verdict {
         let others = self.0.fields().map(|(field, _)| field.name().to_owned()).chain(BESIDE.map(String::from));
         let but: Vec<_> = others.filter(|name| !names.split(' ').any(|wanted| wanted == name)).collect();
@@ -89,7 +89,7 @@ fn span(value: &Value) -> Option<Duration> {
     Some(duration(message.transcode_to().ok().as_ref()))
 }
 
-/// Whether a value has all that another one has. A cluster may add to it.
+/// Whether `has` contains everything in `wanted`. A cluster may add to a value.
 fn covers(has: &Value, wanted: &Value) -> bool {
     match (has, wanted) {
         (Value::Message(has), Value::Message(wanted)) => match wanted.descriptor().name() {
@@ -98,7 +98,7 @@ fn covers(has: &Value, wanted: &Value) -> bool {
         },
         (Value::List(has), Value::List(wanted)) => wanted.iter().all(|one| has.iter().any(|other| covers(other, one))),
         (Value::Map(has), Value::Map(wanted)) => wanted.iter().all(|(key, value)| {
-            // The names of headers have no case, and an empty value only removes its key.
+            // Header names are case-insensitive, and an empty value only removes its key.
             let small = MapKey::String(key.as_str().unwrap_or_default().to_lowercase());
             let is_empty = value
                 .as_message()
@@ -110,6 +110,6 @@ fn covers(has: &Value, wanted: &Value) -> bool {
     }
 }
 
-/// What an event and a command have beside their attributes.
+/// The fields that events and commands have in addition to their attributes.
 const BESIDE: [&str; 3] = ["event_group_markers", "links", "user_metadata"];
 const LONGEST_TASK: Duration = Duration::from_secs(120);

@@ -1,5 +1,5 @@
-//! A frame is as full as it may be, and namespaces take turns in it. A peer that has not said that it counts finished tasks
-//! gets all in the order of their ids.
+//! Frames are filled to their limits, and namespaces take turns in them. A peer that has not announced that it counts
+//! finished tasks gets all tasks in id order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,12 @@ use crate::stage::number_of;
 
 #[derive(Default)]
 pub(super) struct Frames {
-    /// The streams, from one cluster to another, whose last frame had room although nothing new has come since.
+    /// The streams (from, to) whose last frame was not full, with no new tasks since.
     roomy: BTreeSet<(usize, usize)>,
-    /// Whether something was written or acknowledged since everything last settled.
+    /// Whether anything was written or acknowledged since the testbed was last idle.
     has_news: bool,
-    /// The last task on each stream whose peer has not said that yet. Other streams have `None`.
+    /// The last task on each stream whose peer has not yet announced that it counts finished tasks. Other streams have
+    /// `None`.
     last: BTreeMap<(usize, usize), Option<i64>>,
 }
 
@@ -64,7 +65,7 @@ impl Frames {
             !self.has_news && !scene.past.had(&[Trouble::Change]) && !scene.past.touched(&["acks", "writes"]);
         require(!self.roomy.remove(&stream) || !is_plain, "a frame is not closed before it is full")?;
         self.roomy.extend((tasks.len() < TASKS && bytes < BYTES).then_some(stream));
-        // A shard that is taken again repeats tasks on the same stream.
+        // A reacquired shard resends tasks on the same stream.
         let is_repeated = scene.past.had(&[Trouble::Restart]) || scene.past.touched(&["writes"]);
         require(
             is_repeated || BTreeSet::from_iter(tasks.iter().map(|it| it.source_task_id)).len() == tasks.len(),
@@ -82,7 +83,7 @@ impl Frames {
     }
 }
 
-/// Namespaces take turns, by bytes. The first turn may have begun in the frame before.
+/// Namespaces take turns, measured in bytes. The first turn may have started in the previous frame.
 fn check_turns(tasks: &[ReplicationTask]) -> Verdict {
     let turns = Vec::from_iter(tasks.chunk_by(|one, other| namespace(one) == namespace(other)));
     for (number, turn) in turns.iter().enumerate().take(turns.len().saturating_sub(1)) {
@@ -111,5 +112,5 @@ fn events(task: &ReplicationTask) -> usize {
 const TASKS: usize = 128;
 const BYTES: usize = 1 << 20;
 const TURN: usize = 64 << 10;
-/// A task counts for at most so many bytes more than it has in a frame.
+/// The maximum number of bytes that a task counts for beyond its size in a frame.
 const ROW: usize = 1_000;

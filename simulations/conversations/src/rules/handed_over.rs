@@ -1,5 +1,5 @@
-//! While a namespace is handed over, nothing is decided for it. A shard says that the new side has everything when that is so.
-//! With a partner, no caller is told of a write that the partner lacks.
+//! While a namespace is handed over, nothing is decided for it. A shard reports that it is drained when the target
+//! cluster has everything. With a synchronous replica, no write that the replica lacks is acknowledged to a caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,11 @@ use crate::stage::FIRST;
 
 #[derive(Default)]
 pub(super) struct HandedOver {
-    /// The namespaces of which a cluster has said that the new side has everything.
+    /// The namespaces that each cluster has reported as drained.
     drained: BTreeSet<(usize, NamespaceId)>,
-    /// The cluster that each one watches come near.
+    /// The target cluster whose catch-up each cluster is watching.
     watched: BTreeMap<usize, ClusterName>,
-    /// Where each cluster knew the first namespace to be active, before it became active itself.
+    /// The active cluster of the first namespace, as each cluster knew it before it became active itself.
     before: BTreeMap<usize, usize>,
 }
 
@@ -94,7 +94,7 @@ impl Rule for HandedOver {
                         && theirs.is_some_and(|it| it.is_on(to))
                         && to != here.federation.topology.current()
                 };
-                // Whoever waits for them does not wait for the next beat, too.
+                // Tasks that something is waiting for are not delayed until the next send interval.
                 let is_late = scene.past.had(&[Trouble::Valve, Trouble::Cut, Trouble::Restart, Trouble::Setting])
                     && !is_level(scene, 100);
                 for record in here.records.values().filter(|_| !is_late && is_level(scene, 25)) {
@@ -139,7 +139,7 @@ fn has(scene: Scene<'_>, other: &ClusterName, run: &MutableState) -> bool {
     run.local.buffered.is_empty() && theirs.map_or(may_be_gone, |theirs| theirs.histories.containing(last).is_some())
 }
 
-/// A call has succeeded.
+/// Checks a successful call.
 fn check_answer(scene: Scene<'_>, Asked { request, time: asked, commits, .. }: &Asked) -> Verdict {
     let (here, is_write) = (
         scene.here(),
@@ -154,7 +154,7 @@ fn check_answer(scene: Scene<'_>, Asked { request, time: asked, commits, .. }: &
     let Some((partner, run)) = record.partner.as_ref().zip(here.run(&request.workflow, request.run)) else {
         return Ok(());
     };
-    // What was written later may be missing.
+    // Later writes may be missing.
     let is_last = *commits <= 1 && scene.past.is_calm(*asked, &[Trouble::Write], 0) && scene.past.asked.len() == 1;
     require(
         !is_last

@@ -1,4 +1,5 @@
-//! Operators are told when a peer's state differs after the same events, and when tasks of an unknown namespace are dropped.
+//! Operators get a report when a peer's state differs after the same events, and when tasks of an unknown namespace are
+//! dropped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,16 +20,16 @@ use crate::stage::Cluster;
 
 #[derive(Default)]
 pub(super) struct Heard {
-    /// The digest that each cluster has just been told of each run, after an event of this id and version.
+    /// The digest that each cluster has just received for each run, by the id and version of the last event.
     digests: BTreeMap<(usize, RunId, i64, i64), u64>,
-    /// The runs whose state differs from that, and those of which it was reported.
+    /// The runs whose state differs from the received digest, and those for which a mismatch was reported.
     differing: BTreeSet<(usize, RunId)>,
     reported: BTreeSet<(usize, RunId)>,
-    /// Whether a cluster has fetched missing events since everything last settled.
+    /// Whether a cluster has fetched missing events since the testbed was last idle.
     has_fetched: bool,
-    /// Since when each cluster has tasks of a namespace that it does not know.
+    /// Since when each cluster has had tasks of a namespace that it does not know.
     unknown: BTreeMap<(usize, NamespaceId), Timestamp>,
-    /// The namespaces of which it has dropped some.
+    /// The namespaces of which each cluster has dropped tasks.
     dropped: BTreeSet<(usize, NamespaceId)>,
 }
 
@@ -86,11 +87,11 @@ impl Rule for Heard {
 impl Heard {
     fn note(&mut self, scene: Scene<'_>, task: &ReplicationTask) {
         if let Some(Attributes::SyncActivityTaskAttributes(told)) = &task.attributes {
-            // The same write may have both.
+            // One write may apply both an activity sync and events.
             self.digests.retain(|(_, run, ..), _| run.to_string() != told.run_id);
         }
         let Some(Attributes::HistoryTaskAttributes(told)) = &task.attributes else { return };
-        // During a full resend, tasks come in any order.
+        // During a resync, tasks arrive in any order.
         let is_in_order = scene.here().shard.seeding().next().is_none();
         let digest =
             task.meridian.as_ref().filter(|_| is_in_order).and_then(|more| more.state_digest.as_ref().try_into().ok());
@@ -108,7 +109,8 @@ impl Heard {
     }
 }
 
-/// Attempts of activities have no events. They are the same in all clusters only if one has made them, and the last event.
+/// Activity attempts have no events. They are the same in all clusters only if one cluster made both them and the last
+/// event.
 fn is_comparable(scene: Scene<'_>, run: &MutableState) -> bool {
     let (activities, last) = (&run.activities.table, run.last_write_version());
     let is_plain =
@@ -116,5 +118,5 @@ fn is_comparable(scene: Scene<'_>, run: &MutableState) -> bool {
     activities.is_empty() || is_plain && activities.iter().all(|(_, activity)| activity.version == last)
 }
 
-/// How long tasks wait for the record of their namespace, at least. They may wait for twice as long.
+/// The minimum time that tasks wait for their namespace's record. They may wait twice as long.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! A child or a next run names the run that began it, and inherits the version of its workers as the API says.
+//! A child or successor run references the run that started it, and inherits its worker version as the API specifies.
 #![allow(deprecated, reason = "workers may still send `inherit_build_id`")]
 
 use proto::temporal::api::{
@@ -68,7 +68,7 @@ fn check_begun(scene: Scene<'_>, run: &MutableState) -> Verdict {
 fn check_child(scene: Scene<'_>, parent: &MutableState, child: &MutableState) -> Verdict {
     let (start, workflow) = (&child.execution.start.attributes, &parent.run.workflow);
     same("its parent's namespace", &start.parent_workflow_namespace_id, &workflow.namespace.to_string())?;
-    // By now the parent may be on another branch, or on another version.
+    // The parent may since have switched to another branch or version.
     if scene.past.had(&[Trouble::Cut, Trouble::Valve, Trouble::Change]) || parent.local.reset_run.is_some() {
         return Ok(());
     }
@@ -125,11 +125,11 @@ fn check_next(scene: Scene<'_>, run: &MutableState, next: &MutableState) -> Verd
     )
 }
 
-/// What the first event of a run says of the version of its workers.
+/// The worker versioning recorded in a run's first event.
 #[derive(Debug, Default, PartialEq)]
 struct Inherited {
     pinned: Option<Version>,
-    /// The version from which it goes on to newer ones.
+    /// The version from which the run auto-upgrades.
     upgrades: Option<(Version, Wish)>,
     is_overridden: bool,
     build: String,
@@ -148,7 +148,7 @@ impl Inherited {
         }
     }
 
-    /// A version is inherited where its workers poll. Of overrides, only one that pins is.
+    /// A version is inherited only if its workers poll the new run's task queue. Only a pinning override is inherited.
     fn from(scene: Scene<'_>, run: &MutableState, heir: &Started, wants_build: bool, wish: Wish) -> Self {
         let Some(has) = &run.execution.versioning else { return Self::default() };
         let nothing = Self { build: if wants_build { has.build_id.clone() } else { String::new() }, ..Self::default() };

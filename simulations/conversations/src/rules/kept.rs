@@ -1,6 +1,7 @@
-//! What a caller or a worker gives is kept. It is in the event that its call causes, and in the events that follow from that.
+//! The fields that a caller or worker sends are preserved: in the event that the call causes, and in the events derived
+//! from that one.
 //!
-//! Fields are compared by their names. So a field that the API gains is checked without a change here.
+//! Fields are compared by name, so a field added to the API is checked without a change here.
 
 use std::time::Duration;
 
@@ -60,8 +61,8 @@ impl Rule for Kept {
     }
 }
 
-/// Whether a call may be known already, and then causes no event: a signal or a request to stop for a run that is over, or a
-/// reset whose request has made the current run before.
+/// Whether a call may be a duplicate, which causes no event: a signal or cancellation request for a closed run, or a
+/// reset whose request has already created the current run.
 fn is_repeated(exchange: &Exchange<'_>) -> bool {
     match exchange.call {
         Call::Signal(_) | Call::RequestCancel(_) => exchange.before.is_some_and(|run| !run.is_open()),
@@ -73,7 +74,7 @@ fn is_repeated(exchange: &Exchange<'_>) -> bool {
     }
 }
 
-/// A call, and the events that it has caused.
+/// Compares a call with the events that it caused.
 fn check_call<'a>(scene: Scene<'a>, exchange: &Exchange<'a>) -> Verdict {
     let mut news: Vec<&HistoryEvent> = Vec::new();
     for run in exchange
@@ -183,7 +184,7 @@ fn check_commands(completion: &Completion, news: &[&HistoryEvent], limit: Durati
     Ok(())
 }
 
-/// What a run wants of another workflow is what its event says.
+/// Checks that an external request matches the event that initiated it.
 fn check_errand(scene: Scene<'_>, run: &MutableState, event: EventId, errand: &Errand) -> Verdict {
     let Some(begun) = scene.event(run, event.0) else { return Ok(()) };
     let request = match &errand.what {
@@ -205,9 +206,9 @@ fn check_errand(scene: Scene<'_>, run: &MutableState, event: EventId, errand: &E
     request.map_or(Ok(()), |request| Fields::of_event(begun).are_in(&request, "control", Duration::ZERO))
 }
 
-/// An event, and the earlier ones that it follows from.
+/// Compares an event with the earlier events from which it derives.
 fn check_event(scene: Scene<'_>, run: &MutableState, event: &HistoryEvent) -> Verdict {
-    // Most events are these, and they repeat nothing of earlier ones.
+    // Most events are of these types, which repeat nothing from earlier events.
     if EVERYDAY.contains(&event.event_type()) {
         return Ok(());
     }
@@ -225,7 +226,7 @@ fn check_event(scene: Scene<'_>, run: &MutableState, event: &HistoryEvent) -> Ve
             earlier("started_event_id").map_or(Ok(()), |it| it.some_are_in(&fields, "timer_id"))
         }
         Some(E::WorkflowExecutionStartedEventAttributes(start)) if start.initiator() as i32 == 1 => {
-            // After a conflict, the run before it may have another end.
+            // After a conflict, the previous run may have a different close event.
             let before = last_of(&run.run.workflow, &start.continued_execution_run_id)
                 .filter(|end| end.get("backoff_start_interval").is_some());
             before.map_or(Ok(()), |it| it.are_in(&fields, "user_metadata event_group_markers identity", Duration::ZERO))

@@ -1,6 +1,7 @@
-//! What has to hold in any conversation. Each rule has a file, and sees everything that happens on the stage.
+//! Invariants of every conversation. Each rule has its own file, and observes everything that happens on the testbed.
 //!
-//! The stage takes no time for writes and messages. So these rules can be stricter about time than those of worlds.
+//! Writes and messages take no time on the testbed, so these rules can be stricter about time than the checkers of
+//! worlds.
 
 mod past;
 
@@ -76,33 +77,33 @@ use crate::stage::{Cluster, Stage};
 
 /// Something that happens in one cluster.
 pub(crate) enum Moment<'a> {
-    /// A step begins, with this word and this rest.
+    /// A step starts, with this verb and these arguments.
     Step(&'a str, &'a str),
     Asked(RequestId, &'a Request),
-    /// The shard says something. A valve may still hold it up.
+    /// The shard emits an output. An interceptor may still hold it.
     Said(&'a Output),
     Answered(&'a Exchange<'a>),
-    /// A transaction is durable. These were its runs before.
+    /// A transaction is durable. The second field has the previous states of its runs.
     Committed(&'a Transaction, &'a [Arc<MutableState>]),
-    /// A peer's task arrives, as the valves have left it.
+    /// A peer's task arrives, with any changes that interceptors have made.
     Heard(&'a ReplicationTask),
-    /// A handler has answered.
+    /// A handler has responded.
     Delivered(&'a OutboundId, &'a Delivery),
-    /// An operator or a peer wants a namespace to change.
+    /// An operator or a peer requests a change to a namespace.
     Wished(&'a Wish<'a>),
-    /// A shard says how the writes of a namespace are confirmed.
+    /// A shard reports the confirmation status of a namespace's writes.
     Confirms(NamespaceId, &'a Confirmation),
     /// The record of a namespace has changed.
     Changed,
-    /// The store is that of a backup.
+    /// The store was restored from a backup.
     Restored,
-    /// The process is a new one.
+    /// The process has restarted.
     Restarted,
-    /// Everything has happened that takes no time.
+    /// Everything that takes no time has happened.
     Settled,
 }
 
-/// Where something happens.
+/// The testbed, as seen from the cluster in which something happens.
 #[derive(Clone, Copy)]
 struct Scene<'a> {
     stage: &'a Stage,
@@ -116,13 +117,13 @@ trait Rule {
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict;
 }
 
-/// All of them.
+/// All rules.
 pub(crate) struct Rules {
     pub(crate) past: Past,
     groups: [Group; 3],
 }
 
-/// Rules, with the trouble after which they no longer hold.
+/// Rules, with the disturbance that disables them.
 type Group = (Option<Trouble>, Vec<Box<dyn Rule>>);
 
 impl Rules {
@@ -181,7 +182,7 @@ impl Rules {
         Self { past: Past::default(), groups }
     }
 
-    /// Fails with the promise that is broken, and how.
+    /// Fails with the violated invariant and a description of the violation.
     pub(crate) fn see(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> Verdict {
         if !self.past.note(stage, at, moment) {
             return Ok(());
@@ -206,14 +207,14 @@ impl<'a> Scene<'a> {
         &self.stage.clusters[self.at]
     }
 
-    /// Whether nothing of these kinds has happened in the last milliseconds.
+    /// Whether no disturbance of these kinds has occurred in the last `millis` milliseconds.
     fn is_calm(self, kinds: &[Trouble], millis: u64) -> bool {
         self.past.is_calm(self.stage.now, kinds, millis)
     }
 
-    /// Whether the shard has had time to make up for what valves did to it.
+    /// Whether the shard has had time to recover from held or broken outputs.
     fn is_well(self) -> bool {
-        // Streams hold a shard up only after a namespace has changed.
+        // Streams block a shard only after a namespace has changed.
         let valves = if self.past.had(&[Trouble::Change]) { Trouble::Valve } else { Trouble::InnerValve };
         self.here().shard.is_ready() && !self.here().shard.is_recovering() && self.is_calm(&[valves], 500)
     }
@@ -224,7 +225,7 @@ impl<'a> Scene<'a> {
         here.records.get(&namespace).is_some_and(|record| record.is_active_in(here.federation.topology.current()))
     }
 
-    /// Whether the events that a transaction has for a run were decided here, and not heard from a peer.
+    /// Whether a transaction's events for a run were decided here, rather than replicated from a peer.
     fn has_decided(self, transaction: &Transaction, run: &RunKey) -> bool {
         let record = self.here().records.get(&run.workflow.namespace);
         let is_alone =
@@ -232,19 +233,20 @@ impl<'a> Scene<'a> {
         is_decided_here(self.at, transaction, run) || is_alone && !transaction.history.is_empty()
     }
 
-    /// Whether a run's namespace is in this cluster alone, while one that has left may still send what it wrote.
+    /// Whether a run's namespace is only in this cluster, while a former member may still send what it wrote.
     fn has_lost_its_peers(self, run: &RunKey) -> bool {
         let record = self.here().records.get(&run.workflow.namespace);
         record.is_some_and(|it| it.is_global && !it.is_replicated()) && self.past.had(&[Trouble::Cut, Trouble::Valve])
     }
 
-    /// The pause in which the cluster holds back the writes of a namespace at this moment.
+    /// The pause under which the cluster currently holds back a namespace's writes.
     fn pause(self, namespace: NamespaceId) -> Option<&'a Pause> {
         let pause = self.here().records.get(&namespace)?.replication_state.pause();
         pause.filter(|pause| self.is_active(namespace) && self.stage.now < pause.until)
     }
 
-    /// The runs that a transaction has written and not removed: as they were, unless they are new, and as they are.
+    /// The runs that a transaction wrote and did not remove: each one's previous state, unless it is new, and its
+    /// current state.
     fn written(
         self,
         transaction: &'a Transaction,
@@ -254,13 +256,13 @@ impl<'a> Scene<'a> {
         runs.map(|run| (before.iter().find(|old| old.run == run.run).map(AsRef::as_ref), run.as_ref()))
     }
 
-    /// The record of a namespace, if the cluster decides for it at this moment.
+    /// The record of a namespace, if the cluster currently decides for it.
     fn deciding(self, namespace: NamespaceId) -> Option<&'a Namespace> {
         let record = self.here().records.get(&namespace).filter(|record| !record.is_removed());
         record.filter(|_| self.is_active(namespace) && self.pause(namespace).is_none() && self.is_well())
     }
 
-    /// The runs that the cluster decides for at this moment.
+    /// The runs that the cluster currently decides for.
     fn decided(self) -> impl Iterator<Item = &'a MutableState> {
         self.here().states().filter(move |run| {
             let record = self.deciding(run.run.workflow.namespace);
@@ -273,24 +275,24 @@ impl<'a> Scene<'a> {
         self.events(run, EventId::FIRST).find(|event| event.event_id == id)
     }
 
-    /// The events of a run from one on, without those that wait behind a workflow task.
+    /// The events of a run from `first` on, without buffered events.
     fn events(self, run: &MutableState, first: EventId) -> impl Iterator<Item = &'a HistoryEvent> + use<'a> {
         let all = simulations::checkers::history(run, &self.here().store);
         all.into_iter().filter(move |event| first.0 <= event.event_id)
     }
 }
 
-/// Whether a worker has the workflow task of a run.
+/// Whether a run's workflow task is started.
 fn is_worked_on(run: &MutableState) -> bool {
     run.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some())
 }
 
-/// Whether a worker only asks for more time.
+/// Whether a completion is only a workflow task heartbeat.
 fn is_heartbeat(completion: &Completion) -> bool {
     completion.force_create_new_workflow_task && completion.commands.is_empty() && completion.messages.is_empty()
 }
 
-/// The workflow task that comes with an answer.
+/// The workflow task that a response carries.
 fn task_of(answer: &Response) -> Option<&StartedWorkflowTask> {
     match answer {
         Response::WorkflowTask(task) | Response::StartedEagerly(_, task) => Some(task),

@@ -1,4 +1,4 @@
-//! The record of a namespace changes as an operator or a peer wants, and only so.
+//! A namespace's record changes as an operator or a peer requests, and in no other way.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ use simulations::checkers::verdict::{Verdict, require, same};
 
 use super::{Moment, Rule, Scene, Trouble, fields::Fields, peers::is_level};
 
-/// What somebody wants of a namespace, and what came of it.
+/// A request to change a namespace, and its result.
 pub(crate) struct Wish<'a> {
     pub(crate) old: Option<&'a Namespace>,
     pub(crate) what: Wanted<'a>,
@@ -34,7 +34,7 @@ pub(crate) enum Wanted<'a> {
     Register(&'a RegisterNamespaceRequest),
     Update(&'a UpdateNamespaceRequest),
     Merge(&'a NamespaceTaskAttributes),
-    /// The step with this word, and its rest.
+    /// Any other step: its verb and its arguments.
     Other(&'a str, &'a str),
 }
 
@@ -83,7 +83,7 @@ impl Rule for Namespaces {
     }
 }
 
-/// Unless a step made a record up, all members have the same one.
+/// All members have the same record, unless a step has injected one.
 fn check_agreed(scene: Scene<'_>) -> Verdict {
     let is_public = |it: &&Namespace| {
         it.is_replicated()
@@ -116,8 +116,8 @@ fn check_agreed(scene: Scene<'_>) -> Verdict {
     Ok(())
 }
 
-/// Before a change, the clusters are asked that get the namespace or become active. Two namespaces of one name collide if one
-/// is shared with the cluster of the other.
+/// Before a change, the clusters that gain the namespace or become active are consulted. Two namespaces of the same
+/// name collide if one is replicated to the other's cluster.
 fn check_names(scene: Scene<'_>, old: Option<&Namespace>, new: &Namespace) -> Verdict {
     let me = scene.here().federation.topology.current();
     let had = |cluster: &ClusterName| old.is_some_and(|old| old.is_global && old.is_on(cluster));
@@ -136,7 +136,7 @@ fn check_names(scene: Scene<'_>, old: Option<&Namespace>, new: &Namespace) -> Ve
     Ok(())
 }
 
-/// What an archive is after a request. `None`: the request is wrong.
+/// The expected archival configuration after a request. `None` if the request is invalid.
 fn archive(offer: &Offer, old: &Archival, state: ArchivalState, uri: &str) -> Option<Archival> {
     let state = if state == ArchivalState::Unspecified { old.state } else { state };
     let is_on = state == ArchivalState::Enabled;
@@ -157,7 +157,7 @@ fn archive(offer: &Offer, old: &Archival, state: ArchivalState, uri: &str) -> Op
     (is_allowed && (uri.is_empty() || uri == place)).then(|| Archival { state, uri: place.into() })
 }
 
-/// Whether the clusters and the retention of a record are proper.
+/// Whether the clusters and the retention of a record are valid.
 fn is_proper(scene: Scene<'_>, new: &Namespace, has_retention: bool) -> bool {
     let federation = &scene.here().federation;
     let least = if new.is_global { federation.retention.global } else { federation.retention.local };
@@ -255,7 +255,7 @@ fn check_update(
         && !old.is_removed()
         && is_proper(scene, &should, config.workflow_execution_retention_ttl.is_some());
     let Some(Change { namespace: new, publish }) = change else {
-        // These have rules of their own.
+        // These changes have their own rules.
         let may_hold =
             old.is_replicated() && old.state == NamespaceState::Registered && !moves && places.clusters.is_empty();
         let is_plain = info.state == 0
@@ -337,7 +337,7 @@ fn check_update(
     same("whether peers are told", publish.is_some(), is_known)
 }
 
-/// Of settings and of the active cluster, the higher version stays.
+/// For both the configuration and the active cluster, the higher version wins.
 fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option<&Change>) -> Verdict {
     let (places, info) =
         (theirs.replication_config.clone().unwrap_or_default(), theirs.info.clone().unwrap_or_default());
@@ -387,7 +387,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
         };
         same("its settings", (words(&is.info), &is.config), (words(info), config))?;
     }
-    // A third cluster may not hear of new settings otherwise.
+    // Otherwise a third cluster might not receive the new configuration.
     let is_passed_on = change.is_some_and(|change| change.publish.is_some());
     require(
         is_passed_on
@@ -400,7 +400,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
     )
 }
 
-/// The changes of a handover, of the quorum and of a removal.
+/// Checks the changes made by a handover, the quorum or a removal.
 fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change: Option<&Change>) -> Verdict {
     let (topology, words) = (&scene.here().federation.topology, Vec::from_iter(rest.split_whitespace()));
     let (is_active, pause) = (old.is_active_in(topology.current()), old.replication_state.pause());
@@ -490,7 +490,7 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
     )
 }
 
-/// The clusters that a request names, each once. `None`: it names no cluster.
+/// The distinct clusters that a request names. `None` if it names none.
 fn distinct(named: &[proto::temporal::api::replication::v1::ClusterReplicationConfig]) -> Option<Vec<ClusterName>> {
     let mut seen = BTreeSet::new();
     let names = named.iter().map(|it| it.cluster_name.as_str()).filter(|name| seen.insert(*name));

@@ -1,5 +1,5 @@
-//! Matching is offered every task that waits for a worker, at once, and hears when one no longer waits. Whoever waits for a
-//! run's events hears of each write.
+//! Every task that waits for a worker is offered to matching immediately, and withdrawn when it no longer waits.
+//! Callers that wait for a run's events are notified of each write.
 #![allow(deprecated, reason = "workers may still send `use_workflow_build_id`")]
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use super::{Moment, Rule, Scene, Trouble};
 pub(super) struct Offers {
     /// The last offer of each task in each cluster, whether or not a worker has taken it.
     made: BTreeMap<(usize, RunKey, EventId), Dispatch>,
-    /// Writes that nobody was told of yet.
+    /// Writes for which no notification has been emitted yet.
     untold: Vec<(usize, Notification)>,
 }
 
@@ -67,7 +67,7 @@ impl Rule for Offers {
                 same("a write that nobody hears of", self.untold.pop().map(|(_, it)| it), None)?;
                 let mut going = scene.decided().filter(|run| run.is_open() && run.execution.options.pause.is_none());
                 going.try_for_each(|run| self.check_made(scene, run))?;
-                // After a conflict, a worker that takes an old offer is turned away.
+                // After a conflict, a worker that takes a stale offer is rejected.
                 let had_conflict = scene.past.had(&[Trouble::Cut]) && scene.past.had(&[Trouble::Change]);
                 if !scene.past.had(&[Trouble::Valve]) && !had_conflict {
                     scene.here().offers.values().try_for_each(|offer| check_wanted(scene, offer))?;
@@ -82,7 +82,7 @@ impl Rule for Offers {
 impl Offers {
     fn check_made(&self, scene: Scene<'_>, run: &MutableState) -> Verdict {
         let mut offers = scene.here().offers.values().filter(|offer| offer.run == run.run);
-        // A task for updates is not stored. After a failover it may leave the memory, and its offer is void.
+        // A speculative task is not stored. After a failover it may be evicted, which makes its offer void.
         let stored = run.workflow_task.pending.as_ref().map(|task| task.scheduled);
         let counts = |offer: &Dispatch| stored == Some(offer.scheduled) || !scene.past.had(&[Trouble::Change]);
         if let Some(offer) = offers.find(|offer| matches!(offer.queue, DispatchQueue::Sticky(..)) && counts(offer))
@@ -99,7 +99,7 @@ impl Offers {
             same("its attempt", offer.attempt, attempt)?;
             let since = run.lineage.begin(run.run.run).map(|reset| reset.time);
             require(since.is_none_or(|since| since <= offer.scheduled_time), "a reset schedules it anew")?;
-            // A worker that lets go of a run may still be offered its task.
+            // A worker that has reset its sticky queue may still be offered the run's task.
             require(
                 offer.queue == queue
                     || matches!(offer.queue, DispatchQueue::Sticky(..)) && own.is_none() && run.local.sticky.is_none(),
@@ -107,7 +107,7 @@ impl Offers {
             )?;
             let wanted = priority(own.and_then(|it| it.attributes.priority.as_ref()), run.execution.priority());
             same("its priority", offer.directions.priority.clone().unwrap_or_default(), wanted)?;
-            // A run that began without a build stays without one.
+            // A run that started without a build id stays without one.
             let has_begun = EventId::NONE < run.workflow_task.last_completed;
             let affinity = match run.affinity() {
                 Affinity::Target | Affinity::Build(_) if own.is_some_and(|it| !it.attributes.use_workflow_build_id) => {
@@ -137,15 +137,15 @@ impl Offers {
     }
 }
 
-/// What matching still has, waits.
+/// Checks that a task that matching still holds is waiting for a worker.
 fn check_wanted(scene: Scene<'_>, offer: &Dispatch) -> Verdict {
     let Some(run) = scene.here().state(&offer.run) else { return Ok(()) };
     let is_waiting = match offer.queue {
-        // A worker that has it did not need matching.
+        // A worker that has started the activity did not need matching.
         DispatchQueue::Activity(_) => run.activities.table.get(&offer.scheduled).is_none_or(|it| {
             it.started.is_some() || it.attempt != offer.attempt || waits(it) && it.scheduled_time <= scene.stage.now
         }),
-        // A task for updates is not stored. It follows the last event.
+        // A speculative task is not stored. Its id follows the last event.
         _ => {
             let is_stored = run.workflow_task.pending.is_some() || scene.past.had(&[Trouble::Change]);
             let is_done = !run.is_open() || offer.scheduled < run.workflow_task.last_completed;

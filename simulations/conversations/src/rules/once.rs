@@ -1,4 +1,5 @@
-//! An input has its effect once, however often sides lose and runs follow. Operators are told how much lost.
+//! An input takes effect once, however many conflicts and successor runs there are. Operators get a report of how many
+//! events lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +28,10 @@ use super::{Moment, Rule, Scene, Trouble};
 
 #[derive(Default)]
 pub(super) struct Once {
-    /// Of each run in each cluster: how many events have lost since everything last settled, and how many were reported.
+    /// For each run in each cluster: how many events have lost since the testbed was last idle, and how many were
+    /// reported.
     lost: BTreeMap<(usize, RunId), [i64; 2]>,
-    /// How many inputs runs were given since then, and how many were reported.
+    /// How many inputs were reapplied since then, and how many were reported.
     given: [usize; 2],
 }
 
@@ -86,7 +88,7 @@ fn losers(run: &MutableState) -> BTreeSet<(i64, i64)> {
     &all - &events(&run.histories.current().versions)
 }
 
-/// The events of a run, with those that wait behind a workflow task.
+/// The events of a run, including buffered ones.
 fn all_events<'a>(scene: Scene<'a>, run: &'a MutableState) -> impl Iterator<Item = &'a HistoryEvent> {
     scene.events(run, EventId::FIRST).chain(&run.local.buffered)
 }
@@ -95,7 +97,8 @@ fn is_stop(event: &HistoryEvent) -> bool {
     matches!(event.event_type(), Kind::WorkflowExecutionCancelRequested | Kind::WorkflowExecutionTerminated)
 }
 
-/// A namespace may have a closed run reset for inputs of a losing side. A request to terminate it is no reason.
+/// A namespace may have a closed run reset for inputs of a losing branch. A termination request alone does not justify
+/// that.
 fn check_begun_again(scene: Scene<'_>, run: &MutableState) -> Verdict {
     let why = run.lineage.begin(run.run.run).and_then(|reset| scene.events(run, reset.event).find_map(reason));
     let mut given = all_events(scene, run).filter(|event| Origin::named_by(event).is_some());
@@ -106,7 +109,7 @@ fn check_begun_again(scene: Scene<'_>, run: &MutableState) -> Verdict {
     )
 }
 
-/// Why a workflow task has failed.
+/// The failure message of a failed workflow task.
 fn reason(event: &HistoryEvent) -> Option<&str> {
     let Some(E::WorkflowTaskFailedEventAttributes(it)) = &event.attributes else { return None };
     Some(&it.failure.as_ref()?.message)
@@ -129,7 +132,7 @@ fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -
     if old.is_none() {
         check_begun_again(scene, run)?;
     }
-    // A reset gives inputs a second time.
+    // A reset reapplies inputs a second time.
     let Some(old) = old.filter(|_| scene.past.deleted.is_empty() && !scene.past.had(&[Trouble::Restore])) else {
         return Ok(());
     };
@@ -137,10 +140,10 @@ fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -
     origins.into_iter().try_for_each(|origin| check_given(scene, run, origin))
 }
 
-/// A run has just been given an input of a side that lost.
+/// Checks a run to which an input of a losing branch has just been reapplied.
 fn check_given(scene: Scene<'_>, run: &MutableState, origin: Origin) -> Verdict {
     let (here, workflow) = (scene.here(), &run.run.workflow);
-    // A run that a reset made has the inputs of another one, and may be on a side that lost.
+    // A run created by a reset has another run's inputs, and may be on a losing side.
     let has_won = |other: &&MutableState| {
         other.execution.close().is_some_and(|close| !close.lost) && other.lineage.resets().is_empty()
     };

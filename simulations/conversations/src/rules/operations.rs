@@ -1,4 +1,5 @@
-//! Requests to Nexus handlers and callbacks go out when they are due, and a run makes of each answer what the API says.
+//! Requests to Nexus handlers and callbacks are sent when they are due, and a run handles each response as the API
+//! specifies.
 
 use std::{cell::LazyCell, time::Duration};
 
@@ -29,7 +30,7 @@ use super::{Moment, Rule, Scene, Trouble, fields::Fields};
 
 #[derive(Default)]
 pub(super) struct Operations {
-    /// The last answer of a handler, and how many attempts came before it.
+    /// The last response of a handler, and the number of attempts before it.
     answer: Option<(OutboundId, Delivery, i32)>,
 }
 
@@ -62,7 +63,7 @@ impl Rule for Operations {
                 else {
                     return Ok(());
                 };
-                // A run that outgrows its limits is terminated instead.
+                // A run that exceeds its limits is terminated instead.
                 let is_too_long = before.is_open() && !after.is_open() && scene.past.had(&[Trouble::Setting]);
                 if is_too_long || exchange.current.is_none_or(|current| current.run != before.run) {
                     return Ok(());
@@ -74,7 +75,7 @@ impl Rule for Operations {
                     pending.is_some_and(|it| it.scheduled.request_id == named.request_id),
                 )?;
                 exchange.reply.iter().try_for_each(|_| {
-                    // The handler was quicker than its answer to the start.
+                    // The handler's completion arrived before its response to the start.
                     if pending.is_some_and(|it| it.token().is_none()) {
                         let start = news(scene, after, named.event_id, Kind::NexusOperationStarted)?;
                         same("the links of its start", &start.links, &told.links)?;
@@ -98,7 +99,8 @@ impl Rule for Operations {
     }
 }
 
-/// A handler is asked to call again if its operation may still come from another cluster, for three days after its end.
+/// A handler is told to retry if its operation may still be replicated from another cluster, for three days after the
+/// operation closed.
 fn check_refusal(scene: Scene<'_>, named: &Reference, told: &Completion, exchange: &Exchange<'_>) -> Verdict {
     let scheduled = VersionHistoryItem { event_id: EventId(named.event_id), version: FailoverVersion(named.version) };
     let Some(record) = scene.here().records.values().find(|record| record.id.to_string() == named.namespace_id) else {
@@ -112,7 +114,7 @@ fn check_refusal(scene: Scene<'_>, named: &Reference, told: &Completion, exchang
     same("whether it is to call again", matches!(exchange.reply, Err(Refusal::WorkflowNotReady(_))), may_come)
 }
 
-/// What a run has to send, each with its attempts so far.
+/// The requests that a run has to send, each with its attempts so far.
 fn wanted(run: &MutableState) -> impl Iterator<Item = (Purpose, Attempts)> {
     let is_answered = |scheduled: EventId| {
         let mut buffered = run.local.buffered.iter().filter(|it| {
@@ -148,7 +150,8 @@ fn check_sent(scene: Scene<'_>, run: &MutableState) -> Verdict {
         require(is_out || !is_due || CROWD <= here.outbound.len(), "a request that is due is under way")?;
         told.iter().try_for_each(|told| check_described(told, now, purpose, &attempts))?;
     }
-    // The last run of a chain tells its callbacks. Another run goes on with those of a run that was reset or lost.
+    // The last run of a chain invokes its callbacks. Another run takes over those of a run that was reset or lost a
+    // conflict.
     let Some(close) = run.execution.close() else { return Ok(()) };
     let is_last = close.next_run.is_none() && close.status.as_str_name() != "WORKFLOW_EXECUTION_STATUS_TERMINATED";
     let mut of_updates = run.callbacks.table.iter().filter(|(_, it)| it.update.is_some());
@@ -159,7 +162,7 @@ fn check_sent(scene: Scene<'_>, run: &MutableState) -> Verdict {
     )
 }
 
-/// Operators see the attempts of a request.
+/// Checks that the description shows the attempts of a request.
 fn check_described(told: &Description, now: Timestamp, purpose: Purpose, attempts: &Attempts) -> Verdict {
     let operation = |id: EventId| told.pending_nexus_operations.iter().find(|it| it.scheduled_event_id == id.0);
     let shown = match purpose {
@@ -207,7 +210,7 @@ fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request:
                 (event.event_time.map_or(Timestamp::ZERO, Timestamp::from) + whole).since(scene.stage.now)
             });
             let should = left.into_iter().chain(span(operation.start_to_close_timeout)).min();
-            // The request was made before a write that was held up.
+            // The request was built before a write that was held.
             let is_older = scene.past.had(&[Trouble::Valve]) && should < *timeout;
             if is_older { Ok(()) } else { same("the time of the handler", *timeout, should) }
         }
@@ -261,7 +264,7 @@ fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request:
     }
 }
 
-/// `count`: the attempts before this one.
+/// `count` is the number of attempts before this one.
 fn check_answer(scene: Scene<'_>, run: &MutableState, purpose: Purpose, delivery: &Delivery, count: i32) -> Verdict {
     let left = wanted(run).find(|(other, _)| *other == purpose).map(|(_, attempts)| attempts);
     let rest = match (delivery, purpose) {
@@ -309,7 +312,7 @@ fn check_answer(scene: Scene<'_>, run: &MutableState, purpose: Purpose, delivery
     }
 }
 
-/// The event of this kind about an operation.
+/// Finds an operation's event of this kind.
 fn news(scene: Scene<'_>, run: &MutableState, scheduled: i64, kind: Kind) -> Result<HistoryEvent, String> {
     let mut events = scene.events(run, EventId(scheduled)).cloned().chain(run.local.buffered.iter().cloned());
     let event =
@@ -318,7 +321,7 @@ fn news(scene: Scene<'_>, run: &MutableState, scheduled: i64, kind: Kind) -> Res
 }
 
 fn check_end(scene: Scene<'_>, run: &MutableState, scheduled: i64, outcome: &Outcome, links: &[Link]) -> Verdict {
-    // A cluster shortens what is too long for an event.
+    // A cluster truncates an outcome that is too large for an event.
     if scene.stage.settings.limits.usual.blob.min(1_000) < prost::Message::encoded_len(outcome)
         || !run.is_open() && !run.is_operation()
     {
@@ -344,10 +347,10 @@ fn check_end(scene: Scene<'_>, run: &MutableState, scheduled: i64, outcome: &Out
     }
 }
 
-/// Only so many requests are sure to go out at a time.
+/// Only this many requests are guaranteed to be sent concurrently.
 const CROWD: usize = 24;
 
-/// How many callbacks of a run were delivered or given up.
+/// The number of a run's callbacks that were delivered or have failed permanently.
 pub(super) fn ended_callbacks(run: &MutableState) -> usize {
     let states = run.callbacks.table.iter().filter_map(|(_, it)| it.progress.as_ref().map(|it| it.state()));
     states.filter(|state| matches!(state, CallbackState::Succeeded | CallbackState::Failed)).count()

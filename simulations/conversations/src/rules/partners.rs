@@ -1,4 +1,5 @@
-//! A partner has every signal of which a caller is told. A shard says truly whether that holds for earlier ones, too.
+//! A synchronous replica has every signal that is acknowledged to a caller. A shard reports correctly whether that also
+//! holds for earlier signals.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,9 +20,9 @@ use super::{Moment, Rule, Scene, Trouble, peers::is_level};
 
 #[derive(Default)]
 pub(super) struct Partners {
-    /// The signals for which callers were thanked, each with its request id.
+    /// The signals that were acknowledged to callers, each with its request id.
     thanked: BTreeSet<(WorkflowKey, String)>,
-    /// When somebody last asked a shard how writes are confirmed.
+    /// When a shard's confirmation status was last polled.
     looked: Option<(usize, Timestamp)>,
 }
 
@@ -63,7 +64,7 @@ impl Partners {
     ) -> Verdict {
         let (to, now) = (partner(scene, namespace), scene.stage.now);
         same("its partner", told.partner.as_ref(), to)?;
-        // Of a run that is not in memory, a shard only knows that a worker has its task.
+        // For a run that is not in memory, a shard knows only that its workflow task is started.
         let is_buffering = scene.here().states().any(super::is_worked_on);
         if !scene.past.touched(&["writes", "workflows"]) && !is_buffering {
             let waiting = scene.past.asked.values().filter(|it| it.at == scene.at);
@@ -91,7 +92,7 @@ fn partner(scene: Scene<'_>, namespace: NamespaceId) -> Option<&ClusterName> {
     scene.here().records.get(&namespace)?.partner.as_ref().filter(|_| scene.is_active(namespace))
 }
 
-/// Whether another cluster has a signal, if this one still has it.
+/// Whether another cluster has a signal, provided that this one still has it.
 fn has_signal(scene: Scene<'_>, to: &ClusterName, (workflow, request): &(WorkflowKey, String)) -> bool {
     let has = |scene: Scene<'_>| {
         let runs = scene.here().states().filter(|run| run.run.workflow == *workflow);

@@ -1,4 +1,4 @@
-//! What all rules remember: when something last went wrong, and which requests have no answer yet.
+//! State shared by all rules: when each kind of disturbance last occurred, and which requests are pending.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,29 +21,29 @@ use simulations::{
 use super::Moment;
 use crate::stage::{Stage, number_of};
 
-/// What may excuse a cluster for a while.
+/// Something that may exempt a cluster from a rule for a while.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Trouble {
-    /// A valve holds something up or breaks it.
+    /// An interceptor holds or breaks outputs.
     Valve,
-    /// The same, and it is not one on a stream between clusters.
+    /// Like `Valve`, on a channel that does not belong to a stream between clusters.
     InnerValve,
-    /// Two clusters do not hear each other.
+    /// Two clusters are disconnected.
     Cut,
-    /// A shard is taken anew.
+    /// A shard is reacquired.
     Restart,
     Restore,
     /// The record of a namespace changes.
     Change,
-    /// A step makes up the record of a namespace, or the quorum changes it in one cluster.
+    /// A step injects a namespace record, or the quorum changes the record in one cluster.
     Hearsay,
-    /// A limit is another than usual.
+    /// A limit differs from its default.
     Setting,
-    /// A run is written, or a task comes into quarantine or leaves it.
+    /// A run is written, or a task enters or leaves quarantine.
     Write,
-    /// A step makes up a message, damages the store, or leaves clusters apart for good.
+    /// A step forges a message, corrupts the store, or leaves the clusters permanently diverged.
     Forgery,
-    /// A forgery after which a cluster may hold nonsense, or knows other things than the stage.
+    /// A forgery after which a cluster may hold invalid state, or state that the testbed does not know.
     Damage,
     /// A stream stays open though it has lost a message, or a shard no longer serves it.
     Loss,
@@ -55,30 +55,30 @@ pub(crate) enum Trouble {
 pub(crate) struct Past {
     last: BTreeMap<Trouble, Timestamp>,
     pub(super) asked: BTreeMap<RequestId, Asked>,
-    /// The workflows of which a caller has deleted a run.
+    /// The workflows in which a caller has deleted a run.
     pub(crate) deleted: BTreeSet<WorkflowKey>,
     /// The runs that each cluster has removed.
     removed: BTreeSet<(usize, RunId)>,
     /// The clusters whose store was restored.
     pub(super) restored: BTreeSet<usize>,
-    /// The kinds of outputs that a step has held up or broken.
+    /// The channels that a step has held or broken.
     channels: BTreeSet<String>,
-    /// When a valve first held something up or broke it.
+    /// When an interceptor first held or broke outputs.
     first_valve: Option<Timestamp>,
-    /// When each cluster was looked at, unless something has happened since.
+    /// When each cluster was last checked while idle, unless something has happened since.
     looked: BTreeMap<usize, Timestamp>,
 }
 
-/// A request without an answer.
+/// A request that has no response yet.
 pub(super) struct Asked {
     pub(super) at: usize,
     pub(super) request: Request,
     pub(super) time: Timestamp,
-    /// The run that it means, as that was then.
+    /// The state of the target run when the request arrived.
     pub(super) before: Option<Arc<MutableState>>,
-    /// How often its workflow was written since. More than once: something else happened, too.
+    /// The number of writes to its workflow since. More than one means that something else happened, too.
     writes: usize,
-    /// The same, however long it has waited and whoever else has asked.
+    /// The plain number of those writes, regardless of how long the request has waited and of other requests.
     pub(super) commits: usize,
 }
 
@@ -87,7 +87,7 @@ impl Past {
         kinds.iter().any(|kind| self.last.contains_key(kind))
     }
 
-    /// Whether a step has held up or broken outputs of these kinds.
+    /// Whether a step has held or broken any of these channels.
     pub(crate) fn touched(&self, channels: &[&str]) -> bool {
         channels.iter().any(|channel| self.channels.contains(*channel))
     }
@@ -96,7 +96,7 @@ impl Past {
         kinds.iter().filter_map(|kind| self.last.get(kind)).all(|last| *last + Duration::from_millis(millis) <= now)
     }
 
-    /// For how many milliseconds a cluster may rest before it tries again. Rests grow while a fault lasts.
+    /// The maximum backoff before a cluster retries, in milliseconds. The backoff grows while a fault lasts.
     pub(super) fn longest_rest(&self) -> u64 {
         if self.has_long_outage() { 30_000 } else { 1_000 }
     }
@@ -111,7 +111,7 @@ impl Past {
         self.removed.iter().any(|(at, _)| *at == cluster)
     }
 
-    /// Answers whether the moment has any news.
+    /// Records an event. Returns whether it adds anything new.
     pub(super) fn note(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> bool {
         let (here, now) = (&stage.clusters[at], stage.now);
         if matches!(moment, Moment::Settled) && self.looked.insert(at, now) == Some(now) {
@@ -159,7 +159,7 @@ impl Past {
                 .map(|write| {
                     let asked =
                         self.asked.values_mut().filter(|it| it.at == at && it.request.workflow == write.run.workflow);
-                    // Events of a peer are not what the request has caused.
+                    // A peer's events were not caused by the request.
                     let is_replicated =
                         here.records.get(&write.run.workflow.namespace).is_some_and(|it| it.is_replicated());
                     let is_heard = is_replicated
@@ -183,7 +183,8 @@ impl Past {
             }
             Moment::Restarted => Some(Trouble::Restart),
             Moment::Settled => {
-                // Who has no answer by now gets it because of something else. Some have hung up.
+                // A request that is still pending gets its response because of something else. Some callers have
+                // disconnected.
                 self.asked.retain(|id, _| stage.callers.contains_key(id));
                 self.asked.values_mut().for_each(|asked| asked.writes += 2);
                 None
@@ -202,7 +203,7 @@ impl Past {
     }
 }
 
-/// The run that a request means, unless that is the current one.
+/// The run that a request targets. `None` means the current run.
 pub(super) fn named(request: &Request) -> Option<RunId> {
     let is_start = matches!(
         request.call,
@@ -215,7 +216,7 @@ pub(super) fn named(request: &Request) -> Option<RunId> {
     request.run.filter(|_| !is_start)
 }
 
-/// Whether two starts have one request id and differ. Nobody can tell which of them a run belongs to.
+/// Whether two different starts share a request id. Then a run cannot be attributed to either.
 fn clash(one: &Request, other: &Request) -> bool {
     start_id(&one.call).is_some_and(|id| start_id(&other.call) == Some(id))
         && one.workflow == other.workflow
@@ -250,7 +251,7 @@ fn of_step(verb: &str, rest: &str) -> &'static [Trouble] {
 }
 
 impl Asked {
-    /// `None`: the answer only puts the caller off, or may be about an earlier state.
+    /// Returns `None` if the response only defers the caller, or may reflect an earlier state.
     pub(super) fn exchange<'a>(&'a self, reply: &'a Reply, stage: &'a Stage) -> Option<Exchange<'a>> {
         let (here, Request { workflow, call, .. }) = (&stage.clusters[self.at], &self.request);
         let is_put_off = matches!(

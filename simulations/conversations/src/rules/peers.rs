@@ -1,5 +1,5 @@
-//! Peers have a write within a tenth of a second, and it takes no detour: nothing is sent twice, fetched or read again without
-//! a reason. A detour makes many mistakes good, so nothing else would show them.
+//! Peers have a write within a tenth of a second, by the direct path: nothing is sent twice, fetched or reread without
+//! a reason. Such fallbacks mask many bugs, so nothing else would reveal them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,15 +22,15 @@ use super::{
 
 #[derive(Default)]
 pub(super) struct Peers {
-    /// The tasks that each cluster has sent to each other one since their stream opened.
+    /// The tasks that each cluster has sent to each peer since their stream opened.
     sent: BTreeMap<(usize, ClusterId), BTreeSet<i64>>,
-    /// When each cluster last sent tasks to each other one.
+    /// The send interval in which each cluster last sent tasks to each peer.
     beats: BTreeMap<(usize, ClusterId), i64>,
-    /// Whether a peer has acknowledged something since everything last settled. Then a cluster sends what it has.
+    /// Whether a peer has acknowledged something since the testbed was last idle. A cluster then sends what it has.
     is_after_ack: bool,
-    /// The clusters that have written something since their last peer went away.
+    /// The clusters that have written something since their last peer disconnected.
     alone: BTreeSet<usize>,
-    /// How many tasks each cluster had when it was last restarted. It does not count those against its limit at once.
+    /// The number of tasks that each cluster had at its last restart. They do not count against its limit immediately.
     older: BTreeMap<usize, u64>,
     /// The workflows that each cluster has in memory.
     read: BTreeSet<(usize, WorkflowKey)>,
@@ -133,7 +133,8 @@ impl Rule for Peers {
     }
 }
 
-/// Whether all clusters have had time to tell each other everything, and so long has passed since the last write.
+/// Whether all clusters have had time to replicate everything, and `millis` milliseconds have passed since the last
+/// write.
 pub(super) fn is_level(scene: Scene<'_>, millis: u64) -> bool {
     let all = (0..scene.stage.clusters.len()).map(|at| Scene { at, ..scene });
     let is_whole = |other: Scene<'_>| other.is_well() && other.here().shard.quarantined().next().is_none();
@@ -146,7 +147,7 @@ fn rows(scene: Scene<'_>) -> u64 {
     scene.here().store.tasks().filter(|(_, task)| task.kind.category() == Category::Replication).count() as u64
 }
 
-/// Tasks for peers that are away stay within their limit.
+/// Checks that the tasks for disconnected peers stay within the backlog limit.
 fn check_backlog(scene: Scene<'_>, older: u64) -> Verdict {
     let (here, rows) = (scene.here(), rows(scene));
     let has_had_time = scene.is_well() && scene.is_calm(&[Write, Restart, Valve], 2_100);
@@ -167,7 +168,7 @@ fn check_level(scene: Scene<'_>) -> Verdict {
                 })
             })
         };
-        // A deleted run may be on its way back, and a cluster that was away forgets closed runs.
+        // A deleted run may be about to be replicated back, and a cluster that was disconnected drops closed runs.
         for ours in here.states().filter(is_shared).filter(|run| !scene.past.deleted.contains(&run.run.workflow)) {
             let Some(theirs) = other.state(&ours.run) else {
                 require(!ours.is_open(), "every cluster has an open run")?;
@@ -177,7 +178,8 @@ fn check_level(scene: Scene<'_>) -> Verdict {
                 same("its events", &theirs.histories.current().versions, &ours.histories.current().versions)?;
                 same("what they hold", content(theirs), content(ours))?;
                 same("the request of its reset", &theirs.reset_request_id, &ours.reset_request_id)?;
-                // An attempt whose end lost a conflict is begun again. Until then the standby still has its start.
+                // An attempt whose completion lost a conflict is restarted. Until then the standby still has its old
+                // start.
                 let may_differ = scene.past.had(&[Cut]) && scene.past.had(&[Hearsay]);
                 if !may_differ {
                     same("its attempts", attempts(theirs), attempts(ours))?;
@@ -194,7 +196,7 @@ fn check_level(scene: Scene<'_>) -> Verdict {
     )
 }
 
-/// The number by which operators compare the events of the current branch.
+/// The checksum by which operators compare the events of the current branch.
 fn content(run: &MutableState) -> Option<u64> {
     let mut branches = run.histories.all().iter().zip(run.local.contents.all());
     branches.find(|(history, _)| history.branch == run.histories.current().branch).map(|(_, content)| *content)
@@ -208,15 +210,15 @@ pub(super) fn attempts(run: &MutableState) -> Vec<impl std::fmt::Debug + Partial
     all.collect()
 }
 
-/// A shard forgets closed runs when it has seen about so many.
+/// A shard evicts closed runs when it has seen about this many.
 const CROWD: usize = 60;
-/// A cluster sends what was written once in so many nanoseconds.
+/// The interval at which a cluster sends its writes, in nanoseconds.
 const BEAT: i64 = 40_000_000;
-/// Fewer tasks fit into one frame.
+/// Fewer tasks than this fit into one frame.
 const LONGEST: usize = 100;
 
-/// How many callbacks a run has, how many are over, and how many its events have made due. No event tells of the
-/// rejection of an update, so its callbacks are due only where it was rejected.
+/// The number of a run's callbacks, of those that have ended, and of those that its events have made due. No event
+/// records the rejection of an update, so its callbacks are due only in the cluster that rejected it.
 fn callbacks(run: &MutableState) -> [usize; 3] {
     let is_admitted = |id: &String| {
         run.updates

@@ -1,4 +1,4 @@
-//! A task in quarantine is tried again, after a longer wait each time, until it can be applied or an operator skips it.
+//! A quarantined task is retried with backoff until it can be applied or an operator skips it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,9 +13,9 @@ use super::{Moment, Rule, Scene, Trouble};
 
 #[derive(Default)]
 pub(super) struct Quarantines {
-    /// The task that an operator has just had skipped.
+    /// The task that an operator has just skipped.
     skipped: Option<(usize, TaskId)>,
-    /// The clusters in which something has begun the waits anew.
+    /// The clusters in which something has reset the backoff.
     hurried: BTreeSet<usize>,
 }
 
@@ -41,7 +41,7 @@ impl Rule for Quarantines {
                 if let Some((_, skipped)) = self.skipped.take_if(|(of, _)| *of == at) {
                     require(here.shard.quarantined().all(|it| it.task != skipped), "a task that is skipped is gone")?;
                 }
-                // A restored peer repeats earlier tasks. One of them may become the first of its run.
+                // A restored peer resends earlier tasks. One of them may become the first of its run.
                 let is_in_order = !scene.past.touched(&["writes"]) && !scene.past.had(&[Trouble::Restore]);
                 if !self.hurried.contains(&at) && is_in_order {
                     check_tries(scene)?;
@@ -56,7 +56,7 @@ impl Rule for Quarantines {
     }
 }
 
-/// What a task in quarantine could change waits for it, though not for ever.
+/// Checks that work that a quarantined task could affect waits for it, though not forever.
 fn check_patience(scene: Scene<'_>, report: &Report) -> Verdict {
     let now = scene.stage.now;
     let mut held = scene.here().shard.quarantined().filter(|task| task.since < now);
@@ -80,7 +80,7 @@ fn can_write(scene: Scene<'_>) -> bool {
     scene.here().valves.get("writes").is_none_or(|valve| valve.held.is_none() && valve.fault.is_none())
 }
 
-/// The first task of a run is tried after one second, two, four and so on.
+/// The first task of a run is retried after one second, two, four and so on.
 fn check_tries(scene: Scene<'_>) -> Verdict {
     let mut runs = BTreeSet::new();
     for task in scene.here().shard.quarantined().filter(|task| runs.insert(task.run.clone())) {
@@ -91,7 +91,8 @@ fn check_tries(scene: Scene<'_>) -> Verdict {
     Ok(())
 }
 
-/// What is wrong with a task that nobody forged passes. The wait for its next try is at most as long as its stay until then.
+/// Unless a task was forged, the cause of its quarantine is transient. Its backoff is at most the time that it has
+/// spent in quarantine.
 fn check_released(scene: Scene<'_>) -> Verdict {
     let causes = [Trouble::Valve, Trouble::Cut, Trouble::Restart, Trouble::Change];
     let is_overdue = |since: Timestamp| {

@@ -1,4 +1,5 @@
-//! A full resend is asked for once, and only with a reason. It goes on in whole pages, and is complete only when all is written.
+//! A resync is requested once, and only with a reason. It proceeds in whole pages, and completes only when everything
+//! is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +17,17 @@ use simulations::{
 use super::{Moment, Rule, Scene, Trouble};
 use crate::stage::{id_of, number_of};
 
-/// From one cluster to another.
+/// The sending and the receiving cluster.
 type Stream = (usize, usize);
 
 #[derive(Default)]
 pub(super) struct Questions {
-    /// The namespaces that were asked for on each stream, until something happens that may need another question.
+    /// The namespaces whose resync was requested on each stream, until something happens that may need another request.
     open: BTreeSet<(Stream, String)>,
-    /// The last acknowledgement on each stream, until something comes the other way.
+    /// The last acknowledgement on each stream, until a frame arrives in the other direction.
     last: BTreeMap<Stream, SyncReplicationState>,
-    /// Whether each cluster has known each one, itself included, to have a namespace; and whether it has seen that one leave.
+    /// For each cluster, the clusters (itself included) that it has known as members of a namespace, and whether it has
+    /// seen each leave.
     members: BTreeMap<(Stream, NamespaceId), bool>,
 }
 
@@ -112,5 +114,5 @@ impl Questions {
     }
 }
 
-/// So many runs are read at a time.
+/// The number of runs read at a time.
 const PAGE: usize = 64;

@@ -23,7 +23,7 @@ impl Rule for Recoveries {
         if !scene.past.restored.contains(&scene.at) {
             return Ok(());
         }
-        // Without a new version, its events could have the ids of lost ones.
+        // Without a new version, its events could reuse the ids of lost ones.
         let waits = |record: &Namespace| {
             record.is_global && record.is_active_in(me) && record.resumed_in != Some(here.store.life())
         };
@@ -64,7 +64,7 @@ impl Rule for Recoveries {
     }
 }
 
-/// Whether an answer says something of a run. That there is none does.
+/// Whether a response reveals anything about a run. `NotFound` does.
 fn says_something(reply: &Reply) -> bool {
     matches!(reply, Ok(_) | Err(Failure::NotFound(_)))
 }

@@ -1,4 +1,4 @@
-//! The reason that a refusal gives is true. A caller acts on it.
+//! The reason that an error gives is true, because callers act on it.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ fn check(exchange: &Exchange<'_>, before: &MutableState) -> Verdict {
     )
 }
 
-/// The whole memo counts, without the values that are replaced.
+/// The limit applies to the whole memo, excluding the values that are replaced.
 fn check_memo(exchange: &Exchange<'_>, before: &MutableState, completion: &Completion) -> Verdict {
     let (mut memo, most) = (Memo { fields: before.execution.memo.clone() }, exchange.setting.limits.memo);
     let mut is_large = false;
@@ -80,7 +80,7 @@ fn check_memo(exchange: &Exchange<'_>, before: &MutableState, completion: &Compl
     require(is_large || !is_refused_for(exchange.reply, "UpsertedMemo exceeds"), "the memo would be too large")
 }
 
-/// A reset brings along the inputs of so many runs.
+/// The maximum number of runs whose inputs a reset reapplies.
 const LONGEST_CHAIN: usize = 200;
-/// For so long a worker may ask for more time.
+/// How long a worker may extend a workflow task with heartbeats.
 const LONGEST_HEARTBEAT: Duration = Duration::from_mins(30);

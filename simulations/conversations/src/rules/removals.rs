@@ -1,4 +1,5 @@
-//! A run that was removed stays so. It leaves a tombstone if another cluster has it open, and none without a reason.
+//! A removed run stays removed. It leaves a tombstone if another cluster has it open, and no tombstone without a
+//! reason.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,11 +20,11 @@ use crate::stage::{id_of, number_of};
 
 #[derive(Default)]
 pub(super) struct Removals {
-    /// The runs that each cluster has removed, as they were.
+    /// The last state of each run that each cluster has removed.
     gone: BTreeMap<(usize, RunKey), Arc<MutableState>>,
-    /// When each cluster was last connected with each other one.
+    /// When each pair of clusters was last connected.
     met: BTreeMap<(usize, usize), Timestamp>,
-    /// Whether an operator has had a task skipped. Its run stays as it is in that cluster.
+    /// Whether an operator has skipped a task. Its run then stays unchanged in that cluster.
     has_skipped: bool,
 }
 
@@ -57,13 +58,13 @@ impl Rule for Removals {
 }
 
 impl Removals {
-    /// Retention has removed a run.
+    /// Checks a run that retention has removed.
     fn check_tombstone(&self, scene: Scene<'_>, old: &MutableState, tombstone: Option<&Tombstone>) -> Verdict {
         let (here, awaits) = (scene.here(), tombstone.map_or(&[][..], |it| &it.awaits));
         let versions = old.histories.all().iter().flat_map(|history| history.versions.items());
         let writers = Vec::from_iter(versions.filter_map(|item| here.federation.topology.owner(item.version)));
         for (peer, other) in scene.stage.clusters.iter().enumerate().filter(|(peer, _)| *peer != scene.at) {
-            // It learns of a third cluster's runs from there.
+            // A peer receives a third cluster's runs from that cluster.
             let is_ours = writers.iter().all(|writer| [scene.at, peer].contains(&number_of(*writer)));
             let is_open = other.state(&old.run).is_some_and(|run| run.is_open());
             let is_removed = here.federation.topology.name_of(id_of(peer)).is_none();
@@ -96,7 +97,7 @@ impl Removals {
     }
 }
 
-/// Whether retention has ended for a run, and nobody has deleted it before.
+/// Whether a run's retention has ended without the run being deleted first.
 fn has_expired(scene: Scene<'_>, run: &MutableState) -> bool {
     let is_kept = scene.here().records.get(&run.run.workflow.namespace).is_some_and(|record| !record.is_removed());
     let is_due = run.execution.close().is_some_and(|close| close.delete_after <= scene.stage.now);
@@ -110,7 +111,7 @@ fn tombstone<'a>(transaction: &'a Transaction, old: &MutableState) -> Option<&'a
     })
 }
 
-/// A run is back. Only a cluster that went on with it, or a full resend, may cause that.
+/// Checks a removed run that has reappeared. Only a cluster that continued the run, or a resync, may cause that.
 fn check_return(scene: Scene<'_>, old: &MutableState) -> Verdict {
     let place = |run: &MutableState| (run.last_write_version(), run.next_event_id());
     let others = scene.stage.clusters.iter().enumerate().filter(|(at, _)| *at != scene.at);

@@ -1,4 +1,4 @@
-//! A caller that asks again gets what it got the first time. What a first call asks for happens at once.
+//! A retried call gets the same response as the first time. A first call takes effect immediately.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +16,9 @@ use super::{Moment, Rule, Scene, is_worked_on};
 
 #[derive(Default)]
 pub(super) struct Repeats {
-    /// The workflows whose callers were last told that they are paused.
+    /// The workflows whose pause was acknowledged to a caller, and not undone since.
     paused: BTreeSet<(usize, WorkflowKey)>,
-    /// The polls that have got an activity.
+    /// The polls that have received an activity task.
     polls: BTreeSet<String>,
 }
 
@@ -35,7 +35,7 @@ impl Rule for Repeats {
                 match &request.call {
                     Call::Pause(_) => drop(self.paused.insert(key)),
                     Call::Unpause(_) => drop(self.paused.remove(&key)),
-                    // Both may be in one write.
+                    // The pause and the start may be in one write.
                     Call::StartActivity { request_id, .. } if self.polls.insert(request_id.clone()) => {
                         let run = scene.here().run(&request.workflow, request.run);
                         let is_paused = self.paused.contains(&key) && run.is_some_and(|run| run.is_paused());
@@ -61,7 +61,7 @@ impl Rule for Repeats {
     }
 }
 
-/// A run remembers the request that began it.
+/// A run records the request that started it.
 fn check_first(exchange: &Exchange<'_>, run: &MutableState) -> Verdict {
     let request = match exchange.call {
         Call::CreateSchedule(it) => &it.request_id,
@@ -97,7 +97,7 @@ fn check_later(exchange: &Exchange<'_>, before: &MutableState, after: &MutableSt
     }
 }
 
-/// An attempt keeps the poll that started it, whatever peers say of it.
+/// An attempt keeps the request id of the poll that started it, whatever peers replicate.
 fn check_attempts(old: &MutableState, run: &MutableState) -> Verdict {
     for (id, activity) in run.activities.table.iter().filter(|_| run.histories.all().len() == 1) {
         let was = old.activities.table.get(id).filter(|was| was.attempt == activity.attempt);

@@ -1,4 +1,4 @@
-//! Operators hear of every conflict, gap, quarantined task and large history, and of none that did not happen.
+//! Every conflict, gap, quarantined task and large history is reported to operators, and nothing that did not happen.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -22,10 +22,10 @@ use super::{Moment, Rule, Scene, Trouble};
 
 #[derive(Default)]
 pub(super) struct Reports {
-    /// What has happened since everything last settled, and what was reported.
+    /// What has happened since the testbed was last idle, and what was reported.
     happened: Vec<String>,
     reported: Vec<String>,
-    /// The clusters that are taking their shard.
+    /// The clusters that are acquiring their shard.
     acquiring: BTreeSet<usize>,
 }
 
@@ -61,7 +61,7 @@ impl Rule for Reports {
                     None
                 }
                 Report::Grown { run, measure, now } => Some(format!("{at} warns of {}: {measure:?} {now}", run.run)),
-                // Only the history of a workflow shows which inputs it was given.
+                // Only a workflow's history shows which inputs were reapplied to it.
                 Report::Reapplied { into: Some(into), .. }
                     if scene.here().states().any(|run| run.run.run == *into && !is_ordinary(run)) =>
                 {
@@ -126,7 +126,7 @@ impl Rule for Reports {
                     all.sort();
                     all.dedup();
                 }
-                // The write that a report waits for may get no answer, or remove the run.
+                // The write that a report waits for may have an unknown outcome, or remove the run.
                 let is_doubtful = scene.stage.clusters.iter().any(|it| it.valves.contains_key("writes"))
                     && !scene.is_calm(&[Trouble::Valve], 1);
                 if !is_doubtful && scene.past.deleted.is_empty() {
@@ -147,7 +147,7 @@ fn is_outgrown(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState)
         if it.identity == "history-service" && it.reason.starts_with("Workflow history "))
 }
 
-/// Reads how large a history is.
+/// Reads one measure of a history's size.
 type Gauge = fn(&MutableState) -> i64;
 
 impl Reports {

@@ -1,4 +1,4 @@
-//! A cluster waits for the peers from which it may lack something, and for no others.
+//! A cluster waits for the peers whose writes it may lack, and for no others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,13 +18,13 @@ use crate::stage::{FIRST, number_of};
 
 #[derive(Default)]
 pub(super) struct Resends {
-    /// Under which version each cluster has told each peer that it writes no more for a namespace.
+    /// The version under which each cluster has announced to each peer that a namespace is quiesced.
     settled: BTreeMap<(usize, usize, NamespaceId), FailoverVersion>,
-    /// The peers that each restored cluster has not met since.
+    /// The peers to which each restored cluster has not connected since its restore.
     unmet: BTreeSet<(usize, usize)>,
-    /// Where each cluster last knew the first namespace to be active, if that was elsewhere.
+    /// The active cluster of the first namespace, as each cluster last knew it, if that was another cluster.
     followed: BTreeMap<usize, usize>,
-    /// The cluster that each one watches come near, while it is active.
+    /// The target cluster whose catch-up each active cluster is watching.
     watched: BTreeMap<usize, ClusterName>,
 }
 
@@ -100,7 +100,7 @@ impl Resends {
         let (unheard, is_resumed) = (here.shard.unheard(record.id), record.resumed_in == Some(here.store.life()));
         for member in record.members().filter(|member| *member != topology.current()) {
             let Some(peer) = number(member.as_str()) else { continue };
-            // The clusters have told each other of the first version before a conversation begins.
+            // The clusters have announced the first version to each other before a conversation starts.
             let said = self.settled.get(&(peer, at, record.id)).copied();
             let has_said =
                 Some(record.failover_version) <= said.max((record.id == FIRST).then_some(FailoverVersion(1)));
@@ -116,7 +116,7 @@ impl Resends {
 fn check_wanted(scene: Scene<'_>) -> Verdict {
     let (here, topology) = (scene.here(), &scene.here().federation.topology);
     let has = |id, member: Option<&ClusterName>| here.records.get(&id).zip(member).is_some_and(|(it, of)| it.is_on(of));
-    // The stage still links a cluster that was removed.
+    // The testbed keeps its link to a removed cluster.
     let is_heard =
         |cluster| scene.stage.are_linked(scene.at, number_of(cluster)) && topology.name_of(cluster).is_none();
     let mut wanted = here.shard.seeding().filter(|(id, from)| here.records.contains_key(id) && !is_heard(from.cluster));

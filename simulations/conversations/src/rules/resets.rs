@@ -1,4 +1,5 @@
-//! A reset happens once. Its run gets the signals of all runs that followed, and peers can tell where each came from.
+//! A reset happens once. The new run gets the signals of all later runs in the chain, and peers can identify the origin
+//! of each.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +21,9 @@ use super::{Moment, Rule, Scene, Trouble};
 
 #[derive(Default)]
 pub(super) struct Resets {
-    /// The run that each request has made in each cluster.
+    /// The run that each request has created in each cluster.
     made: BTreeMap<(usize, String), RunId>,
-    /// The run with which the last reset has to be answered, because it is repeated.
+    /// The run that the response to the last reset must name, if that reset is a retry.
     repeated: Option<RunId>,
 }
 
@@ -67,7 +68,7 @@ impl Rule for Resets {
     }
 }
 
-/// The workflow task at which the new run begins fails, and says why.
+/// The workflow task at the reset point fails, and carries the reset's reason.
 fn check_reason(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
     let finish = EventId(wanted.workflow_task_finish_event_id);
     let failed = scene.events(new, finish).find_map(|event| match &event.attributes {
@@ -127,7 +128,7 @@ fn check_updates(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &Mu
     require(is_excluded || updates.all(|id| new.updates.table.get(id).is_some()), "it has the updates of later runs")
 }
 
-/// A run and those that followed it.
+/// A run and its successors.
 fn chain<'a>(scene: Scene<'a>, base: &'a MutableState) -> impl Iterator<Item = &'a MutableState> {
     std::iter::successors(Some(base), move |run| {
         scene.here().run(&base.run.workflow, Some(run.execution.close()?.next_run?)).map(AsRef::as_ref)

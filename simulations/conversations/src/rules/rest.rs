@@ -1,6 +1,6 @@
-//! A shard at rest has nothing that a restart would lose or repeat, and it keeps nothing that it no longer needs.
+//! A quiescent shard holds nothing that a restart would lose or repeat, and nothing that it no longer needs.
 //!
-//! The step `rest` shows that: it compares the shard with the one that a restart makes of the store.
+//! The step `rest` checks this: it compares the shard with the one that a restart loads from the store.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use super::{Moment, Rule, Scene, Trouble, peers::is_level};
 
 #[derive(Default)]
 pub(super) struct Rest {
-    /// The empty parts of the shard that is about to be restarted, unless something is still going on.
+    /// The empty fields of the shard that is about to be restarted. `None` if work is still in progress.
     before: Option<BTreeMap<String, usize>>,
-    /// Whether a handler has asked for a pause. Its queue may outlast the rest.
+    /// Whether a handler was blocked for a time. Its queue may outlast the quiescent period.
     is_blocked: bool,
 }
 
@@ -64,7 +64,7 @@ fn may_keep(scene: Scene<'_>, name: &str) -> bool {
     KEPT.contains(&name) || KEPT_AFTER_CHANGE.contains(&name) && scene.past.had(&[Trouble::Change])
 }
 
-/// How often a field of each name is an empty collection, or nothing.
+/// For each field name, how many fields of that name are an empty collection or `None`.
 fn empty_parts(scene: Scene<'_>) -> BTreeMap<String, usize> {
     let (text, mut counts) = (format!("{:?}", scene.here().shard), BTreeMap::new());
     for empty in ["{}", "[]", "None"] {
@@ -76,10 +76,11 @@ fn empty_parts(scene: Scene<'_>) -> BTreeMap<String, usize> {
     counts
 }
 
-/// Timers that a standby has put aside, and tasks that no peer needs any more. They wait for their time or the next write.
+/// Timers that a standby has deferred, and tasks that no peer needs any more. They wait until they are due, or for the
+/// next write.
 const KEPT_AFTER_CHANGE: [&str; 2] = ["rows", "timers"];
 
-/// What only a shard that has worked has. None of it grows with its work.
+/// Fields that are filled only in a shard that has done work. None of them grows with that work.
 const KEPT: [&str; 14] = [
     "back", "before", "by_use", "done", "finished", "last", "life", "limit", "looked", "newest", "reminded", "resting",
     "runs", "slots",

@@ -1,4 +1,5 @@
-//! A schedule is created once, takes what callers say, wakes for its next action, and knows which of its workflows run.
+//! A schedule is created once, applies callers' requests, wakes for its next action, and knows which of its workflows
+//! are running.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +65,7 @@ fn check_call(exchange: &Exchange<'_>) -> Verdict {
     }
 }
 
-/// An update that names a memo or search attributes replaces those that callers gave.
+/// An update that includes a memo or search attributes replaces those that callers set.
 fn check_update(wanted: &UpdateScheduleRequest, before: &MutableState, after: &MutableState) -> Verdict {
     let given = |names: &mut dyn Iterator<Item = &String>| {
         BTreeSet::from_iter(

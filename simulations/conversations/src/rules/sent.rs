@@ -1,4 +1,5 @@
-//! What a cluster sends of a run is what it has stored, with all that peers of any release read. It leaves no task out.
+//! What a cluster replicates of a run matches what it has stored, with all fields that peers of any release read. It
+//! skips no task.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +33,7 @@ use crate::stage::{id_of, number_of};
 pub(super) struct Sent {
     /// The tasks that each cluster has written for its peers.
     rows: BTreeMap<(usize, TaskId), HistoryTask>,
-    /// Those of them that a peer is still to be sent for the first time.
+    /// The tasks that have yet to be sent to a peer for the first time.
     unsent: BTreeSet<(usize, ClusterId, TaskId)>,
 }
 
@@ -106,13 +107,13 @@ impl Sent {
         let passed = (at, to, TaskId(0))..(at, to, TaskId(frame.exclusive_high_watermark));
         let left_out = self.unsent.extract_if(passed, |_| true).last().filter(|_| !more.gap);
         same("a task that it passes over", left_out.map(|(.., id)| &self.rows[&(at, id)].kind), None)?;
-        // What waits for room in the stream may be out of date when it leaves.
+        // A frame that waits for capacity in the stream may be stale when it is sent.
         let may_be_late = scene.past.touched(&["acks", "backlog", "frames"]) || scene.past.had(&[Trouble::Setting]);
         let mut settled = more.settled.iter().filter_map(|it| NamespaceId::parse(&it.namespace_id).ok());
         require(may_be_late || !settled.any(|id| scene.is_active(id)), "only a standby says that it writes no more")
     }
 
-    /// While a handover waits for a peer, no task waits for the next beat.
+    /// While a handover waits for a peer, no task waits for the next send interval.
     fn check_urgent(&self, scene: Scene<'_>) -> Verdict {
         let is_awaited = |(at, to, id): &&(usize, ClusterId, TaskId)| {
             let namespace = self.rows[&(*at, *id)].run.workflow.namespace;
@@ -128,14 +129,14 @@ fn is_shared(scene: Scene<'_>, peer: ClusterId, run: &RunKey) -> bool {
     record.is_some_and(|record| record.is_on(&name(number_of(peer)).into()))
 }
 
-/// The tasks by which all peers hear of a write.
+/// Checks the tasks that replicate a write to all peers.
 fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableState>, run: &MutableState) -> Verdict {
     let (mut stretches, mut attempts) = (Vec::new(), BTreeMap::new());
     for task in transaction.tasks.iter().filter(|task| task.run == run.run) {
         match &task.kind {
             TaskKind::Replication(ReplicationTask::History(it)) if it.to.is_none() => stretches.push(it),
             TaskKind::Replication(ReplicationTask::SyncActivity { scheduled, attributes, to: None, .. }) => {
-                // After a failover, a cluster repeats what others may lack.
+                // After a failover, a cluster resends what others may lack.
                 let old = old.filter(|_| !scene.past.had(&[Trouble::Change, Trouble::Valve]));
                 let Some(activity) = run.activities.table.get(scheduled) else {
                     let over = super::operations::ended_callbacks;
@@ -156,7 +157,7 @@ fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableS
     stretches.iter().try_for_each(|stretch| check_stretch(scene, run, stretch))?;
     let Some(last) = stretches.last() else { return Ok(()) };
     let (activities, version) = (&run.activities.table, run.last_write_version());
-    // Attempts have no events. So the states of two clusters with the same events may differ in them.
+    // Attempts have no events, so two clusters with the same events may differ in them.
     let is_comparable = attempts.is_empty()
         && (activities.is_empty() || run.histories.all().len() == 1)
         && activities.iter().all(|(_, activity)| activity.version <= version);
@@ -169,7 +170,7 @@ fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableS
     )
 }
 
-/// A full resend has each event of each branch once, and ends the current one with a digest if a peer can compare that.
+/// A resync sends each event of each branch once, and ends the current branch with a digest if a peer can compare it.
 fn check_resent(scene: Scene<'_>, transaction: &Transaction) -> Verdict {
     let mut resent: BTreeMap<_, Vec<&WrittenBatch>> = BTreeMap::new();
     for task in &transaction.tasks {
@@ -188,7 +189,7 @@ fn check_resent(scene: Scene<'_>, transaction: &Transaction) -> Verdict {
         let sent = Vec::from_iter(batches.iter().flat_map(|it| of(&it.versions, it.first.0..it.next.0)));
         let branches = run.histories.all().iter().map(|it| &it.versions);
         let all = BTreeSet::from_iter(branches.flat_map(|it| of(it, 1..it.last().event_id.0 + 1)));
-        // A peer may have asked twice.
+        // A peer may have requested the resync twice.
         let rounds = batches.iter().filter(|it| it.first == EventId::FIRST && it.branch == batches[0].branch).count();
         same("the events of a full resend", (sent.len(), BTreeSet::from_iter(sent)), (rounds * all.len(), all))?;
         let activities = &run.activities.table;
@@ -253,7 +254,7 @@ fn check_attempt(activity: &Activity, told: &SyncActivityTaskAttributes) -> Verd
     same("how its waits grow", told.retry_backoff_coefficient, retry.backoff_coefficient)
 }
 
-/// A task on the wire, and its row.
+/// Compares a task on the wire with its row.
 fn check_task(row: &HistoryTask, task: &wire::ReplicationTask) -> Verdict {
     let TaskKind::Replication(kind) = &row.kind else { return Ok(()) };
     let removed = task.meridian.as_ref().and_then(|more| more.removed.as_ref());

@@ -1,5 +1,5 @@
-//! What operators have set holds: workflow rules pause the activities that they name, and no others. An activity whose queue
-//! has a rate goes through that queue.
+//! Operators' settings are enforced: workflow rules pause the activities that they match, and no others. An activity on
+//! a rate-limited queue is not dispatched eagerly.
 
 use std::cmp::Ordering;
 
@@ -32,13 +32,13 @@ impl Rule for Settings {
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         let record = &scene.stage.settings.routing;
-        // A setting may have changed while a write was held up.
+        // A setting may have changed while a write was held.
         if *record == Default::default() || scene.past.had(&[Trouble::Valve]) {
             return Ok(());
         }
         match *moment {
             Moment::Committed(transaction, before) if !scene.past.had(&[Trouble::Cut, Trouble::Change]) => {
-                // The stage has settings only for its first namespace.
+                // The testbed has settings only for its first namespace.
                 let is_ruled = |run: &MutableState| is_ordinary(run) && run.run.workflow.namespace == FIRST;
                 let runs = scene.written(transaction, before).filter(|(_, run)| is_ruled(run));
                 runs.filter(|(_, run)| scene.is_active(run.run.workflow.namespace))

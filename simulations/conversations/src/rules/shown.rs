@@ -1,4 +1,5 @@
-//! What callers are shown of a run's requests, pause, reset and task is what its history has. So is what became of its inputs.
+//! What callers are shown of a run's requests, pause, reset and workflow task matches its history, as do the outcomes
+//! of its inputs.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +80,7 @@ fn check_description(scene: Scene<'_>, run: &MutableState, told: &Description) -
     same("the requests that joined it", joined.map(|(id, it)| (id, (it.event_id, it.buffered))).collect(), requests)?;
     let shown = more.pause_info.as_ref().map(|it| (&it.identity, &it.reason));
     same("who paused it", shown, pause.filter(|_| shown.is_some()))?;
-    // A task for updates is only in memory.
+    // A speculative task exists only in memory.
     let Some(task) = run.workflow_task.pending.as_ref().filter(|task| !task.is_speculative()) else { return Ok(()) };
     let times =
         [Some(task.scheduled_time), Some(task.original_scheduled_time), task.started.as_ref().map(|it| it.time)];
@@ -91,7 +92,7 @@ fn check_description(scene: Scene<'_>, run: &MutableState, told: &Description) -
     )
 }
 
-/// An input that the current run has, has a fate.
+/// Every input that the current run has must have an outcome.
 fn check_fates(scene: Scene<'_>, current: &MutableState, inputs: &[Input], fates: &[Option<Outcome>]) -> Verdict {
     let has = |input: &Input| {
         scene.events(current, EventId::FIRST).any(|event| {

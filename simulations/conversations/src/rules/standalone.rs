@@ -1,4 +1,4 @@
-//! An activity or a Nexus operation without a workflow is described as it was started, and as it ended.
+//! The description of a standalone activity or Nexus operation matches how it was started and how it closed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,9 +24,9 @@ use crate::{notation::reflect, stage::ENDPOINT};
 
 #[derive(Default)]
 pub(super) struct Standalone {
-    /// The request that began each run.
+    /// The request that started each run.
     starts: BTreeMap<RunId, Fields>,
-    /// The request that asked it to stop: its id, its identity and its reason.
+    /// The request that asked to cancel each run: its id, identity and reason.
     cancels: BTreeMap<RunId, [String; 3]>,
 }
 
@@ -107,7 +107,7 @@ impl Standalone {
             )?;
             let has_failed = matches!(run.execution.status(), Status::Failed) && info.operation_token.is_empty();
             require(!has_failed || info.last_attempt_failure.is_some(), "it shows the attempt that ended it")?;
-            // An attempt counts when it begins.
+            // An attempt is counted when it starts.
             if let Some(pending) = pending.pending_nexus_operations.first() {
                 let is_repeated = run
                     .operations
@@ -163,7 +163,7 @@ impl Standalone {
             Call::TerminateActivityExecution(it) => (&it.request_id, &it.identity, &it.reason, true),
             Call::TerminateOperation(it) => (&it.request_id, &it.identity, &it.reason, true),
             _ if before.is_activity() && before.is_open() && !after.is_open() => {
-                // While clusters are apart, each may be asked to cancel it.
+                // During a partition, each cluster may get a cancellation request.
                 let is_known =
                     !scene.past.had(&[Trouble::Cut]) || !matches!(exchange.call, Call::CancelActivity { .. });
                 return if is_known { self.check_end(exchange, before, after) } else { Ok(()) };
@@ -204,7 +204,7 @@ impl Standalone {
             false => after.describe_operation(now).info.and_then(|it| it.cancellation_info).map(|it| it.reason),
         };
         same("why it is to stop", told.as_ref(), Some(reason))?;
-        // An activity that no worker has is over at once.
+        // An activity that no worker has started is canceled immediately.
         let waited = before.activities.table.iter().any(|(_, it)| it.started.is_none());
         let details = failure.and_then(|it| match it.failure_info? {
             FailureInfo::CanceledFailureInfo(it) => it.details,
@@ -214,7 +214,7 @@ impl Standalone {
         same("its status", after.execution.status(), if waited { Status::Canceled } else { Status::Running })
     }
 
-    /// A worker has ended an activity.
+    /// Checks an activity that a worker has closed.
     fn check_end(&self, exchange: &Exchange<'_>, before: &MutableState, after: &MutableState) -> Verdict {
         let told = after.describe_activity(exchange.now);
         let (info, outcome) = (told.info.unwrap_or_default(), told.outcome.and_then(|it| it.value));
@@ -256,7 +256,7 @@ impl Standalone {
     }
 }
 
-/// What has ended without an answer to its attempt keeps what was known of the last one.
+/// An execution that closes without a response to its attempt keeps what was known of the last attempt.
 fn check_last_attempt(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
     let (now, has_timed_out) = (scene.stage.now, run.execution.status() == Status::TimedOut);
     if run.is_operation() {
@@ -282,7 +282,8 @@ fn check_last_attempt(scene: Scene<'_>, old: &MutableState, run: &MutableState) 
     Ok(())
 }
 
-/// An operation needs an endpoint. A start that gets the open run instead leaves there what it wants to.
+/// An operation needs an endpoint. A start that returns the open run instead attaches its request id to it, if
+/// requested.
 fn check_start(exchange: &Exchange<'_>) -> Verdict {
     let (request, attaches) = match exchange.call {
         Call::StartOperation(it) => {

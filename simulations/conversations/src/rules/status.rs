@@ -1,4 +1,4 @@
-//! What a shard tells operators of its peers, its quarantine and its memory is what the store and the links show.
+//! The status that a shard reports of its peers, its quarantine and its memory matches the store and the links.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +17,15 @@ use crate::stage::{Cluster, id_of, number_of};
 
 #[derive(Default)]
 pub(super) struct Status {
-    /// A step is emptying the cache of a cluster. It had so many workflows, with those that were dropped earlier.
+    /// The cluster whose cache a step is emptying, and its number of workflows, including those evicted earlier.
     emptied: Option<(usize, u64)>,
-    /// The cluster that has just been told that another one is removed.
+    /// The cluster that has just been notified of another cluster's removal.
     has_removed: Option<usize>,
-    /// The clusters whose cache may hold nothing.
+    /// The clusters whose cache limit is zero.
     cramped: BTreeSet<usize>,
-    /// How many tasks each cluster has sent to each other one.
+    /// The number of tasks that each cluster has sent to each peer.
     sent: BTreeMap<(usize, usize), u64>,
-    /// The last acknowledgement that each cluster sent to each other one.
+    /// The last acknowledgement that each cluster sent to each peer.
     acks: BTreeMap<(usize, ClusterId), AckExtension>,
 }
 
@@ -71,7 +71,7 @@ impl Rule for Status {
                     same("the cache", (cache.workflows, cache.bytes, cache.evicted), (0, 0, all))?;
                 }
                 let is_idle = scene.stage.callers.is_empty() && !scene.past.had(&[Trouble::Valve]);
-                // With a partner, a workflow stays while a worker has its task.
+                // With a synchronous replica, a workflow stays cached while its workflow task is started.
                 let is_needed = scene.past.had(&[Trouble::Change]) && here.states().any(is_worked_on);
                 require(
                     !is_idle || is_needed || !self.cramped.contains(&scene.at) || cache.bytes == 0,
@@ -112,7 +112,7 @@ impl Rule for Status {
                     "it counts the runs that are not archived",
                 )?;
                 here.shard.standings().try_for_each(|standing| check(scene, &standing, rows(Category::Replication)))?;
-                // Even a task that cannot be applied holds up no stream.
+                // Even a task that cannot be applied blocks no stream.
                 let kinds = [Trouble::Write, Trouble::Cut, Trouble::Restart, Trouble::Valve, Trouble::Change];
                 let is_served = |other: &Cluster| other.shard.is_ready() && other.records.len() == here.records.len();
                 if !scene.past.had(&[Trouble::Loss, Trouble::Restore])
@@ -182,7 +182,7 @@ fn check<'a>(scene: Scene<'_>, standing: &Standing, rows: impl Iterator<Item = &
     }
     let oldest = times.into_iter().min();
     same("the tasks that a peer lacks", (told.tasks, told.since), (rows.len() as u64, oldest))?;
-    // It counts the buffered events of those runs that it has in memory.
+    // A shard counts the buffered events of only the runs that it has in memory.
     let buffered: u64 = here.states().map(|run| run.local.buffered.len() as u64).sum();
     require(
         (events..=events + buffered).contains(&told.events) && told.events <= told.bytes,
@@ -199,7 +199,7 @@ fn check<'a>(scene: Scene<'_>, standing: &Standing, rows: impl Iterator<Item = &
     })
 }
 
-/// A cluster that is removed is no peer. The others stay.
+/// A removed cluster is no longer a peer. The others remain.
 fn check_removed(scene: Scene<'_>) -> Verdict {
     let (here, topology) = (scene.here(), &scene.here().federation.topology);
     let open = here.shard.lags().filter(|lag| lag.is_open).map(|lag| number_of(lag.stream.cluster));
@@ -208,7 +208,7 @@ fn check_removed(scene: Scene<'_>) -> Verdict {
     require(here.shard.lags().all(|lag| topology.name_of(lag.stream.cluster).is_some()), "it waits only for its peers")
 }
 
-/// Every cluster has everything.
+/// Checks the status when every cluster has caught up.
 fn check_level(scene: Scene<'_>) -> Verdict {
     let (shard, me) = (&scene.here().shard, scene.here().federation.topology.current());
     for standing in shard.standings() {

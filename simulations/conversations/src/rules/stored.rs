@@ -1,4 +1,4 @@
-//! A write stores nothing that nobody needs. The summary that clusters compare of a run says what the run is.
+//! A write stores nothing unnecessary. The summary of a run that clusters compare describes the run accurately.
 
 use replicator::{
     io::Transaction,
@@ -22,7 +22,7 @@ impl Rule for Stored {
     }
 }
 
-/// A standby may hear of a run and of its deletion at once. It then removes a pointer that it never had.
+/// A standby may receive a run and its deletion together. It then removes a pointer that it never had.
 fn check_pointer(transaction: &Transaction) -> Verdict {
     let stays =
         transaction.current.as_ref().is_some_and(|pointer| pointer.next.is_some() && pointer.expected == pointer.next);

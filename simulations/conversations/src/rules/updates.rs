@@ -1,4 +1,5 @@
-//! An update reaches a worker with the next task, and its caller hears what became of it. A run refuses one only for a reason.
+//! An update is delivered with the next workflow task, and its caller gets the outcome. A run refuses an update only
+//! for a reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,17 +28,17 @@ use super::{
 #[derive(Default)]
 pub(super) struct Updates {
     workflows: BTreeMap<(usize, WorkflowKey), Workflow>,
-    /// The callers that have to be answered before everything settles, and whether with a refusal.
+    /// The callers that must get a response before the testbed is idle, and whether it must be an error.
     owed: BTreeMap<RequestId, bool>,
-    /// Whether a shard may have forgotten what only its memory had.
+    /// Whether a shard may have lost state that it had only in memory.
     has_forgotten: bool,
 }
 
 #[derive(Default)]
 struct Workflow {
-    /// The updates that callers have sent, unless they heard of a rejection.
+    /// The updates that callers have sent, except those reported as rejected.
     sent: BTreeSet<String>,
-    /// Those that a worker has, and the run of which it has them.
+    /// The updates delivered to a worker, and the run to which they belong.
     carried: BTreeSet<String>,
     run: Option<RunId>,
     /// The run whose worker has tried to close it, and will try again.
@@ -141,7 +142,7 @@ impl Workflow {
         require(has_type || failure.source != "Server", "SDKs know a failure of the server by its type")
     }
 
-    /// Answers whether the updates that went with the task are decided by that.
+    /// Returns whether the completion decides the updates that were delivered with the task.
     fn on_completion(&mut self, run: &MutableState, claim: &TaskClaim, completion: &Completion, reply: &Reply) -> bool {
         match reply {
             Ok(_) => self.closing = None,
@@ -158,7 +159,7 @@ impl Workflow {
     }
 }
 
-/// A run knows each update by the last event that tells of it.
+/// A run's entry for each update points to the update's last event.
 fn check_known(scene: Scene<'_>, run: &MutableState) -> Verdict {
     let events = scene.events(run, EventId::FIRST).filter_map(|event| {
         let id = match event.attributes.as_ref()? {
@@ -173,5 +174,5 @@ fn check_known(scene: Scene<'_>, run: &MutableState) -> Verdict {
     same("its updates", known, events.collect())
 }
 
-/// So many updates of a run may be without an outcome.
+/// The maximum number of a run's updates without an outcome.
 const MOST_OPEN: usize = 10;

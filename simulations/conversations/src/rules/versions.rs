@@ -1,4 +1,5 @@
-//! An operator can bind a run to a version of workers that polls its queue. A pinned run hears once of each newer version.
+//! An operator can pin a run to a worker version that polls its task queue. A pinned run is notified once of each newer
+//! version.
 #![allow(deprecated, reason = "callers still use the older fields of an override")]
 
 use proto::temporal::api::{
@@ -30,7 +31,7 @@ impl Rule for Versions {
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
-        // The stage has settings only for its first namespace.
+        // The testbed has settings only for its first namespace.
         let is_routed = |run: &&MutableState| is_ordinary(run) && run.run.workflow.namespace == FIRST;
         match *moment {
             Moment::Answered(exchange) if exchange.is_alone && exchange.setting.is_surely_active => {
@@ -61,7 +62,7 @@ fn named(given: &VersioningOverride) -> Option<&WorkerDeploymentVersion> {
     }
 }
 
-/// Whether an override that names a version is proper, and whether that version polls a queue.
+/// For an override that names a version: whether the override is valid, and whether that version polls `queue`.
 fn judge(scene: Scene<'_>, given: &VersioningOverride, queue: &str) -> Option<(bool, bool)> {
     let version = named(given)?;
     let has_behavior = !matches!(&given.r#override, Some(Override::Pinned(it)) if it.behavior == 0);
@@ -76,7 +77,7 @@ fn check_call(scene: Scene<'_>, exchange: &Exchange<'_>, before: &MutableState, 
         (Call::UpdateOptions(wanted), reply) if before.is_open() && !is_refused_for(reply, "upgrade it") => {
             let is_whole = wanted.update_mask.as_ref().is_some_and(|mask| mask.paths == ["versioning_override"]);
             let given = wanted.workflow_execution_options.as_ref().and_then(|it| it.versioning_override.as_ref());
-            // The change may be too much for the run's history.
+            // The change may exceed the run's history limits.
             let Some(given) = given.filter(|_| is_whole && !is_refused_for(reply, "Workflow history ")) else {
                 return Ok(());
             };

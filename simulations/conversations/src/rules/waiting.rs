@@ -1,4 +1,5 @@
-//! No caller waits without a reason. Updates and queries wait for a worker, and the next workflow task takes them along.
+//! No caller waits without a reason. Updates and queries wait for a worker, and are delivered with the next workflow
+//! task.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,9 +21,9 @@ use super::{
 
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// The task that a worker has of each workflow.
+    /// The started workflow task of each workflow.
     taken: BTreeMap<(usize, WorkflowKey), TaskClaim>,
-    /// The workflows whose worker has asked for more time. It still has their updates.
+    /// The workflows whose worker has sent a workflow task heartbeat. The worker still has their updates.
     busy: BTreeSet<(usize, WorkflowKey)>,
     /// Whether a handover has held writes back.
     was_held: bool,
@@ -65,7 +66,7 @@ impl Waiting {
     fn on_answer(&mut self, scene: Scene<'_>, request: &Request, answer: &Response) -> Verdict {
         let key = (scene.at, request.workflow.clone());
         if let Call::CompleteWorkflowTask(claim, _) | Call::FailWorkflowTask(claim, _) = &request.call {
-            // The answer may have waited for a partner until a worker had the next task.
+            // The response may have waited for a synchronous replica until a worker had the next task.
             self.taken.retain(|of, task| *of != key || task != claim);
             let asks_for_time =
                 matches!(&request.call, Call::CompleteWorkflowTask(_, it) if it.force_create_new_workflow_task);
@@ -78,7 +79,8 @@ impl Waiting {
         else {
             return Ok(());
         };
-        // A task may have waited for a partner to confirm it. Then it lacks the updates that came meanwhile.
+        // A task may have waited for a synchronous replica to confirm it. It then lacks the updates that arrived
+        // meanwhile.
         let is_late = scene.here().records.values().any(|record| record.partner.is_some());
         if is_busy
             || is_late
@@ -117,7 +119,7 @@ impl Waiting {
         if scene.past.had(&[Trouble::Valve]) && waited < Duration::from_secs(6) {
             return Ok(());
         }
-        // An answer waits for five seconds until a partner confirms it.
+        // A response waits up to five seconds for a synchronous replica to confirm it.
         if record.is_some_and(|record| record.partner.is_some()) {
             let is_refused = matches!(call, Call::Signal(_)) && asked.before.is_none() && asked.commits == 0;
             let only_looks = matches!(call, Call::View | Call::Describe);
@@ -167,7 +169,7 @@ impl Waiting {
                     .is_some_and(|task| scene.stage.now < task.started_time + run.execution.start.task_timeout());
                 let is_stored =
                     run.workflow_task.pending.is_some() || run.execution.backoff_pending || run.pause().is_some();
-                // The stage drops an offer when a worker polls, even if a handover then turns that worker away.
+                // The testbed drops an offer when a worker polls, even if a handover then rejects that worker.
                 require(
                     is_offered
                         || is_taken
@@ -181,7 +183,7 @@ impl Waiting {
     }
 }
 
-/// While only streams are held up, a caller waits only in a promoted cluster, and only for a peer that is connected.
+/// While only streams are held, a caller waits only in a promoted cluster, and only for a connected peer.
 fn check_gate(scene: Scene<'_>) -> Verdict {
     let here = scene.here();
     let stores = ["branches", "fetches", "queues", "range", "workflows", "writes"];
@@ -197,7 +199,7 @@ fn check_gate(scene: Scene<'_>) -> Verdict {
     )
 }
 
-/// One query of a run waits for a task, and only if that comes in time.
+/// Only one query of a run waits for a workflow task, and only if that task is due before the query's deadline.
 fn check_query(scene: Scene<'_>, asked: &Asked, run: &MutableState) -> Verdict {
     let Call::Query { deadline, .. } = asked.request.call else { return Ok(()) };
     let is_late =

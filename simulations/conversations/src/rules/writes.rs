@@ -27,7 +27,7 @@ impl Rule for Writes {
             return check_record(scene, output);
         }
         let Moment::Committed(transaction, before) = *moment else { return Ok(()) };
-        // Where other hosts may take the shard, an empty write proves that none has.
+        // Where other hosts may acquire the shard, an empty write proves that none has.
         let is_empty = *transaction == Transaction::of(transaction.id, transaction.shard, transaction.range);
         require(!is_empty || scene.stage.settings.has_rivals, "a write has something in it")?;
         for (old, run) in scene.written(transaction, before) {
@@ -50,7 +50,7 @@ impl Rule for Writes {
     }
 }
 
-/// Writes may commit in any order. So a shard's record waits for the one before it.
+/// Writes may commit in any order, so a write of the shard's record waits for the previous one.
 fn check_record(scene: Scene<'_>, output: &Output) -> Verdict {
     let range = |output: &Output| match output {
         Output::Commit(write) => write.shard_state.as_ref().map(|_| write.range),
@@ -73,7 +73,7 @@ fn check_limits(run: &MutableState) -> Verdict {
     )
 }
 
-/// Callers may attach only so many. Those that wait behind a workflow task count, too.
+/// Callers may attach only a limited number of callbacks. Buffered ones count, too.
 fn check_callbacks(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdict {
     let count = |run: &MutableState| {
         let waiting = run.local.buffered.iter().map(|event| match &event.attributes {
@@ -86,7 +86,7 @@ fn check_callbacks(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> 
     require(count(run) <= most || scene.past.had(&[Trouble::Cut, Trouble::Valve]), "it has few enough callbacks")
 }
 
-/// Callers see how often a run has changed.
+/// Checks the state transition count, which callers see.
 fn check_counted(scene: Scene<'_>, transaction: &Transaction, old: &MutableState, run: &MutableState) -> Verdict {
     let counted = run.local.state_transitions - old.local.state_transitions;
     if old.histories.current().versions != run.histories.current().versions {
@@ -94,13 +94,13 @@ fn check_counted(scene: Scene<'_>, transaction: &Transaction, old: &MutableState
     }
     let mut same_again = run.clone();
     (same_again.local.record, same_again.local.state_transitions) = (old.local.record, old.local.state_transitions);
-    // The active cluster also writes a run for what it has only in memory.
+    // The active cluster also writes a run for state that it has only in memory.
     let may_be_same =
         scene.is_active(run.run.workflow.namespace) || scene.past.had(&[Trouble::InnerValve, Trouble::Change]);
-    // A restarted peer repeats several states of an activity, and the last one is that which the standby had.
+    // A restarted peer resends several states of an activity, and the last is the one that the standby already had.
     let is_repeated = scene.past.had(&[Trouble::Restart]) && !run.activities.table.is_empty();
     require(same_again != *old || may_be_same || is_repeated, "a standby writes a run only if it has changed")?;
-    // A task for an update is kept in memory, with its timers.
+    // A speculative task is kept in memory, with its timers.
     let mut for_timers = same_again;
     for_timers.local.outstanding = old.local.outstanding.clone();
     let is_for_update = scene.past.asked.values().any(|asked| matches!(asked.request.call, Call::Update(_)))
@@ -108,7 +108,8 @@ fn check_counted(scene: Scene<'_>, transaction: &Transaction, old: &MutableState
         && transaction.completed.is_empty()
         && !scene.past.had(&[Trouble::InnerValve, Trouble::Change]);
     require(!is_for_update || for_timers != *old, "a task for an update needs no write")?;
-    // What a cluster notes for itself is no transition: inputs that it owes no more, a reset, a call, a retry that is due.
+    // Local bookkeeping is not a transition: completed reapplications, a reset, an external request, a retry that is
+    // due.
     let offers = |run: &MutableState| Vec::from_iter(run.activities.table.iter().map(|(_, it)| it.task));
     let is_noted = old.local.owed.paid() != run.local.owed.paid()
         || old.local.reset_run != run.local.reset_run

@@ -1,4 +1,4 @@
-//! What goes over a stream.
+//! Formats the frames of a stream.
 
 use proto::temporal::server::api::replication::v1::{ReplicationTask, replication_task::Attributes};
 use replicator::io::Frame;

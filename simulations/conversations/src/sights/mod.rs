@@ -1,4 +1,4 @@
-//! What callers, peers and operators see, as lines of text.
+//! Formats what callers, peers and operators observe as lines of text.
 
 mod frames;
 mod replies;
@@ -21,33 +21,33 @@ use crate::{
     notation::{changes, fields, reflect, time},
 };
 
-/// How much of messages is shown.
+/// How much of each message is shown.
 #[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Detail {
     /// Nothing at all.
     Hidden,
-    /// Their kinds, and chosen fields.
+    /// The message's kind, and selected fields.
     #[default]
     Brief,
-    /// All fields, but for the everyday events of workflow tasks.
+    /// All fields, except those of routine workflow task events.
     Most,
     All,
 }
 
-/// What was seen since the last step.
+/// Collects the output of the current step.
 #[derive(Default)]
 pub(crate) struct Sights {
     pub(crate) names: Names,
     pub(crate) detail: Detail,
-    /// Fields that are shown at any detail.
+    /// Fields that are shown at every level of detail.
     pub(crate) chosen: BTreeSet<String>,
-    /// When the step began.
+    /// When the step started.
     pub(crate) since: Timestamp,
     lines: Vec<String>,
     events: BTreeMap<RunId, Vec<HistoryEvent>>,
     /// Every event that any cluster has written: its run, id and version.
     known: BTreeSet<(RunId, i64, i64)>,
-    /// What was described last, by its type.
+    /// The last description of each message type.
     described: BTreeMap<&'static str, DynamicMessage>,
 }
 
@@ -62,7 +62,7 @@ impl Sights {
         if now == self.since { String::new() } else { format!(" {}", time(now)) }
     }
 
-    /// A cluster has stored events. Copies of known ones are not shown.
+    /// Records events that a cluster has stored. Copies of known events are not shown.
     pub(crate) fn written(&mut self, run: RunId, events: &[HistoryEvent]) {
         for event in events {
             if self.known.insert((run, event.event_id, event.version)) && self.detail != Detail::Hidden {
@@ -71,7 +71,7 @@ impl Sights {
         }
     }
 
-    /// The lines of a step: answers and reports, then the new events of each run.
+    /// Takes the output of a step: responses and reports, then the new events of each run.
     pub(crate) fn take(&mut self) -> Vec<String> {
         let mut runs = Vec::new();
         for (run, events) in std::mem::take(&mut self.events) {
@@ -108,14 +108,14 @@ impl Sights {
         words([title, own.unwrap_or_default(), beside])
     }
 
-    /// A message whose fields matter only now and then, but for a few.
+    /// Formats a message with only the fields in `always` and the selected ones, unless more detail is requested.
     fn briefly(&self, message: &impl Name, always: &[&str]) -> String {
         let is_wanted =
             |name: &str| Detail::Most <= self.detail || always.contains(&name) || self.chosen.contains(name);
         fields(&reflect(message), &is_wanted)
     }
 
-    /// What has changed since the last message of its kind. All of it, if that is asked for.
+    /// Formats the changes since the last message of this type, or the whole message if more detail is requested.
     pub(crate) fn news<M: Name>(&mut self, message: &M) -> String {
         let new = reflect(message);
         match self.described.insert(M::NAME, new.clone()) {
@@ -126,7 +126,7 @@ impl Sights {
     }
 }
 
-/// A report for operators, without the ids of tasks.
+/// Formats a report for operators, without task ids.
 pub(crate) fn report(report: &Report) -> String {
     match report {
         Report::Ready { tasks, .. } => format!("is ready with {tasks} tasks"),
@@ -160,17 +160,17 @@ pub(crate) fn cluster(id: ClusterId) -> &'static str {
     name(id.0 as usize - 1)
 }
 
-/// The parts that are not empty.
+/// Joins the non-empty parts with spaces.
 pub(crate) fn words(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// A text, or none.
+/// The text if `is_so`, otherwise an empty string.
 pub(crate) fn only_if(is_so: bool, text: impl Into<String>) -> String {
     if is_so { text.into() } else { String::new() }
 }
 
-/// Of a long list only the ends.
+/// Shortens a long list to its first and last items.
 pub(crate) fn abridged(mut items: Vec<String>) -> Vec<String> {
     if 16 < items.len() {
         let middle = 2..items.len() - 2;
@@ -185,11 +185,11 @@ const SHORTER: [(&str, &str); 4] = [
     ("ActivityTask", "Activity"),
     ("NexusOperation", "Operation"),
 ];
-/// The events of a workflow task that succeeds. They have none of the fields that are always shown, and repeat nothing
-/// of earlier events, so the rule that compares fields skips them.
+/// The events of a successful workflow task. They have none of the fields that are always shown, and repeat nothing
+/// from earlier events, so the rule that compares fields skips them.
 pub(crate) const EVERYDAY: [EventType; 3] =
     [EventType::WorkflowTaskScheduled, EventType::WorkflowTaskStarted, EventType::WorkflowTaskCompleted];
 /// Fields of events that are always shown.
 const TELLING: [&str; 4] = ["cause", "retry_state", "signal_name", "timeout_type"];
-/// What an event has beside its attributes.
+/// The fields that an event has in addition to its attributes.
 const BESIDE: [&str; 4] = ["event_group_markers", "links", "user_metadata", "worker_may_ignore"];

@@ -1,4 +1,4 @@
-//! What a caller is answered.
+//! Formats the responses that callers get.
 
 use replicator::io::{Failure, Reply, Response, RunView, StartedActivity, StartedWorkflowTask, UpdateOutcome, Updated};
 

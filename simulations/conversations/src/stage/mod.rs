@@ -1,4 +1,4 @@
-//! Clusters of one shard each. Stores and links take no time, unless a step holds them up.
+//! The testbed: clusters of one shard each. Stores and links take no time, unless a step holds their traffic.
 
 mod nudges;
 mod outputs;
@@ -42,13 +42,13 @@ pub(crate) struct Stage {
     pub(crate) sights: Sights,
     pub(crate) costs: Costs,
     pub(crate) checkers: Checkers,
-    /// What judges a conversation whose answers nobody has written down.
+    /// The rules that check a conversation without recorded output.
     pub(crate) rules: Option<RefCell<Rules>>,
-    /// Requests without an answer, each with its cluster.
+    /// The requests that await a response, each with its cluster.
     pub(crate) callers: BTreeMap<RequestId, (usize, Caller)>,
-    /// Answers to steps, for workers to take their tasks from.
+    /// The responses to steps, from which workers take their tasks.
     pub(crate) replies: Vec<Reply>,
-    /// Whether the steps say where things happen. Then reports name their cluster.
+    /// Whether the steps name clusters. If so, reports name their cluster, too.
     pub(crate) is_directed: bool,
     links: BTreeSet<(usize, usize)>,
     last_id: u64,
@@ -59,7 +59,7 @@ pub(crate) struct Cluster {
     pub(crate) store: Store,
     /// The runs of the store, as a shard would read them.
     runs: BTreeMap<RunKey, Arc<MutableState>>,
-    /// What its shard may keep for peers that are away.
+    /// The limit on what its shard keeps for disconnected peers.
     pub(crate) backlog: BacklogLimit,
     pub(crate) federation: Federation,
     pub(crate) records: BTreeMap<NamespaceId, Namespace>,
@@ -70,15 +70,15 @@ pub(crate) struct Cluster {
     published: BTreeMap<NamespaceId, NamespaceTaskAttributes>,
 }
 
-/// What becomes of one kind of a shard's outputs.
+/// Watches, holds or breaks one channel of a shard's outputs.
 #[derive(Default)]
 pub(crate) struct Valve {
     pub(crate) is_watched: bool,
-    /// Those that wait, if they have to.
+    /// The held outputs. `None` if the channel is not held.
     pub(crate) held: Option<Vec<Output>>,
-    /// What goes wrong with them.
+    /// The fault to inject.
     pub(crate) fault: Option<String>,
-    /// Whether the fault outlasts the next of them.
+    /// Whether the fault persists after the next output.
     pub(crate) lasts: bool,
 }
 
@@ -92,13 +92,13 @@ pub(crate) struct Settings {
 }
 
 pub(crate) enum Caller {
-    /// A step that is under way.
+    /// The step in progress.
     Step,
-    /// A step that ended without its answer.
+    /// An earlier step that ended without its response.
     Earlier(String),
-    /// A run of this cluster.
+    /// A run in the given cluster.
     Run(usize, CallId),
-    /// A cluster that lacks the events between two.
+    /// A cluster that is fetching the missing events between two positions.
     Peer(usize, LoadId, [Option<VersionHistoryItem>; 2]),
 }
 
@@ -126,7 +126,7 @@ impl Stage {
         stage
     }
 
-    /// The process of a cluster ends, and another one begins.
+    /// Restarts the process of a cluster.
     pub(crate) fn restart(&mut self, at: usize) {
         let peers = self.peers(at);
         peers.iter().for_each(|peer| self.link(at, *peer, false));
@@ -148,7 +148,7 @@ impl Stage {
         peers.iter().for_each(|peer| self.link(at, *peer, true));
     }
 
-    /// Tell the shards of the settings that they take while they run.
+    /// Passes the dynamic settings to the shards.
     pub(crate) fn configure(&mut self) {
         for Cluster { shard, .. } in &mut self.clusters {
             shard.limit_runs(self.settings.limits.clone().into());
@@ -157,7 +157,7 @@ impl Stage {
         }
     }
 
-    /// The clusters that one is connected with.
+    /// The clusters to which a cluster is connected.
     pub(crate) fn peers(&self, at: usize) -> Vec<usize> {
         self.links.iter().filter(|(from, _)| *from == at).map(|(_, to)| *to).collect()
     }
@@ -166,12 +166,12 @@ impl Stage {
         self.links.contains(&(one, other))
     }
 
-    /// Whether any two clusters do not hear each other.
+    /// Whether any two clusters are disconnected.
     pub(crate) fn has_cut(&self) -> bool {
         self.links.len() < self.clusters.len() * (self.clusters.len() - 1)
     }
 
-    /// Open or close all streams between two clusters. What was on its way is lost.
+    /// Opens or closes all streams between two clusters. Frames in flight are lost.
     pub(crate) fn link(&mut self, one: usize, other: usize, is_open: bool) {
         for (at, peer) in [(one, other), (other, one)] {
             let has_changed = if is_open { self.links.insert((at, peer)) } else { self.links.remove(&(at, peer)) };
@@ -195,7 +195,7 @@ impl Stage {
         (0..self.clusters.len()).for_each(|one| (0..one).for_each(|other| self.link(other, one, true)));
     }
 
-    /// The id under which a caller will get its answer.
+    /// Registers a caller, and returns the id under which it will get its response.
     pub(crate) fn expect(&mut self, at: usize, caller: Caller) -> RequestId {
         self.last_id += 1;
         self.callers.insert(RequestId(self.last_id), (at, caller));
@@ -208,7 +208,7 @@ impl Stage {
         self.clusters[at].shard.handle_request(self.now, id, request);
     }
 
-    /// Let everything happen that takes no time.
+    /// Runs everything that takes no time.
     pub(crate) fn settle(&mut self) {
         for _ in 0..ENDLESS {
             let is_due = |cluster: &&mut Cluster| cluster.shard.poll_timeout().is_some_and(|due| due <= self.now);
@@ -239,7 +239,7 @@ impl Stage {
         panic!("the shards never rest");
     }
 
-    /// Show the rules what happens in a cluster. A broken one ends the conversation.
+    /// Passes an event in a cluster to the rules. A violation ends the conversation.
     pub(crate) fn witness(&self, at: usize, moment: &Moment<'_>) {
         if let Some(Err(broken)) = self.rules.as_ref().map(|rules| rules.borrow_mut().see(self, at, moment)) {
             panic!("{broken}\nin {}", name(at));
@@ -290,12 +290,12 @@ impl Cluster {
         self.runs.values().map(AsRef::as_ref)
     }
 
-    /// The states of these runs. A run that is not stored is left out.
+    /// The states of these runs. Runs that are not stored are skipped.
     pub(crate) fn states_of<'a>(&self, runs: impl Iterator<Item = &'a RunKey>) -> Vec<Arc<MutableState>> {
         runs.filter_map(|run| self.state(run)).cloned().collect()
     }
 
-    /// Read a run again after a write.
+    /// Rereads a run after a write.
     fn read(&mut self, run: &RunKey) {
         match self.store.run(run).map(|stored| MutableState::decode(stored).expect("a shard can read what it wrote")) {
             Some(state) => self.runs.insert(run.clone(), state.into()),
@@ -303,7 +303,7 @@ impl Cluster {
         };
     }
 
-    /// A backup takes the place of the store.
+    /// Replaces the store with a backup.
     pub(crate) fn restore(&mut self, backup: &Store) {
         self.store = backup.restored(&self.store);
         self.lists.retain(|run, _| backup.run(run).is_some());
@@ -320,12 +320,12 @@ pub(crate) fn number_of(id: ClusterId) -> usize {
     id.0 as usize - 1
 }
 
-/// The namespace that is there from the beginning.
+/// The namespace that exists from the start.
 pub(crate) const FIRST: NamespaceId = NamespaceId(uuid::Uuid::from_bytes([1; 16]));
-/// The one Nexus endpoint.
+/// The only Nexus endpoint.
 pub(crate) const ENDPOINT: &str = "bank";
 const SHARD: ShardId = ShardId(1);
-/// In this time new clusters tell each other all that they have to.
+/// The time in which new clusters complete their initial exchange.
 const WARM_UP: Duration = Duration::from_secs(10);
-/// No conversation needs so many turns for one step.
+/// No step of any conversation needs this many iterations.
 const ENDLESS: usize = 100_000;

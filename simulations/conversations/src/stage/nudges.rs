@@ -1,7 +1,7 @@
-//! A shard that sleeps has nothing left to do. So an input without news has no effect, even just before the shard wakes.
+//! A sleeping shard has no pending work. So a redundant input has no effect, even just before the shard wakes.
 //!
-//! Most of a shard's inputs make it look at everything. In a busy world that hides a timer that is set too late, and a step
-//! that was left out.
+//! Most inputs make a shard check all of its work. In a busy world that hides a timer that is set too late, or a step
+//! that was omitted.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::Stage;
 use crate::rules::Trouble;
 
 impl Stage {
-    /// Nudge every shard in the last nanosecond of a sleep. One that reacts ends the conversation.
+    /// Wakes every shard in the last nanosecond of a sleep. A shard that reacts ends the conversation.
     pub(super) fn nudge_before(&mut self, end: Timestamp) {
         let (Some(rules), now) = (&self.rules, Timestamp(end.0 - 1)) else { return };
         if now <= self.now {
@@ -37,5 +37,5 @@ impl Stage {
 
 const PROMISE: &str = "a shard that sleeps has nothing to do";
 
-/// What was written waits for the next beat, unless something else is sent earlier.
+/// A write waits for the next send interval, unless something else is sent earlier.
 const LONGER_THAN_A_BEAT: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! Carries out what shards ask for, as far as the valves let it.
+//! Executes the outputs of shards, subject to the interceptors.
 
 use anyhow::Result;
 use prost::Message;
@@ -20,7 +20,7 @@ use crate::{
     sights::{self, Detail, only_if},
 };
 
-/// The kinds of outputs that steps can watch, hold up or break.
+/// The kinds of outputs that steps can watch, hold or break.
 pub(crate) const CHANNELS: [&str; 14] = [
     "acks",
     "archive",
@@ -99,7 +99,7 @@ impl Stage {
             Output::Call(id, _) if fault.as_deref() == Some("") => here.shard.handle_called(now, id, None),
             Output::Call(id, request) => {
                 let active = here.records.get(&request.workflow.namespace).and_then(|to| number(to.active.as_str()));
-                // With any other fault the call arrives, and its answer is lost.
+                // With any other fault the call is delivered, and its response is lost.
                 if fault.is_some() {
                     here.shard.handle_called(now, id.clone(), None);
                 }
@@ -196,7 +196,7 @@ impl Stage {
             return;
         }
         if let Some(Err(mistake)) = fault.map(|fields| alter(&mut frame, fields))
-            // A drawn conversation may send other tasks than the step was written for.
+            // A generated conversation may send other tasks than those that the step was written for.
             && self.rules.is_none()
         {
             panic!("{mistake:#}");
@@ -210,14 +210,14 @@ impl Stage {
     }
 }
 
-/// A broken promise ends the conversation.
+/// Ends the conversation if an invariant is violated.
 fn insist(judged: Result<(), (&str, Finding)>) {
     if let Err((promise, finding)) = judged {
         panic!("{promise}: {}", finding.text);
     }
 }
 
-/// Change an acknowledgement, or every task of a frame, or the last `event` of each, or `each` of their events.
+/// Modifies an acknowledgement, every task of a frame, the last `event` of each task, or `each` of their events.
 fn alter(frame: &mut Frame, fields: &str) -> Result<()> {
     let tasks = match frame {
         Frame::Ack(ack) => return change(ack, fields).map(|changed| *ack = changed),
@@ -266,5 +266,5 @@ fn watched(output: &Output, channel: &str, detail: Detail) -> String {
     }
 }
 
-/// Batches of events that one read returns.
+/// The number of event batches that one read returns.
 const PAGE: usize = 3;

@@ -1,4 +1,4 @@
-//! How the records of namespaces are stored, and reach other clusters.
+//! Stores namespace records, and replicates them to other clusters.
 
 use proto::temporal::server::api::replication::v1::{NamespaceTaskAttributes, replication_task::Attributes};
 use replicator::namespace::{
@@ -12,7 +12,7 @@ use super::Stage;
 use crate::rules::{Moment, Wanted, Wish};
 
 impl Stage {
-    /// Store a change, and tell the shard and the peers.
+    /// Stores a change, and notifies the shard and the peers.
     pub(crate) fn change(&mut self, at: usize, change: Change) {
         let here = &mut self.clusters[at];
         let record = stored::decode(&stored::encode(&change.namespace)).expect("a record can be read back");
@@ -27,7 +27,7 @@ impl Stage {
         self.share_records();
     }
 
-    /// Every cluster reads what its peers have published. It passes over what it refuses.
+    /// Every cluster reads what its peers have published, and skips the records that it refuses.
     pub(crate) fn share_records(&mut self) {
         for (from, to) in self.links.clone() {
             if self.clusters[to].valves.get("namespaces").is_some_and(|valve| valve.held.is_some()) {
@@ -41,7 +41,7 @@ impl Stage {
         }
     }
 
-    /// What a cluster makes of a peer's record.
+    /// The result of merging a peer's record in a cluster.
     pub(crate) fn merged(&self, at: usize, task: &NamespaceTaskAttributes) -> Result<Option<Change>, Refusal> {
         let all = || self.clusters[at].records.values();
         let by_id = all().find(|record| record.id.to_string() == task.id);

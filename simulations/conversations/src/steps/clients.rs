@@ -1,4 +1,4 @@
-//! Calls of clients. Each has the fields that it needs, unless the step sets them otherwise.
+//! Client calls. Each has default values for its required fields, which the step may override.
 
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ impl Speakers {
         })
     }
 
-    /// From now on the steps are about the run that stands for something of this kind. Answers its public id.
+    /// Directs later steps to the run that backs an execution of this kind. Returns its public id.
     fn turn_to(&mut self, prefix: &str) -> String {
         let id = self.workflow.workflow.as_str().trim_start_matches(prefix).to_owned();
         self.workflow.workflow = format!("{prefix}{id}").into();
@@ -112,7 +112,7 @@ impl Speakers {
         self.once(&format!("workflow_id={} workflow_type=order task_queue=q", self.workflow.workflow), fields)
     }
 
-    /// A request with an id of its own.
+    /// A request with a fresh request id.
     fn once<M: Name + Default>(&mut self, usual: &str, fields: &str) -> Result<Box<M>> {
         with(&format!("request_id={} {usual}", self.request_id()), fields)
     }
@@ -126,5 +126,5 @@ fn update<M: Name + Default>(id: &str, fields: &str) -> Result<Box<M>> {
     with(&format!("request={{meta={id} input.name=add}} wait_policy=COMPLETED"), fields)
 }
 
-/// How long the caller of a query says that it waits.
+/// The timeout that the caller of a query specifies.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! What a worker says when it completes a workflow task: `timer timer_id=nap; accept u; with identity=ann`.
+//! The commands with which a worker completes a workflow task: `timer timer_id=nap; accept u; with identity=ann`.
 
 use anyhow::{Context, Result};
 use prost::Name;
@@ -71,7 +71,7 @@ fn about<M: Name + Default>(update: &str, verb: &str, usual: &str, fields: &str)
     Ok(Message { id: format!("{update}/{verb}"), protocol_instance_id: update.into(), body, sequencing_id: None })
 }
 
-/// The word for each command, its name in the API, and its usual fields.
+/// Each command's verb, its name in the API, and its default fields.
 const COMMANDS: [(&str, &str, &str); 17] = [
     ("activity", "schedule_activity_task", "activity_id=a activity_type=pay task_queue=q start_to_close_timeout=60s"),
     ("cancel-activity", "request_cancel_activity_task", "scheduled_event_id=5"),

@@ -1,4 +1,4 @@
-//! Nexus handlers, and those who are called back.
+//! Steps of Nexus handlers and callback receivers.
 
 use anyhow::{Result, bail};
 use proto::meridian::nexus::v1::Completion;
@@ -29,7 +29,7 @@ impl Speakers {
         Ok(true)
     }
 
-    /// Answer the first request that the workflow has sent out.
+    /// Responds to the workflow's first outbound request.
     fn deliver(&mut self, delivery: Delivery) {
         let here = &mut self.stage.clusters[self.at];
         let next = here.outbound.extract_if(.., |id, _| id.run.workflow == self.workflow).next();

@@ -1,4 +1,5 @@
-//! The state machine of a graceful failover. Steps play its two shards, the store and the new side.
+//! Steps that drive the graceful failover state machine. They stand in for its two shards, the store and the target
+//! cluster.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Steps that only look: at lists, task queues, stores and what a shard says of itself.
+//! Steps that only inspect: visibility, task queues, stores and a shard's status.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -100,12 +100,12 @@ impl Speakers {
         Ok(true)
     }
 
-    /// The run that steps are about, as it is stored.
+    /// The stored state of the run that steps apply to.
     fn state(&self) -> Result<Arc<MutableState>> {
         self.stage.clusters[self.at].run(&self.workflow, self.run).cloned().context("there is no such run")
     }
 
-    /// Ask what became of the inputs that were written under a version.
+    /// Requests the outcomes of the inputs that were written under a version.
     fn ask_for_fates(&mut self, version: &str) -> Result<()> {
         use replicator::history::event::Attributes::WorkflowExecutionSignaledEventAttributes as Signaled;
         let (state, version) = (self.state()?, version.parse::<i64>()?);

@@ -1,4 +1,4 @@
-//! The steps of conversations, a module for each kind of speaker.
+//! The steps of conversations, with one module for each kind of actor.
 
 mod clients;
 mod commands;
@@ -26,19 +26,19 @@ use crate::{
     stage::{Caller, Cluster, FIRST, Stage},
 };
 
-/// Those who talk to the clusters, and what they remember.
+/// The clients, workers, handlers and operators that call the clusters, and their state.
 pub(crate) struct Speakers {
     pub(crate) stage: Stage,
-    /// The cluster that steps go to.
+    /// The cluster to which steps are sent.
     pub(crate) at: usize,
-    /// The workflow that they are about, and its run, unless that is the current one.
+    /// The workflow that steps apply to, and its run, unless that is the current one.
     workflow: WorkflowKey,
     run: Option<RunId>,
-    /// The last task that a worker got, of each workflow.
+    /// The last task that a worker received, for each workflow.
     tasks: BTreeMap<WorkflowKey, StartedWorkflowTask>,
-    /// The last attempt that a worker got.
+    /// The last activity attempt that a worker received.
     attempt: Option<ActivityClaim>,
-    /// The one before.
+    /// The attempt before that.
     earlier_attempt: Option<ActivityClaim>,
     /// The last operation that a handler was asked to start.
     operation: Reference,
@@ -46,11 +46,11 @@ pub(crate) struct Speakers {
     requests: usize,
     backup: Option<(Store, BTreeMap<NamespaceId, Namespace>)>,
     handover: Option<Handover>,
-    /// Whether the conversation leaves clusters that do not agree.
+    /// Whether the clusters may differ at the end of the conversation.
     pub(crate) ends_apart: bool,
 }
 
-/// Carries out a step by its first word and the rest. Answers whether it knows that word.
+/// Executes a step, given its verb and arguments. Returns whether it knows the verb.
 type Speaker = fn(&mut Speakers, &str, &str) -> Result<bool>;
 
 impl Speakers {
@@ -72,7 +72,7 @@ impl Speakers {
         }
     }
 
-    /// Carry out the step of a line. Answers what was seen.
+    /// Executes the steps of a line. Returns their output.
     pub(crate) fn line(&mut self, line: &str) -> Result<Vec<String>> {
         self.stage.sights.since = self.stage.now;
         if !line.starts_with('#') {
@@ -109,7 +109,7 @@ impl Speakers {
         bail!("there is no step {verb:?}")
     }
 
-    /// Steps about other steps.
+    /// Steps that modify or repeat other steps.
     fn direct(&mut self, verb: &str, rest: &str) -> Result<bool> {
         let (word, step) = first_word(rest);
         match verb {
@@ -145,7 +145,7 @@ impl Speakers {
         self.step(step)
     }
 
-    /// Turn to a namespace, a run of this workflow, or another workflow.
+    /// Selects a namespace, a run of this workflow, or another workflow.
     fn aim(&mut self, word: &str) -> Result<()> {
         let is_known = |id: &NamespaceId| self.stage.clusters.iter().any(|cluster| cluster.records.contains_key(id));
         match (NamespaceId::parse(word).ok().filter(is_known), RunId::parse(word).ok()) {

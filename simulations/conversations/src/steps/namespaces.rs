@@ -1,4 +1,4 @@
-//! What operators and the quorum do to the record of a namespace.
+//! Steps by which operators and the quorum change a namespace's record.
 
 use anyhow::{Context, Result, bail};
 use prost::Message;
@@ -24,7 +24,7 @@ use crate::{
     sights::{only_if, words},
 };
 
-/// What comes of a wish: a change, none, or a refusal.
+/// The result of a change request: a change, no change, or a refusal.
 type Decided = Result<Option<Change>, Refusal>;
 
 impl Speakers {
@@ -112,7 +112,8 @@ impl Speakers {
         Ok(decided)
     }
 
-    /// Show what changes, whether peers are told, and who is asked first whether the name is free.
+    /// Applies a change. Prints what changes, whether it is replicated, and which clusters are first asked whether the
+    /// name is free.
     fn apply(&mut self, decided: Decided) -> Result<()> {
         match decided {
             Err(refusal) => self.stage.see(&format!("{refusal:?}")),
@@ -144,7 +145,7 @@ impl Speakers {
         Ok(())
     }
 
-    /// Ask the other clusters what they have under a name.
+    /// Asks the other clusters for their namespaces of this name.
     fn collisions(&self, wanted: &str, ours: &Held) -> Vec<String> {
         let with = |peer: usize| {
             let theirs = self.stage.clusters[peer].records.values().find(|record| record.name == wanted)?;

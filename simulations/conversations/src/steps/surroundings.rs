@@ -1,4 +1,4 @@
-//! Steps that change what is around the shards: time, configuration, links, stores and processes.
+//! Steps that change the shards' environment: time, configuration, links, stores and processes.
 
 use anyhow::{Context, Result, anyhow, bail};
 use proto::temporal::api::enums::v1::{ArchivalState, TaskQueueType};
@@ -72,7 +72,7 @@ impl Speakers {
             }
             "rest" => self.rest()?,
             "ends-apart" => self.ends_apart = true,
-            // These only limit the faults that a seed draws.
+            // These only restrict the faults that a seed injects.
             "no-failovers" | "no-faults" => {}
             _ => return Ok(false),
         }
@@ -147,7 +147,7 @@ impl Speakers {
         Ok(())
     }
 
-    /// Everything is repaired, and has time to come to rest. Then one cluster is restarted.
+    /// Repairs all faults and waits for quiescence, then restarts one cluster.
     fn rest(&mut self) -> Result<()> {
         for at in 0..self.stage.clusters.len() {
             for channel in Vec::from_iter(self.stage.clusters[at].valves.keys().copied()) {
@@ -181,7 +181,7 @@ impl Speakers {
         Ok(())
     }
 
-    /// A task in quarantine, counted from 1 in the order in which they came.
+    /// A quarantined task, numbered from 1 in order of arrival.
     fn quarantined(&mut self, number: &str) -> Result<TaskId> {
         let mut all: Vec<_> = self.here().shard.quarantined().map(|task| task.task).collect();
         all.sort();

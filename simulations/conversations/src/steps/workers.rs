@@ -1,4 +1,4 @@
-//! Workers take what a shard has offered, and say what came of it.
+//! Steps by which workers start the tasks that a shard has offered, and report their results.
 
 use std::time::Duration;
 
@@ -66,8 +66,9 @@ impl Speakers {
         self.tasks.get_mut(&self.workflow).context("no worker has had a workflow task")
     }
 
-    /// A step of a worker whose token differs in one part. Another `poller` asks for what was just asked for. Another
-    /// `taker` has the attempt before the last one. Another `release` has made a token without a time.
+    /// Runs a worker's step with a token that differs in one part. Another `poller` repeats the last request under a
+    /// different request id. Another `taker` has the attempt before the last one. Another `release` has issued a token
+    /// without a start time.
     fn with_other(&mut self, (part, step): (&str, &str)) -> Result<()> {
         if let ("poller", Some(last)) = (part, &mut self.last)
             && let Call::StartWorkflowTask { request_id, .. } | Call::StartActivity { request_id, .. } = &mut last.call
@@ -93,7 +94,7 @@ impl Speakers {
         outcome
     }
 
-    /// A call about the attempt that was taken last, or about the activity whose id it names.
+    /// A call for the most recently started attempt, or for the activity whose id the step names.
     fn of_activity(&self, verb: &str, fields: &str) -> Result<Call> {
         const WHO: &str = "identity=worker";
         let claim = |id: String| match id.is_empty() {
@@ -130,7 +131,7 @@ impl Speakers {
         })
     }
 
-    /// Remember the tasks that come with an answer.
+    /// Remembers the tasks that a response carries.
     pub(super) fn keep_tasks(&mut self, response: Response) {
         let (task, activity) = match response {
             Response::WorkflowTask(task) | Response::StartedEagerly(_, task) => (Some(task), None),
