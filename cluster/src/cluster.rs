@@ -103,8 +103,8 @@ impl Cluster {
         }
         let is_heard = self.lags.by_peer().await.get(active.as_str()).is_some_and(|lag| lag.is_connected);
         match (self.frontend.policy_of(&namespace) == frontend::Policy::AllApis, is_heard) {
-            (false, _) => not_now(format!("it is active in cluster {active}, and calls are not passed on")),
-            (true, false) => not_now(format!("cluster {active}, where it is active, is not reached")),
+            (false, _) => not_now(format!("it is active in cluster {active}, and calls are not forwarded")),
+            (true, false) => not_now(format!("its active cluster {active} is unreachable")),
             (true, true) => Some(Whereabouts::PassedOn(active.clone())),
         }
     }
@@ -287,7 +287,7 @@ impl Cluster {
         self.metadata.stop();
         self.draining.cancel();
         if self.is_one_of_several && timeout(LETTING_GO, self.history.released(&self.all_shards())).await.is_err() {
-            warn!("some shards are not let go in time");
+            warn!("timed out waiting for shards to be released");
         }
     }
 

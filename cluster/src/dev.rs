@@ -19,10 +19,10 @@ pub struct Plan {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum PlanError {
     /// The number of clusters is out of range.
-    #[error("1 to {MAX_CLUSTERS} clusters can be run, and not {0}")]
+    #[error("expected 1 to {MAX_CLUSTERS} clusters, got {0}")]
     Clusters(usize),
     /// The first port is too high.
-    #[error("{clusters} clusters from port {port} on need ports up to {last}, and there are none above 65535")]
+    #[error("{clusters} clusters starting at port {port} need ports up to {last}, but the maximum is 65535")]
     Ports {
         /// The first port.
         port: u16,

@@ -44,7 +44,7 @@ impl DynamicConfig {
             let file = config.dynamic.as_ref().map(|file| file.path.display().to_string()).unwrap_or_default();
             let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
             let cluster = &config.cluster.name;
-            Failed(format!("{file}: the dynamic configuration of cluster {cluster} is refused{}", lines.concat()))
+            Failed(format!("{file}: the dynamic configuration of cluster {cluster} is invalid{}", lines.concat()))
         })?;
         if let Some(file) = &loaded.file {
             say_what_has_no_effect(&file.path, &[], &loaded.notices);
@@ -109,7 +109,7 @@ impl DynamicConfig {
                         if said != problems {
                             let file = file.path.display();
                             for problem in &problems {
-                                error!(%file, %problem, "the dynamic configuration cannot be used, and the old one is kept");
+                                error!(%file, %problem, "invalid dynamic configuration; keeping the previous one");
                             }
                             said = problems;
                         }

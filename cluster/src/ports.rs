@@ -4,7 +4,7 @@
 //! supplies another clock and another network, and kills a host by dropping its tasks. So nothing else in this crate
 //! reads a clock, generates random numbers, spawns a task or dials. The lints check that (`clippy.toml`).
 
-#![allow(clippy::disallowed_methods, reason = "this is the place")]
+#![allow(clippy::disallowed_methods, reason = "this module wraps the real environment")]
 
 use std::{
     future::Future,

@@ -59,7 +59,7 @@ pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
     member.span.in_scope(|| info!("started"));
     #[cfg(unix)]
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        warn!(%error, "systemd was not told that the server is ready");
+        warn!(%error, "cannot notify systemd that the server is ready");
     }
     signals.stop_requested().await;
     stop(vec![member]).await;
@@ -128,12 +128,12 @@ async fn connect(members: &[Member]) -> Result<(), Failed> {
 async fn provide_namespace(members: &[Member]) -> Result<String, Failed> {
     let clusters = members.iter().map(|member| member.cluster.name().to_owned()).collect();
     let provided = members[0].cluster.provide_namespace(dev::NAMESPACE, clusters).await;
-    let failed = |why: &str| Failed(format!("cannot provide namespace {}: {why}", dev::NAMESPACE));
+    let failed = |why: &str| Failed(format!("cannot create namespace {}: {why}", dev::NAMESPACE));
     let active = provided.map_err(|status| failed(status.message()))?;
     for member in members {
         let (name, cluster) = (member.cluster.name(), &member.cluster);
         if timeout(PEERS_MEET, cluster.namespace_appeared(dev::NAMESPACE)).await.is_err() {
-            return Err(failed(&format!("it does not reach cluster {name}")));
+            return Err(failed(&format!("it was not replicated to cluster {name} in time")));
         }
     }
     Ok(active)
@@ -246,7 +246,7 @@ impl Member {
     async fn finish(&self) {
         self.closing.cancel();
         if timeout(GRACE, self.closed.cancelled()).await.is_err() {
-            self.span.in_scope(|| warn!("some calls were not answered in time"));
+            self.span.in_scope(|| warn!("timed out waiting for in-flight calls"));
         }
         self.cluster.stop().await;
     }
@@ -272,7 +272,7 @@ pub(crate) async fn answer<S>(
         .http2_max_header_list_size(LARGEST_HEADERS)
         .add_routes(routes);
     if let Err(error) = server.serve_with_incoming_shutdown(incoming, closing.cancelled_owned()).await {
-        warn!(%error, "gRPC is not answered any more");
+        warn!(%error, "the gRPC server has stopped");
     }
 }
 

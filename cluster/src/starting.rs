@@ -65,7 +65,7 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] store::Failed),
     /// The database is unavailable; check the disk, or try again.
-    #[error("the database does not answer: {0}")]
+    #[error("the database is unavailable: {0}")]
     Unavailable(store::Unavailable),
     /// The configuration does not match the database.
     #[error(transparent)]
@@ -510,7 +510,7 @@ fn refresher(
         let metadata = metadata.clone();
         spawn(Box::pin(async move {
             if let Err(status) = metadata.refresh(namespace, peer).await {
-                warn!(%namespace, cluster = %from, status = status.message(), "a namespace could not be fetched");
+                warn!(%namespace, cluster = %from, status = status.message(), "cannot fetch a namespace from a peer");
             }
         }));
     })

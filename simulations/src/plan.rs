@@ -375,15 +375,15 @@ impl fmt::Display for What {
             Self::Register(namespace) => write!(f, "namespace {namespace} is registered"),
             Self::Client(wish) => write!(f, "{wish}"),
             Self::FailOver { namespace, to, by } => {
-                write!(f, "an operator of {} moves namespace {namespace} to {}", name(*by), name(*to))
+                write!(f, "an operator of {} requests a failover of namespace {namespace} to {}", name(*by), name(*to))
             }
             Self::HandOver { namespace, to } => {
                 write!(f, "an operator hands namespace {namespace} over to {}", name(*to))
             }
             Self::CutAtSwitch { namespace, time } => {
-                write!(f, "who hands namespace {namespace} over is cut off at the switch for {time:?}")
+                write!(f, "the handover of namespace {namespace} loses its link at the switch for {time:?}")
             }
-            Self::AbortHandover(namespace) => write!(f, "an operator stops the handover of namespace {namespace}"),
+            Self::AbortHandover(namespace) => write!(f, "an operator aborts the handover of namespace {namespace}"),
             Self::Edit { namespace, by } => write!(f, "an operator of {} edits namespace {namespace}", name(*by)),
             Self::Remove(namespace) => write!(f, "an operator removes namespace {namespace}"),
             Self::Join(cluster) => write!(f, "operators add {} to every namespace", name(*cluster)),
@@ -392,13 +392,13 @@ impl fmt::Display for What {
                 write!(f, "operators disconnect {} and {} for {time:?}", name(*one), name(*other))
             }
             Self::Crash(cluster, time) => write!(f, "{} crashes for {time:?}", name(*cluster)),
-            Self::BackUp(cluster) => write!(f, "a copy of the store of {} is kept", name(*cluster)),
+            Self::BackUp(cluster) => write!(f, "the store of {} is backed up", name(*cluster)),
             Self::Restore(cluster, time) => {
-                write!(f, "{} loses its store, and starts after {time:?} with the copy", name(*cluster))
+                write!(f, "{} loses its store, and restarts from the backup after {time:?}", name(*cluster))
             }
             Self::Pause(cluster, time) => write!(f, "{} pauses for {time:?}", name(*cluster)),
             Self::Move(cluster, shard, time) => {
-                write!(f, "shard {}/{shard} moves, its old host goes on for {time:?}", name(*cluster))
+                write!(f, "shard {}/{shard} moves, and its old host keeps running for {time:?}", name(*cluster))
             }
             Self::Cut(from, to, time) => write!(f, "nothing from {} reaches {} for {time:?}", name(*from), name(*to)),
             Self::Clog(from, to, time) => write!(f, "{} to {} clogs for {time:?}", name(*from), name(*to)),
@@ -408,10 +408,10 @@ impl fmt::Display for What {
             Self::Break(one, other) => write!(f, "streams between {} and {} break", name(*one), name(*other)),
             Self::Skew(cluster, millis) => write!(f, "the clock of {} jumps by {millis} ms", name(*cluster)),
             Self::Drift(cluster, millionths, time) => {
-                write!(f, "the clock of {} drifts by {millionths} millionths for {time:?}", name(*cluster))
+                write!(f, "the clock of {} drifts by {millionths} ppm for {time:?}", name(*cluster))
             }
             Self::ForgetOffers(cluster) => write!(f, "matching of {} forgets its tasks", name(*cluster)),
-            Self::Doubt(cluster) => write!(f, "the host of {} was taken for dead", name(*cluster)),
+            Self::Doubt(cluster) => write!(f, "the host of {} was declared dead", name(*cluster)),
             Self::Stall(cluster, time) => write!(f, "the store of {} stalls for {time:?}", name(*cluster)),
             Self::Full(cluster, time) => write!(f, "the store of {} is full for {time:?}", name(*cluster)),
         }
@@ -425,17 +425,17 @@ impl fmt::Display for Wish {
         match call {
             Ask::Start(program) => write!(f, "client of {from} starts {workflow} in {namespace}: {program}"),
             Ask::SignalWithStart(program) => {
-                write!(f, "client of {from} signals, with a start, {workflow} in {namespace}: {program}")
+                write!(f, "client of {from} signals-with-start {workflow} in {namespace}: {program}")
             }
             Ask::Signal => write!(f, "client of {from} signals {workflow} in {namespace}"),
             Ask::Join(program) => {
-                write!(f, "client of {from} joins or starts {workflow} in {namespace} to {program}")
+                write!(f, "client of {from} attaches to or starts {workflow} in {namespace}: {program}")
             }
             Ask::Pause => write!(f, "client of {from} pauses activities of {workflow} in {namespace}"),
             Ask::Rest => write!(f, "client of {from} pauses {workflow} in {namespace}"),
             Ask::GoOn => write!(f, "client of {from} unpauses {workflow} in {namespace}"),
             Ask::Unpause => write!(f, "client of {from} unpauses activities of {workflow} in {namespace}"),
-            Ask::Anew => write!(f, "client of {from} begins activities of {workflow} in {namespace} anew"),
+            Ask::Anew => write!(f, "client of {from} resets activities of {workflow} in {namespace}"),
             Ask::Update => write!(f, "client of {from} updates {workflow} in {namespace}"),
             Ask::Cancel => write!(f, "client of {from} cancels {workflow} in {namespace}"),
             Ask::Terminate => write!(f, "client of {from} terminates {workflow} in {namespace}"),
@@ -446,11 +446,11 @@ impl fmt::Display for Wish {
             Ask::Operation(_) => write!(f, "client of {from} starts the operation {workflow} in {namespace}"),
             Ask::Pin(Some(build)) => write!(f, "client of {from} pins {workflow} in {namespace} to build {build}"),
             Ask::Pin(None) => write!(f, "client of {from} unpins {workflow} in {namespace}"),
-            Ask::TerminateOperation => write!(f, "client of {from} ends the operation {workflow} in {namespace}"),
-            Ask::Batch => write!(f, "client of {from} begins the batch job {workflow} in {namespace}"),
+            Ask::TerminateOperation => write!(f, "client of {from} terminates the operation {workflow} in {namespace}"),
+            Ask::Batch => write!(f, "client of {from} starts the batch job {workflow} in {namespace}"),
             Ask::Unschedule => write!(f, "client of {from} ends the schedule {workflow} in {namespace}"),
             Ask::UpdateWithStart(program) => {
-                write!(f, "client of {from} updates, with a start, {workflow} in {namespace}: {program}")
+                write!(f, "client of {from} updates-with-start {workflow} in {namespace}: {program}")
             }
             Ask::Describe => write!(f, "client of {from} describes {workflow} in {namespace}"),
             Ask::Query => write!(f, "client of {from} queries {workflow} in {namespace}"),

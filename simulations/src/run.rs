@@ -65,7 +65,7 @@ pub fn guarded(play: impl FnOnce()) -> Option<String> {
 }
 
 fn broken(at: Duration, text: String) -> Violation {
-    Violation { at, promise: "the core keeps its own invariants", finding: Finding::of_all(text) }
+    Violation { at, promise: "no assertion in the core fails", finding: Finding::of_all(text) }
 }
 
 /// Whether this thread is running a world. An assertion that fails there is part of the outcome.

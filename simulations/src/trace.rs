@@ -63,7 +63,7 @@ impl Trace {
             Place::Shard(cluster, shard) => (1 + cluster as u64) << 32 | u64::from(shard),
         });
         let subject_text = subject.map_or("", |subject| subject.as_str());
-        write!(self.hash, "{kind}{subject_text}{text}").expect("a hash takes any text");
+        write!(self.hash, "{kind}{subject_text}{text}").expect("writing to a hash cannot fail");
         if let Some(lines) = &mut self.lines {
             lines.push(Line { at, place, kind, subject: subject.cloned(), text: text.to_string() });
         }

@@ -138,7 +138,7 @@ pub(crate) mod time {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(from)?;
-        super::duration(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not a length of time")))
+        super::duration(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not a duration")))
     }
 
     /// The same for optional durations.

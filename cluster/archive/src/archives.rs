@@ -124,7 +124,8 @@ impl Archives {
             if name != kept && place.has(&name).await? {
                 match place.objects.delete(&place.path(&name)).await {
                     Err(cause @ object_store::Error::PermissionDenied { .. }) => {
-                        tracing::warn!(%cause, "the archive lists a run twice, because it keeps the end that lost");
+                        tracing::warn!(%cause, "the archive lists a run twice, because the record of its losing branch cannot be \
+                             deleted");
                     }
                     deleted => deleted.map_err(trouble)?,
                 }
@@ -170,10 +171,13 @@ impl Archives {
         let uri = namespace.carried.visibility_archival.place();
         let uri = uri.ok_or_else(|| invalid("Namespace is not configured for visibility archival."))?;
         if query.group_by.is_some() || !query.order_by.is_empty() {
-            return Err(invalid("invalid query: archived runs come by close time, without ORDER BY and GROUP BY"));
+            return Err(invalid(
+                "invalid query: archived runs are ordered by close time; ORDER BY and GROUP BY are not supported",
+            ));
         }
         let token = str::from_utf8(token).ok().filter(|token| token.is_empty() || token.starts_with(layout::RECORDS));
-        let token = token.ok_or_else(|| invalid("invalid page token: it belongs to no list of archived runs"))?;
+        let token =
+            token.ok_or_else(|| invalid("invalid page token: it does not belong to a listing of archived runs"))?;
         let place = places.of(uri, &namespace.name).map_err(VisibilityError::Unavailable)?;
         let page =
             records::list(&place, namespace.id, query.condition.as_ref(), visibility::page_size(size), token).await;
@@ -183,7 +187,7 @@ impl Archives {
 
 fn unread(error: HistoryError) -> Unavailable {
     match error {
-        HistoryError::NotFound => trouble("events of the run are gone"),
+        HistoryError::NotFound => trouble("the run's history events no longer exist"),
         HistoryError::DataLoss(text) => trouble(text),
         HistoryError::Unavailable(cause) => cause,
     }

@@ -39,11 +39,11 @@ impl Places {
     }
 
     pub(crate) fn of(&self, uri: &str, namespace: &str) -> Result<Place, Unavailable> {
-        let (scheme, rest) = uri.split_once("://").ok_or_else(|| trouble(format!("{uri:?} is no URI")))?;
+        let (scheme, rest) = uri.split_once("://").ok_or_else(|| trouble(format!("{uri:?} is not a URI")))?;
         let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
         // Validate the name: URIs also come from peers.
         if !bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
-            return Err(trouble(format!("{uri:?} names no bucket")));
+            return Err(trouble(format!("{uri:?} has an invalid bucket name")));
         }
         let (mut open, key) =
             (self.open.lock().unwrap_or_else(PoisonError::into_inner), format!("{scheme}://{bucket}"));

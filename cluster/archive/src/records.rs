@@ -89,7 +89,7 @@ async fn read(place: &Place, namespace: NamespaceId, name: &str) -> Result<Optio
         found => found.map_err(trouble)?.bytes().await.map_err(trouble)?,
     };
     let record = json::read(&bytes).ok().and_then(|info| record(namespace, info));
-    record.map(Some).ok_or_else(|| trouble(format!("{} is no record of a run", place.path(name))))
+    record.map(Some).ok_or_else(|| trouble(format!("{} is not a visibility record", place.path(name))))
 }
 
 fn record(namespace: NamespaceId, info: WorkflowExecutionInfo) -> Option<VisibilityRecord> {

@@ -28,7 +28,7 @@ impl ClusterTokens {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let secrets: Vec<String> = lines.map(str::to_owned).collect();
         if secrets.is_empty() {
-            return Err("has no secret; write one a line".into());
+            return Err("has no secret; write one per line".into());
         }
         if let Some(at) = secrets.iter().position(|secret| !is_secret(secret)) {
             return Err(format!("secret {} has to be {SHORTEST} or more visible characters, without spaces", at + 1));
@@ -108,7 +108,7 @@ mod tests {
         tokens.set("b", "first-secret-of-both").unwrap();
         let wrong = "secret 2 has to be 16 or more visible characters, without spaces";
         let check = |text: &str, expected: &str| assert_eq!(tokens.set("b", text).unwrap_err(), expected, "{text:?}");
-        check("# nothing\n", "has no secret; write one a line");
+        check("# nothing\n", "has no secret; write one per line");
         check("first-secret-of-both\nshort", wrong);
         check("first-secret-of-both\nwith a space inside", wrong);
         assert_eq!(tokens.shown("a", "b").unwrap(), "a first-secret-of-both");

@@ -78,7 +78,7 @@ impl Decision {
     /// What is wrong with the body.
     pub fn read(body: &[u8]) -> Result<Self, String> {
         let Answer { result } =
-            serde_json::from_slice(body).map_err(|error| format!("answers no decision: {error}"))?;
+            serde_json::from_slice(body).map_err(|error| format!("did not return a decision: {error}"))?;
         let (is_allowed, reason) = match result {
             Verdict::Alone(is_allowed) => (is_allowed, String::new()),
             Verdict::Explained { allow, reason } => (allow, reason),

@@ -64,7 +64,7 @@ impl Guard {
             let mut claims = Claims::of(name.clone());
             if let Some(wrong) = permissions.iter().find(|permission| !form.grant(permission, &mut claims)) {
                 let path = format!("global.authorization.certificatePermissions.{name}");
-                return Err(Problem::new(&path, format!("{wrong:?} is no permission; write one as orders:read")));
+                return Err(Problem::new(&path, format!("{wrong:?} is not a permission; write one as orders:read")));
             }
             certificates.insert(name.clone(), Arc::new(claims));
         }
@@ -168,7 +168,7 @@ impl Guard {
     }
 }
 
-const NO_KEYS: &str = "has no RSA, EC or Ed25519 key with a kid for signatures, so none of its earlier keys counts";
+const NO_KEYS: &str = "has no RSA, EC or Ed25519 signing key with a kid, so all of its earlier keys are withdrawn";
 
 impl State {
     fn remember(&mut self, token: &str, claims: Arc<Claims>, until: i64, now: i64) {

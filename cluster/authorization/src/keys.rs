@@ -32,7 +32,7 @@ impl Keys {
         struct Set {
             keys: Vec<serde_json::Value>,
         }
-        let set: Set = serde_json::from_slice(text).map_err(|error| format!("is no set of keys (JWKS): {error}"))?;
+        let set: Set = serde_json::from_slice(text).map_err(|error| format!("is not a key set (JWKS): {error}"))?;
         Ok(Self(set.keys.into_iter().filter_map(signing_key).collect()))
     }
 

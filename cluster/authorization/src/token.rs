@@ -34,7 +34,7 @@ pub enum Refusal {
     #[error("the token has expired")]
     Expired,
     /// The token is not valid yet.
-    #[error("the token does not count yet")]
+    #[error("the token is not valid yet")]
     Early,
     /// The token is for another service.
     #[error("the token is for another audience")]
@@ -43,7 +43,7 @@ pub enum Refusal {
     #[error("the token is from another issuer")]
     Issuer,
     /// The token has no subject.
-    #[error("the token does not say who its bearer is (sub)")]
+    #[error("the token has no subject (sub)")]
     NoSubject,
 }
 
@@ -127,7 +127,7 @@ impl Rules {
         for permission in permissions.into_iter().flatten() {
             let is_read = permission.as_str().is_some_and(|text| self.form.grant(text, &mut claims));
             if !is_read {
-                tracing::debug!(subject = claims.subject, %permission, "a permission is not understood, and gives nothing");
+                tracing::debug!(subject = claims.subject, %permission, "ignoring a permission that cannot be parsed");
             }
         }
         claims

@@ -29,7 +29,7 @@ pub trait Answer: fmt::Display + Serialize {
                 text::lines(&if text.ends_with('\n') { text } else { text + "\n" })
             }
             Output::Json => {
-                let mut text = serde_json::to_string_pretty(self).expect("answers are plain data");
+                let mut text = serde_json::to_string_pretty(self).expect("command results are serializable");
                 text.push('\n');
                 text::json(&text)
             }

@@ -53,7 +53,7 @@ impl Apply {
         let text = config::text(text).map_err(|problem| Failed(format!("{file} {problem}")))?;
         let (policies, notices) = config::parse_policies(&text).map_err(|problems| {
             let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
-            Failed(format!("{file} is refused{}", lines.concat()))
+            Failed(format!("{file} is invalid{}", lines.concat()))
         })?;
         notices.iter().for_each(|notice| write_note(&format!("{file}: {notice}")));
         let mut client = QuorumServiceClient::new(self.address.connect().await?);
@@ -111,7 +111,7 @@ impl fmt::Display for Applied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Line { namespace, mode, changed } in &self.policies {
             let what = match (changed, self.dry_run) {
-                (false, _) => "as before",
+                (false, _) => "unchanged",
                 (true, true) => "would change",
                 (true, false) => "changed",
             };

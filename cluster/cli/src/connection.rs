@@ -55,7 +55,7 @@ impl Address {
                 let channel = connected.map_err(|error| {
                     let cause = root_cause(&error);
                     Failed(format!(
-                        "nobody answers at {address} ({cause}); start a server there or give another --address"
+                        "cannot connect to {address} ({cause}); start a server there or use another --address"
                     ))
                 })?;
                 Ok(InterceptedService::new(channel, operator))
@@ -75,13 +75,13 @@ impl Address {
         let message = status.message();
         Failed(match status.code() {
             Code::DeadlineExceeded | Code::Cancelled => {
-                format!("cannot {doing}: {address} did not answer within {} s; try again", PATIENCE.as_secs())
+                format!("cannot {doing}: {address} did not respond within {} s; try again", PATIENCE.as_secs())
             }
-            Code::Unavailable => format!("cannot {doing}: {address} cannot answer now ({message}); try again"),
-            Code::Unimplemented => format!("cannot {doing}: the server at {address} does not know how ({message})"),
+            Code::Unavailable => format!("cannot {doing}: {address} is unavailable ({message}); try again"),
+            Code::Unimplemented => format!("cannot {doing}: the server at {address} does not support this ({message})"),
             // A connection that breaks before any response yields only this message.
             Code::Unknown if message == "transport error" => {
-                format!("cannot {doing}: {address} breaks off; {}", self.encryption.advice())
+                format!("cannot {doing}: the connection to {address} was closed; {}", self.encryption.advice())
             }
             _ => format!("cannot {doing}: {message}"),
         })
@@ -101,7 +101,7 @@ pub(crate) struct Operator {
 impl Operator {
     fn new(token: Option<&str>) -> Result<Self, Failed> {
         let header = token.map(|token| format!("Bearer {token}").parse()).transpose();
-        let token = header.map_err(|_| Failed("--api-key has characters that no token has".into()))?;
+        let token = header.map_err(|_| Failed("--api-key contains characters that are invalid in a token".into()))?;
         Ok(Self { token })
     }
 }

@@ -137,7 +137,7 @@ impl Report {
         let mut runs = Vec::new();
         loop {
             let page = client.list_divergences(request.clone()).await;
-            let page = page.map_err(|status| self.address.failed("report on divergence", &status))?.into_inner();
+            let page = page.map_err(|status| self.address.failed("list the conflicts", &status))?.into_inner();
             runs.extend(page.runs.into_iter().map(Run::from));
             request.next_page_token = page.next_page_token;
             if request.next_page_token.is_empty() {
@@ -214,7 +214,7 @@ fn text(text: String) -> Option<Text> {
 impl fmt::Display for Divergences {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.runs.iter().all(|run| run.conflicts.is_empty()) {
-            return f.write_str("Nothing diverged.");
+            return f.write_str("No conflicts: no history diverged.");
         }
         for (index, run) in self.runs.iter().enumerate() {
             if index > 0 {
@@ -235,7 +235,7 @@ impl fmt::Display for Conflict {
             write!(f, " in run {run}")?;
         }
         match &self.kept_up_to {
-            Some(kept) => writeln!(f, "; up to {kept} both are the same.")?,
+            Some(kept) => writeln!(f, "; both branches are identical up to {kept}.")?,
             None => writeln!(f, ".")?,
         }
         writeln!(

@@ -19,7 +19,9 @@ pub(super) async fn set(address: &Address, process: &str, is_draining: bool, out
     let is_stuck = is_draining && !drained.shards.is_empty();
     drained.write(output)?;
     match is_stuck {
-        true => Err(Failed("what is being written there takes long; look at it with `meridian cluster shards`".into())),
+        true => Err(Failed(
+            "the drain is waiting for slow writes; check its progress with `meridian cluster shards`".into(),
+        )),
         false => Ok(()),
     }
 }
@@ -46,9 +48,9 @@ impl fmt::Display for Drained {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { address, host, draining, shards } = self;
         match (draining, shards.is_empty()) {
-            (true, true) => writeln!(f, "{address} ({host}) drains: the others have what it had"),
-            (true, false) => writeln!(f, "{address} ({host}) drains, and still has shards {}", ranges(shards)),
-            (false, _) => writeln!(f, "{address} ({host}) takes its part again"),
+            (true, true) => writeln!(f, "{address} ({host}) is drained: other processes have taken over its work"),
+            (true, false) => writeln!(f, "{address} ({host}) is draining and still owns shards {}", ranges(shards)),
+            (false, _) => writeln!(f, "{address} ({host}) is back in service"),
         }
     }
 }

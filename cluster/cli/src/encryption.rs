@@ -41,28 +41,29 @@ impl Encryption {
     pub(super) fn explain(&self, trouble: &Trouble) -> String {
         let (reason, help) = match trouble {
             Trouble::WantsTls => {
-                return "is reached by TLS; give --tls, and --tls-ca-path FILE if this machine does not trust its certificate".into();
+                return "requires TLS; use --tls, and --tls-ca-path FILE if this machine does not trust its certificate".into();
             }
             Trouble::WantsPlainText => {
-                return "is reached without TLS; leave out all --tls options, and unset the variables TEMPORAL_TLS*"
-                    .into();
+                return "does not use TLS; remove all --tls options, and unset the TEMPORAL_TLS* variables".into();
             }
             Trouble::Refused(Reason::NotBelieved(_)) if self.tls_cert_path.is_none() => {
-                return "requires a certificate; give one with --tls-cert-path and --tls-key-path".into();
+                return "requires a client certificate (mTLS); use --tls-cert-path and --tls-key-path".into();
             }
-            Trouble::Refused(reason @ Reason::UnknownAuthority) => (reason, "; give that CA with --tls-ca-path"),
-            Trouble::Refused(reason @ Reason::WrongName) => (reason, "; give that name with --tls-server-name"),
+            Trouble::Refused(reason @ Reason::UnknownAuthority) => (reason, "; specify the CA with --tls-ca-path"),
+            Trouble::Refused(reason @ Reason::WrongName) => {
+                (reason, "; specify the certificate's name with --tls-server-name")
+            }
             Trouble::Refused(reason) => (reason, ""),
         };
-        format!("is not reached by TLS: {reason}{help}")
+        format!("failed the TLS handshake: {reason}{help}")
     }
 
     /// A hint for when the server closes the connection.
     pub(crate) fn advice(&self) -> &'static str {
         match (self.is_asked(), &self.tls_cert_path) {
-            (false, _) => "if it is reached by TLS, say so with --tls-ca-path",
-            (true, None) => "if it requires a certificate, give one with --tls-cert-path",
-            (true, Some(_)) => "its log says why, if it does not accept the certificate",
+            (false, _) => "if the server requires TLS, use --tls-ca-path",
+            (true, None) => "if the server requires a client certificate (mTLS), use --tls-cert-path",
+            (true, Some(_)) => "if the server rejected the client certificate (mTLS), its log says why",
         }
     }
 

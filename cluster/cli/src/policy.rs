@@ -201,18 +201,10 @@ struct Shown {
 impl fmt::Display for Policies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.policies.is_empty() {
-            return writeln!(f, "Operators move it: no policy was set.");
+            return writeln!(f, "No policy is set: failover is manual.");
         }
-        let mut table = Table::new(&[
-            "NAMESPACE",
-            "MODE",
-            "ACTIVE",
-            "ORDER",
-            "DETECTION",
-            "STAYS AT LEAST",
-            "RETURNS",
-            "DURABILITY",
-        ]);
+        let mut table =
+            Table::new(&["NAMESPACE", "MODE", "ACTIVE", "ORDER", "DETECTION", "MINIMUM STAY", "RETURNS", "DURABILITY"]);
         for shown in &self.policies {
             let mode = if shown.paused { format!("{} (paused)", shown.mode) } else { shown.mode.to_owned() };
             table.row([
@@ -224,9 +216,9 @@ impl fmt::Display for Policies {
                 time::option(Duration::from_secs(shown.minimum_stay_seconds)),
                 if shown.returns { "yes" } else { "no" }.to_owned(),
                 match (&shown.confirmed_by, shown.durability) {
-                    (Some(by), durability) => format!("{durability} (in {})", by.cell()),
+                    (Some(by), durability) => format!("{durability} (replica: {})", by.cell()),
                     (None, "local") => "local".to_owned(),
-                    (None, durability) => format!("{durability} (alone now)"),
+                    (None, durability) => format!("{durability} (no synchronous replica)"),
                 },
             ]);
         }

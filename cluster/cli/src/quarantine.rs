@@ -125,14 +125,14 @@ impl Act {
         let mut client = Client::connect(&self.address).await?;
         let is_filtered = self.filter.is_some();
         if named.is_empty() && !is_filtered {
-            return Err(Failed("name the tasks as `list` shows them, or give a condition".into()));
+            return Err(Failed("specify tasks as `list` shows them, or a filter".into()));
         }
         let mut names = named.clone();
         if is_filtered {
             let matching = client.list(&self.filter, &named).await?;
             let matching: Vec<TaskName> = matching.iter().filter_map(|task| parse(&task.task).ok()).collect();
             if let Some(other) = named.iter().find(|name| !matching.contains(name)) {
-                return Err(Failed(format!("task {} is not among those that match; nothing was done", show(other))));
+                return Err(Failed(format!("task {} does not match the filters; nothing was done", show(other))));
             }
             names = matching;
         }
@@ -175,7 +175,7 @@ impl<'a> Client<'a> {
         let mut found = Vec::new();
         loop {
             let page = self.service.list_quarantined(request.clone()).await;
-            let page = page.map_err(|status| self.address.failed("list what is in quarantine", &status))?.into_inner();
+            let page = page.map_err(|status| self.address.failed("list quarantined tasks", &status))?.into_inner();
             found.extend(page.tasks.into_iter().map(Task::from));
             request.next_page_token = page.next_page_token;
             if request.next_page_token.is_empty() {
@@ -189,11 +189,11 @@ impl<'a> Client<'a> {
         let outcomes = match verb {
             Verb::Retry => {
                 let answer = self.service.retry_quarantined(RetryQuarantinedRequest { tasks, dry_run }).await;
-                answer.map_err(|status| failed("try tasks again", status))?.into_inner().outcomes
+                answer.map_err(|status| failed("retry tasks", status))?.into_inner().outcomes
             }
             Verb::Skip => {
                 let answer = self.service.skip_quarantined(SkipQuarantinedRequest { tasks, dry_run }).await;
-                answer.map_err(|status| failed("let tasks go", status))?.into_inner().outcomes
+                answer.map_err(|status| failed("skip tasks", status))?.into_inner().outcomes
             }
         };
         Ok(outcomes.into_iter().map(Outcome::from).collect())
@@ -207,7 +207,7 @@ pub(super) fn show(name: &TaskName) -> String {
 
 fn parse(text: &str) -> Result<TaskName, String> {
     let parts = text.split_once('-').and_then(|(shard, task)| Some((shard.parse().ok()?, task.parse().ok()?)));
-    let (shard_id, task_id) = parts.ok_or_else(|| format!("{text:?} is no task: a listing names them SHARD-TASK"))?;
+    let (shard_id, task_id) = parts.ok_or_else(|| format!("{text:?} is not a task name: expected SHARD-TASK"))?;
     Ok(TaskName { shard_id, task_id })
 }
 

@@ -73,7 +73,7 @@ impl Task {
     fn why(&self) -> String {
         match (&self.cause, &self.behind) {
             (Some(cause), _) => cause.to_string(),
-            (None, Some(behind)) => format!("waits behind {behind}"),
+            (None, Some(behind)) => format!("queued behind {behind}"),
             (None, None) => "waits".to_owned(),
         }
     }
@@ -82,7 +82,7 @@ impl Task {
 impl fmt::Display for Listing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.tasks.is_empty() {
-            return f.write_str("Nothing is in quarantine.");
+            return f.write_str("No tasks are in quarantine.");
         }
         if self.details {
             return self.tasks.iter().try_for_each(|task| write!(f, "{task}"));
@@ -136,16 +136,16 @@ pub(super) struct Outcome {
 impl fmt::Display for Done {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.outcomes.is_empty() {
-            return f.write_str("No task matches; nothing is done.");
+            return f.write_str("No task matches; nothing was done.");
         }
         if self.dry_run {
-            writeln!(f, "Nothing was done. This is what would be; name the tasks, or add --yes:\n")?;
+            writeln!(f, "Dry run: nothing was done. To apply these actions, name the tasks or add --yes:\n")?;
         }
         let mut table = Table::new(&["TASK", "WHAT"]);
         for Outcome { task, action, behind } in &self.outcomes {
             let what = match (*action, behind) {
-                ("waits", Some(behind)) => format!("waits behind {behind}, and is tried after it"),
-                ("not-there", _) => "is not there: it was applied or skipped, or never was".to_owned(),
+                ("waits", Some(behind)) => format!("queued behind {behind}, and retried after it"),
+                ("not-there", _) => "not found: already applied or skipped, or never quarantined".to_owned(),
                 (action, _) => action.to_owned(),
             };
             table.row([task.clone(), what]);

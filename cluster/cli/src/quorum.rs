@@ -191,20 +191,20 @@ impl Group {
     /// Describe whether the quorum is available, and how many more failures it tolerates.
     pub(super) fn strength(&self) -> String {
         let more = match (&self.leader, self.spare) {
-            (None, _) => "no majority, so nothing can be decided.".to_owned(),
-            (Some(leader), 0) => format!("{leader} leads. If one more member is lost, nothing can be decided."),
-            (Some(leader), spare) => format!("{leader} leads. {spare} more can be lost."),
+            (None, _) => "no majority, so no decisions can be made.".to_owned(),
+            (Some(leader), 0) => format!("{leader} is the leader. No further member failure can be tolerated."),
+            (Some(leader), spare) => format!("{leader} is the leader. Member failures tolerated: {spare}."),
         };
-        if self.paused { format!("{more}\nPaused: nothing moves by itself.\n") } else { more + "\n" }
+        if self.paused { format!("{more}\nAutomatic failover is paused.\n") } else { more + "\n" }
     }
 }
 
 impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.members.is_empty() {
-            return writeln!(f, "There is no quorum. `meridian quorum add` makes one.");
+            return writeln!(f, "No quorum is configured. Create one with `meridian quorum add`.");
         }
-        let mut table = Table::new(&["MEMBER", "KIND", "ADDRESS", "LAST HEARD", "TROUBLE"]);
+        let mut table = Table::new(&["MEMBER", "KIND", "ADDRESS", "LAST CONTACT", "TROUBLE"]);
         for member in &self.members {
             let kind = match (member.witness, member.votes) {
                 (_, false) => "joining",

@@ -88,7 +88,7 @@ impl Returned {
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let name = &self.namespace;
         if self.close && !self.yes && output == Output::Json {
-            return Err(Failed(format!("nobody is asked with --output json: say --yes to close runs of {name}")));
+            return Err(Failed(format!("cannot prompt with --output json: use --yes to close runs of {name}")));
         }
         // A page of history may be large.
         let client = Client::new(self.address.connect().await?).max_decoding_message_size(usize::MAX);
@@ -102,7 +102,7 @@ impl Returned {
         }
         let count = found.runs.len();
         if !self.yes && !ask(&format!("Close {count} of namespace {name}?", count = runs(count))) {
-            return Err(Failed("no run was closed (--yes does not ask)".to_owned()));
+            return Err(Failed("no run was closed (use --yes to skip the prompt)".to_owned()));
         }
         self.close(&client, &mut found.runs).await?;
         match output {
@@ -112,7 +112,7 @@ impl Returned {
     }
 
     async fn look(&self, client: &Client) -> Result<Found, Failed> {
-        let doing = format!("look at the runs of namespace {}", self.namespace);
+        let doing = format!("check the runs of namespace {}", self.namespace);
         let gap = match self.gap {
             Some(gap) => gap,
             None => self.retention(client.clone(), &doing).await?,
@@ -148,8 +148,7 @@ impl Returned {
         let described = described.map_err(|status| self.address.failed(doing, &status))?.into_inner();
         let retention = described.config.and_then(|config| config.workflow_execution_retention_ttl);
         let retention = Some(duration(retention.as_ref())).filter(|retention| !retention.is_zero());
-        retention
-            .ok_or_else(|| Failed(format!("cannot {doing}: the server does not say how long it keeps them; say --gap")))
+        retention.ok_or_else(|| Failed(format!("cannot {doing}: the server reports no retention period; use --gap")))
     }
 
     /// The visibility query for open runs that started before `before`.
@@ -223,8 +222,8 @@ impl Returned {
         let (name, address) = (&self.namespace, &self.address.address);
         match active_cluster_in(status.code().into(), status.details()) {
             Some(active) => Failed(format!(
-                "namespace {name} is active in cluster {active}, and {address} does not pass calls on: ask cluster \
-                 {active} itself (--address)"
+                "namespace {name} is active in cluster {active}, and {address} does not forward calls: send the \
+                     command to cluster {active} (--address)"
             )),
             None => self.address.failed(&format!("close runs of namespace {name}"), status),
         }
@@ -252,12 +251,9 @@ impl fmt::Display for Found {
         let Self { namespace, gap_seconds, runs } = self;
         let gap = time::option(Duration::try_from_secs_f64(*gap_seconds).unwrap_or(Duration::MAX));
         if runs.is_empty() {
-            return write!(
-                f,
-                "In namespace {namespace} no open run stood still for more than {gap} while something was due."
-            );
+            return write!(f, "No open run in namespace {namespace} stalled for more than {gap} while work was due.");
         }
-        let mut table = Table::new(&["WORKFLOW", "RUN", "STARTED", "STOOD STILL FROM", "UNTIL", "OWED"]);
+        let mut table = Table::new(&["WORKFLOW", "RUN", "STARTED", "STALLED FROM", "UNTIL", "OWED"]);
         for run in runs {
             table.row([
                 run.workflow_id.cell(),
@@ -270,11 +266,9 @@ impl fmt::Display for Found {
         }
         writeln!(
             f,
-            "{table}\n\
-             Nothing happened in these runs for more than {gap} although something was due: they may have been over, and \
-             have come back.\n\
-             A healthy run looks the same after a long outage without a failover, after a long time without workers, or \
-             when an activity takes that long."
+            "{table}\nThese runs stalled for more than {gap} although work was due: they may be stale copies of \
+                 closed runs.\nA healthy run looks the same after a long outage without a failover, after a long \
+                 time without workers, or when an activity takes that long."
         )
     }
 }
@@ -287,7 +281,7 @@ fn closed(runs: &[Run]) -> usize {
 fn told(closed: usize, found: usize) -> String {
     match found - closed {
         0 => format!("{} closed.\n", runs(found)),
-        _ => format!("{closed} of {} closed. The others were over by then.\n", runs(found)),
+        _ => format!("{closed} of {} closed. The others had already ended.\n", runs(found)),
     }
 }
 
@@ -303,7 +297,7 @@ fn shown(time: Timestamp) -> String {
 /// Parse `--gap`. Zero is rejected: every run that makes progress has work due, so all of them would match.
 fn parse(text: &str) -> Result<Duration, String> {
     match time::parse(text)? {
-        Duration::ZERO => Err("it must be longer than nothing".to_owned()),
+        Duration::ZERO => Err("must be greater than zero".to_owned()),
         gap => Ok(gap),
     }
 }

@@ -3,7 +3,7 @@
 //! If only one side expects TLS, the connection can break in many ways: immediately or on the first call, with or
 //! without an error. To give an accurate diagnosis, this module opens its own connection to the address.
 
-#![allow(clippy::disallowed_methods, reason = "a command is a process of its own, and lives in the real world")]
+#![allow(clippy::disallowed_methods, reason = "CLI commands run as separate processes, never in the simulator")]
 
 use std::{io, time::Duration};
 

@@ -320,11 +320,11 @@ impl fmt::Display for Known {
                 cluster.age(),
             ]);
         }
-        writeln!(f, "As cluster {} knows them:\n\n{table}", self.cluster)?;
+        writeln!(f, "Status as seen by cluster {}:\n\n{table}", self.cluster)?;
         for CatchingUp { namespace, waits_for } in &self.catching_up {
             let others = Text::cells(waits_for, ", ");
-            let others = if others.is_empty() { others } else { format!(", waits for {others}") };
-            writeln!(f, "Catching up after a restore: namespace {namespace}{others}.")?;
+            let others = if others.is_empty() { others } else { format!(", waiting for {others}") };
+            writeln!(f, "Resyncing after a restore: namespace {namespace}{others}.")?;
         }
         for Removal { namespace, runs } in &self.removals {
             writeln!(f, "Being deleted: namespace {namespace}, about {runs} runs left.")?;
@@ -345,11 +345,11 @@ impl fmt::Display for Known {
         }
         table.fmt(f)?;
         if self.quorum.exists() {
-            write!(f, "\nThe quorum: {}", self.quorum.strength())?;
+            write!(f, "\nQuorum: {}", self.quorum.strength())?;
             let moved = self.namespaces.iter().filter(|namespace| namespace.policy == "automatic");
             let moved: Vec<_> = moved.map(|namespace| namespace.name.clone()).collect();
             if !moved.is_empty() {
-                writeln!(f, "It moves {}.", Text::cells(&moved, ", "))?;
+                writeln!(f, "Namespaces with automatic failover: {}.", Text::cells(&moved, ", "))?;
             }
         }
         self.collisions.iter().try_for_each(|collision| write!(f, "\nWrong: {}\n", collision.text))
@@ -370,8 +370,8 @@ impl Cluster {
     fn age(&self) -> String {
         let written = |time| seconds(Duration::try_from_secs_f64(time).unwrap_or_default());
         match (self.is_lag_unknown, self.last_heard_seconds) {
-            (true, Some(ago)) => format!("unknown, last heard {} ago", written(ago)),
-            (true, None) => "unknown, not heard since the start".to_owned(),
+            (true, Some(ago)) => format!("unknown, last contact {} ago", written(ago)),
+            (true, None) => "unknown, no contact since startup".to_owned(),
             (false, _) => self.lag.map_or_else(|| "-".to_owned(), |lag| written(lag.seconds)),
         }
     }
@@ -390,9 +390,9 @@ impl fmt::Display for Link {
         f.write_str(match self {
             Self::Itself => "itself",
             Self::Connected => "connected",
-            Self::Seeding => "being re-seeded",
+            Self::Seeding => "resyncing",
             Self::Unreachable => "unreachable",
-            Self::Gap => "to be re-seeded",
+            Self::Gap => "needs resync",
             Self::Disabled => "disabled",
             Self::Unknown => "unknown",
         })
@@ -537,8 +537,8 @@ orders     b       b a       12       registered
     fn a_peer_that_missed_too_much_is_shown_so() {
         let link = |peer: PeerStatus| known(Some(&[peer])).clusters[1].link.to_string();
         let peer = PeerStatus { cluster_name: "b".into(), has_gap: true, ..Default::default() };
-        assert_eq!(link(peer.clone()), "to be re-seeded");
-        assert_eq!(link(PeerStatus { connected: true, seeding_namespaces: 2, ..peer }), "being re-seeded");
+        assert_eq!(link(peer.clone()), "needs resync");
+        assert_eq!(link(PeerStatus { connected: true, seeding_namespaces: 2, ..peer }), "resyncing");
     }
 
     #[test]

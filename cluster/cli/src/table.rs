@@ -15,7 +15,7 @@ impl Table {
 
     /// Add a row.
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
-        assert_eq!(cells.len(), self.rows[0].len(), "a row is as long as the header");
+        assert_eq!(cells.len(), self.rows[0].len(), "a row must have as many cells as the header");
         self.rows.push(cells.into());
     }
 }

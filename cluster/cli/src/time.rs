@@ -13,9 +13,9 @@ pub(super) fn parse(text: &str) -> Result<Duration, String> {
         "" | "s" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
-        _ => return Err("a time is written like 250ms, 10s, 2m or 1h; a number alone is seconds".to_owned()),
+        _ => return Err("expected a duration such as 250ms, 10s, 2m or 1h; a bare number means seconds".to_owned()),
     };
-    let number: u64 = number.parse().map_err(|_| "a time begins with a number".to_owned())?;
+    let number: u64 = number.parse().map_err(|_| "a duration must start with a number".to_owned())?;
     Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
 }
 

@@ -93,14 +93,14 @@ impl Verify {
             }
         }
         if !is_over {
-            return Err(Failed(format!("cannot {doing}: the server stopped in the middle of it; try again")));
+            return Err(Failed(format!("cannot {doing}: the server closed the stream early; try again")));
         }
         verified.write(output)?;
         match verified.different - verified.moving {
             0 if verified.moving == 0 || verified.caught_up => Ok(()),
-            0 => Err(Failed(
-                "what was written before has not been acknowledged; nobody knows whether they will agree".into(),
-            )),
+            0 => {
+                Err(Failed("replication has not caught up, so it is unknown whether the clusters will converge".into()))
+            }
             1 => Err(Failed("1 run differs".into())),
             different => Err(Failed(format!("{different} runs differ"))),
         }
@@ -172,11 +172,11 @@ impl fmt::Display for Verified {
              in {seconds:.2} s."
         )?;
         if *different == 0 {
-            return writeln!(f, "Both hold the same.");
+            return writeln!(f, "The clusters are consistent.");
         }
         writeln!(f, "{different} runs differ; {moving} of them were still changing.")?;
         if !self.caught_up {
-            writeln!(f, "Not everything that was written before has been acknowledged: try again, or wait longer.")?;
+            writeln!(f, "Replication has not caught up: try again, or increase --patience.")?;
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ impl Visibility {
     /// [`Failed`] if the server rejects the request or is unreachable.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let Self::Rebuild(Rebuild { index, attach, address }) = self;
-        let failed = |status| address.failed("rebuild lists", &status);
+        let failed = |status| address.failed("rebuild visibility", &status);
         let mut client = VisibilityServiceClient::new(address.connect().await?);
         let mut number = None;
         if !attach {
@@ -67,10 +67,10 @@ impl Visibility {
         loop {
             let rebuild = client.describe_rebuild(DescribeRebuildRequest {}).await.map_err(failed)?.into_inner();
             if rebuild.number == 0 {
-                return Err(Failed("no rebuild was begun".into()));
+                return Err(Failed("no rebuild has been started".into()));
             }
             if *number.get_or_insert(rebuild.number) != rebuild.number {
-                return Err(Failed("another rebuild has taken the place of this one".into()));
+                return Err(Failed("this rebuild was superseded by another one".into()));
             }
             let standing = Standing { indexes: rebuild.indexes.into_iter().map(Progress::of).collect() };
             if standing.indexes.iter().all(|index| index.shards_left == 0) {

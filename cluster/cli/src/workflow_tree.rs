@@ -86,7 +86,7 @@ impl WorkflowTree {
         let state = AdminServiceClient::new(channel).describe_mutable_state(request).await;
         let state = state.map_err(|status| self.address.failed(&doing, &status))?.into_inner();
         let run = histories(state).and_then(|histories| self.read(&execution, &histories));
-        run.ok_or_else(|| Failed(format!("cannot {doing}: the server does not say which branches it has")))?
+        run.ok_or_else(|| Failed(format!("cannot {doing}: the server returned no valid version history")))?
             .write(output)
     }
 

@@ -107,7 +107,10 @@ impl S3 {
         let region = section.required_text("region", "the region of the buckets", report);
         let endpoint = section.text("endpoint", report)?;
         if !endpoint.is_empty() && !["http://", "https://"].iter().any(|scheme| endpoint.starts_with(scheme)) {
-            report.problem(section.path("endpoint"), "is no URL; one that begins with https:// or http:// is required");
+            report.problem(
+                section.path("endpoint"),
+                "is not a URL; one that begins with https:// or http:// is required",
+            );
         }
         section.inert("logLevel", "the server logs what fails", report);
         let is_usual = !section.has("s3ForcePathStyle") && !endpoint.is_empty();

@@ -67,7 +67,7 @@ impl Authorization {
                 section.and_then(|section| Decider::read(section, report)).map(Some)
             }
             Authorizer::Nobody | Authorizer::Roles => {
-                section.inert("external", "only authorizer: external asks it", report);
+                section.inert("external", "it is only used with authorizer: external", report);
                 Some(None)
             }
         };
@@ -143,7 +143,7 @@ fn read_certificates(mut section: Section<'_>, report: &mut Report) -> Option<BT
 
 impl Decider {
     fn read(mut section: Section<'_>, report: &mut Report) -> Option<Self> {
-        let url = section.required_text("url", "the URL of the service that decides", report);
+        let url = section.required_text("url", "the URL of the external authorizer", report);
         let patience = section.duration("timeout", report);
         let remembered = section.duration("remember", report);
         let path = section.path("url");

@@ -66,11 +66,14 @@ impl Keyspace {
     }
 
     pub(crate) fn read(mut section: Section<'_>, report: &mut Report) -> Option<Self> {
-        let hosts = section.required_text("hosts", "a list of hosts with commas", report);
+        let hosts = section.required_text("hosts", "a comma-separated list of hosts", report);
         let nodes = hosts.zip(section.port("port", report)).and_then(|(hosts, port)| {
             let nodes = Self::nodes(&hosts, port);
             if nodes.is_none() {
-                report.problem(section.path("hosts"), format!("is {hosts:?}; a list of hosts with commas is required"));
+                report.problem(
+                    section.path("hosts"),
+                    format!("is {hosts:?}; a comma-separated list of hosts is required"),
+                );
             }
             nodes
         });
@@ -88,10 +91,10 @@ impl Keyspace {
         let [connect_timeout, timeout] =
             ["connectTimeout", "timeout"].map(|key| section.duration(key, report).filter(|time| !time.is_zero()));
         let levels = section.section("consistency", report).and_then(|levels| read_consistency(levels, report));
-        section.inert("writeTimeout", "timeout holds for writes, too", report);
+        section.inert("writeTimeout", "timeout applies to writes, too", report);
         section.inert("allowedAuthenticators", "every authenticator gets the user and the password", report);
         for key in ["disableInitialHostLookup", "addressTranslator"] {
-            section.refused(key, "does not exist yet; nodes are reached at the addresses that they name", report);
+            section.refused(key, "does not exist yet; nodes are reached at the addresses that they advertise", report);
         }
         section.finish(report);
         let (is_quorum_global, is_serial_global) = levels?;

@@ -97,7 +97,7 @@ fn read_entries(
         if name == own {
             found = entry;
         } else if let Some(entry) = entry.filter(|entry| entry.is_enabled) {
-            let text = "is only asked after a restore: clusters are joined with temporal operator cluster upsert";
+            let text = "is only contacted after a restore: clusters are joined with temporal operator cluster upsert";
             report.notice(entries.path(name), text);
             peers.insert(name.to_owned(), entry.rpc_address);
         } else {
@@ -124,7 +124,7 @@ fn read_entry(mut entry: Section<'_>, is_own: bool, increment: Option<i64>, repo
         text => text.and_then(|text| dialled(&entry, "httpAddress", text, report)).map(Some),
     };
     if is_own {
-        entry.inert("rpcName", "the service that answers is always the frontend", report);
+        entry.inert("rpcName", "the service that is called is always the frontend", report);
         if enabled == Some(false) && entry.names().any(|key| key == "enabled") {
             report.notice(entry.path("enabled"), "has no effect: a cluster is always enabled for itself");
         }

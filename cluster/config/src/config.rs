@@ -162,18 +162,19 @@ fn report_collisions(frontend: &Frontend, host: Option<&Host>, metrics: Option<S
     }
 }
 
-const NO_GOSSIP_KEY: &str = "is missing; with global.tls.internode a file with a key is required, or whoever reaches the \
-                             port of gossip is heard";
+const NO_GOSSIP_KEY: &str = "is missing; with global.tls.internode a key file is required, or anyone who can reach the gossip port can send \
+     gossip";
 
-const ONE_OWNER: &str = "is SQLite, which one process has for itself; several share a database of PostgreSQL \
-                         (pluginName: postgres12) or MariaDB (pluginName: mysql8)";
+const ONE_OWNER: &str = "is SQLite, which only one process can use; several processes need a shared PostgreSQL (pluginName: postgres12) \
+     or MariaDB (pluginName: mysql8) database";
 
 /// Parts of Temporal's configuration that this server does not have.
 const WITHOUT_EFFECT: [(&str, &str); 3] = [
     ("publicClient", "the server's own workers share its process"),
     (
         "otel",
-        "spans go where OTEL_EXPORTER_OTLP_ENDPOINT says, if the program was built with otel; metrics are served to Prometheus",
+        "spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT if the binary was built with otel; metrics are \
+             served to Prometheus",
     ),
     ("visibility", "search attributes are added at run time"),
 ];

@@ -55,7 +55,7 @@ impl Database {
             false => Some(DEFAULT_CONNECTIONS),
         };
         let lifetime = sql.duration("maxConnLifetime", report);
-        sql.inert("maxIdleConns", "a connection that nobody uses is closed after a minute", report);
+        sql.inert("maxIdleConns", "idle connections are closed after a minute", report);
         sql.inert("taskScanPartitions", "task queues are not kept in tables of their own", report);
         if sql.is_set("connectAttributes") {
             let attributes = sql.section("connectAttributes", report);
@@ -143,7 +143,7 @@ fn read_attributes(mut attributes: Section<'_>, server: Server, report: &mut Rep
     };
     for name in attributes.names() {
         if name.starts_with("ssl") || name == "tls" {
-            attributes.refused(name, "is not read here; say it in tls", report);
+            attributes.refused(name, "is not read here; set it in tls", report);
         } else {
             attributes.inert(name, &format!("the server chooses how it uses {name_of}"), report);
         }

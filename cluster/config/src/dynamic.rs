@@ -40,7 +40,7 @@ impl DynamicFile {
         if path.is_empty() {
             if asks {
                 let [at, _] = at;
-                report.problem(at, "is missing; the file that is to be looked at is required");
+                report.problem(at, "is missing; the file to poll is required");
                 return None;
             }
             return Some(None);
@@ -376,7 +376,7 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
         setting => entry.integer("value", setting.range(), report),
     };
     if let Some((value, most)) = value.as_mut().zip(setting.most()).filter(|(value, most)| most < *value) {
-        report.notice(entry.path("value"), format!("is {value} and counts as {most}, the most that there can be"));
+        report.notice(entry.path("value"), format!("is {value} and is clamped to the maximum, {most}"));
         *value = most;
     }
     let constraints = read_constraints(&mut entry, setting.is_by_namespace(), report);

@@ -46,7 +46,7 @@ fn load_as<T>(
 ) -> Result<(T, Vec<Notice>), LoadError> {
     let bytes = read(path).map_err(|error| LoadError::Unreadable { path: path.to_owned(), error })?;
     let parsed = if MAX_FILE_BYTES < bytes.len() {
-        Err(vec![whole_file(format!("is longer than {MAX_FILE_BYTES} bytes, the most that a configuration may be"))])
+        Err(vec![whole_file(format!("is longer than {MAX_FILE_BYTES} bytes, the maximum size of a configuration"))])
     } else {
         text(bytes).map_err(|problem| vec![whole_file(problem)]).and_then(|text| parse(&text))
     };

@@ -110,7 +110,7 @@ fn read_headers(rpc: &mut Section<'_>, report: &mut Report) -> Option<Vec<String
     };
     let wrong: Vec<_> = headers.iter().filter(|(_, header)| !is_name(header)).collect();
     for (at, header) in &wrong {
-        let problem = format!("is {header:?}; the name of a header is required, or its beginning and *");
+        let problem = format!("is {header:?}; a header name is required, or a prefix followed by *");
         report.problem(format!("{}[{at}]", rpc.path(HEADERS)), problem);
     }
     wrong.is_empty().then(|| headers.into_iter().map(|(_, header)| header).collect())

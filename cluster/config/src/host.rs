@@ -62,8 +62,8 @@ impl Membership {
         if let Some(Some(time)) = failure_detection
             && !DETECTIONS.contains(&time)
         {
-            let problem = "is not from 200ms to 1m: a process that is missed sooner would be taken for dead whenever it is \
-                           slow";
+            let problem =
+                "is not from 200ms to 1m: with a shorter time a process would be declared dead whenever it is slow";
             report.problem(membership.path("failureDetection"), problem);
         }
         let broadcast = broadcast.and_then(|text| match text.as_str() {
@@ -119,7 +119,7 @@ impl Ports {
         let http = rpc.port("httpPort", report);
         let gossip = if service == INTERNAL_FRONTEND {
             rpc.port("membershipPort", report);
-            rpc.inert("membershipPort", "gossip is heard at services.frontend.rpc.membershipPort", report);
+            rpc.inert("membershipPort", "gossip uses services.frontend.rpc.membershipPort", report);
             frontend_gossip
         } else {
             rpc.required_port("membershipPort", report)
@@ -130,7 +130,7 @@ impl Ports {
         for key in TUNING {
             rpc.inert(key, "connections are not tuned from the file", report);
         }
-        rpc.inert(HEADERS, "only a frontend answers the API over HTTP", report);
+        rpc.inert(HEADERS, "only a frontend serves the HTTP API", report);
         rpc.finish(report);
         let (ip, grpc, http, gossip) = (ip?, grpc?, http?, gossip?);
         Some(Self {

@@ -102,7 +102,7 @@ impl Persistence {
         let Datastore::Database(location) = stores.get(named[0].1.as_str())? else {
             report.problem(
                 "persistence.defaultStore".to_owned(),
-                "is a search engine, which holds lists alone; sql or cassandra is required",
+                "is a search engine, which can only hold visibility records; sql or cassandra is required",
             );
             return None;
         };
@@ -127,7 +127,10 @@ fn lists(
         let path = format!("persistence.{key}");
         let place = match stores.get(name.as_str())? {
             Datastore::Database(Location::Cassandra(_)) => {
-                report.problem(path, "must name a datastore with sql or elasticsearch: Cassandra holds no lists");
+                report.problem(
+                    path,
+                    "must name a datastore with sql or elasticsearch: Cassandra cannot hold visibility records",
+                );
                 return None;
             }
             Datastore::Database(location) if location == default => ListsIn::Store,
@@ -166,13 +169,13 @@ fn read_datastores<'a>(
 
 fn read_datastore(mut store: Section<'_>, report: &mut Report) -> Option<Datastore> {
     store.refused("customDatastore", "does not exist; there are sql, cassandra and elasticsearch", report);
-    store.inert("faultInjection", "a server does not contain its own faults", report);
+    store.inert("faultInjection", "the server has no fault injection", report);
     let kinds: Vec<_> = ["sql", "cassandra", "elasticsearch", "customDatastore"]
         .into_iter()
         .filter(|kind| store.is_set(kind))
         .collect();
     if let [first, second, ..] = kinds[..] {
-        report.problem(store.path(second), format!("stands beside {first}; a datastore is of one kind"));
+        report.problem(store.path(second), format!("is given together with {first}; a datastore has one kind"));
     }
     let kind = kinds.first().copied().unwrap_or("sql");
     let section = store.section(kind, report);

@@ -72,7 +72,7 @@ impl Report {
         problems.iter_mut().for_each(|problem| problem.line = self.line(&problem.path));
         notices.iter_mut().for_each(|notice| notice.line = self.line(&notice.path));
         if problems.is_empty() {
-            Ok((value.expect("what could not be read was reported"), notices))
+            Ok((value.expect("a missing value must have a reported problem"), notices))
         } else {
             Err(problems)
         }

@@ -38,7 +38,7 @@ impl SearchIndex {
             if name.as_deref().is_some_and(|name| !Self::is_name(name)) {
                 report.problem(
                     indices.path("visibility"),
-                    "is no name of an index; small letters, digits and - _ . are allowed",
+                    "is not a valid index name; lowercase letters, digits and - _ . are allowed",
                 );
             }
             indices.refused(

@@ -329,7 +329,7 @@ pub(crate) mod tests {
         let node = yaml::parse(text, &mut report).expect(text);
         let section = Section::new(part.to_owned(), &node, &mut report);
         let value = section.and_then(|section| read(section, &mut report));
-        assert!(value.is_some() || !report.lines().is_empty(), "nothing came of it and nothing was said: {text}");
+        assert!(value.is_some() || !report.lines().is_empty(), "no value and no problem: {text}");
         (value, report.lines())
     }
 

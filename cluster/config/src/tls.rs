@@ -140,7 +140,7 @@ fn read_internode(
 ) -> Option<Option<Internode>> {
     if services.is_none() {
         for key in ["server", "client", "hostOverrides"] {
-            group.inert(key, "one process is the whole cluster, and calls nobody of its own", report);
+            group.inert(key, "one process is the whole cluster, so there are no internode calls", report);
         }
         group.finish_strictly(report);
         return Some(None);
@@ -157,7 +157,8 @@ fn read_internode(
     match (server?, client?) {
         (Some(server), client) => {
             if !server.require_client {
-                let text = "is not set: whoever reaches the port for the other processes is taken for one of them";
+                let text =
+                    "is not set: anyone who can reach the internode port is treated as a process of this cluster";
                 report.notice(path.replace("certFile", "requireClientAuth"), text);
             }
             let client = client.expect("there is an identity");
@@ -200,7 +201,7 @@ fn read_remote(mut section: Section<'_>, report: &mut Report) -> Option<BTreeMap
             (_, None) => {}
         }
         if !is_pattern(name) {
-            report.problem(section.path(name), "is no host:port, host or *.domain");
+            report.problem(section.path(name), "is not host:port, host or *.domain");
             all = None;
         }
     }
@@ -239,15 +240,16 @@ fn read_server(mut section: Section<'_>, report: &mut Report) -> Option<Option<T
     section.finish_strictly(report);
     let (identity, client_authorities, require_client) = (identity?, authorities?, require?);
     if identity.is_none() && (require_client || !client_authorities.is_empty()) {
-        report.problem(certificate, "is missing; without a certificate of its own a server asks nobody for one");
+        report
+            .problem(certificate, "is missing; a server needs a certificate of its own to request client certificates");
         return None;
     }
     if require_client && client_authorities.is_empty() {
-        report.problem(callers, "is missing; with requireClientAuth somebody has to vouch for callers");
+        report.problem(callers, "is missing; requireClientAuth needs a CA to verify client certificates");
         return None;
     }
     if !require_client && !client_authorities.is_empty() {
-        report.notice(path, "is not set: callers who show no certificate are answered as well");
+        report.notice(path, "is not set: clients without a certificate are accepted as well");
     }
     let made = |identity| TlsServer { identity, client_authorities, require_client, host_overrides: BTreeMap::new() };
     Some(identity.map(made))

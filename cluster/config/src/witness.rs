@@ -63,7 +63,7 @@ impl Witness {
             let name = section.required_text("name", "the name of the witness", report);
             let (ip, port) = (read_ip(&mut section, report), section.required_port("grpcPort", report));
             let address = section.required_text("rpcAddress", "the address as clusters reach it", report);
-            let file = section.required_text("file", "the path of the file in which it remembers", report);
+            let file = section.required_text("file", "the path of the state file", report);
             if let Some(wrong) = address.as_ref().filter(|address| !address::can_be_dialled(address)) {
                 report.problem(section.path("rpcAddress"), format!("is {wrong:?}; host:port is required"));
                 return None;

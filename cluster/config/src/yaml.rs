@@ -139,7 +139,7 @@ fn look_at_keys(node: &Node, path: &str, report: &mut Report) {
             }
         }
         Node::Text(text) if template::has_action(text) => {
-            report.notice(path.to_owned(), "holds {{ ... }}, and templates are not rendered: it is taken as it stands");
+            report.notice(path.to_owned(), "contains {{ ... }}, and templates are not rendered: it is used literally");
         }
         _ => {}
     }

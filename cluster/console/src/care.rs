@@ -63,14 +63,14 @@ pub(super) async fn settle(way: Way, id: &str, is_skipped: bool) -> Result<(), S
         }
     };
     match outcomes.first().map(Outcome::action) {
-        Some(Action::NotThere) | None => Err(Status::not_found(format!("task {id} is not in quarantine any more"))),
+        Some(Action::NotThere) | None => Err(Status::not_found(format!("task {id} is no longer in quarantine"))),
         Some(_) => Ok(()),
     }
 }
 
 fn task(id: &str) -> Result<TaskName, Status> {
     let parts = id.split_once('-').and_then(|(shard, task)| Some((shard.parse().ok()?, task.parse().ok()?)));
-    let (shard_id, task_id) = parts.ok_or_else(|| Status::invalid_argument(format!("{id:?} names no task")))?;
+    let (shard_id, task_id) = parts.ok_or_else(|| Status::invalid_argument(format!("{id:?} is not a task name")))?;
     Ok(TaskName { shard_id, task_id })
 }
 
@@ -105,7 +105,7 @@ pub(super) async fn drills(way: Way) -> Result<View, Status> {
 pub(super) async fn drill(way: Way, id: &str) -> Result<String, Status> {
     let drill = DrillServiceClient::new(way).get_drill(GetDrillRequest { id: id.to_owned() }).await?.into_inner().drill;
     evidence_page(&drill.unwrap_or_default().evidence)
-        .map_err(|error| Status::internal(format!("another release wrote it: {error}")))
+        .map_err(|error| Status::internal(format!("the drill was recorded by a different release: {error}")))
 }
 
 #[derive(Template)]

@@ -110,7 +110,7 @@ impl Console {
         let host =
             head.uri.authority().map(|host| host.as_str().to_owned()).or_else(|| text(&head.headers, HOST.as_str()));
         if !(self.allows_host)(host.as_deref().unwrap_or_default()) {
-            return refusal(&Status::permission_denied("this name is not one of the server's"));
+            return refusal(&Status::permission_denied("this host name is not allowed by the server"));
         }
         let path = head.uri.path();
         match path {
@@ -143,7 +143,7 @@ impl Console {
             };
         }
         if head.method != Method::POST || !is_own(&head.headers, host.as_deref()) {
-            return refusal(&Status::permission_denied("only pages of the console may change anything"));
+            return refusal(&Status::permission_denied("changes are accepted only from the console's own pages"));
         }
         let form = match Limited::new(body, LARGEST_FORM).collect().await {
             Ok(form) => form.to_bytes(),
@@ -171,7 +171,7 @@ impl Console {
             ["journal"] => care::journal(way).await,
             ["hosts"] => care::hosts(way).await,
             ["sign-in"] => View::still("Sign in", &SignIn { why: "" }),
-            _ => Err(Status::not_found("there is no such page")),
+            _ => Err(Status::not_found("page not found")),
         }
     }
 
@@ -196,11 +196,11 @@ impl Console {
                 let mut answer = moved(PLACE);
                 let secure = if self.is_secure { "; Secure" } else { "" };
                 let cookie = format!("{TOKEN}={token}; Path={PLACE}; HttpOnly; SameSite=Strict{secure}");
-                let cookie = cookie.parse().map_err(|_| Status::invalid_argument("this is no token"))?;
+                let cookie = cookie.parse().map_err(|_| Status::invalid_argument("invalid token"))?;
                 answer.headers_mut().insert(SET_COOKIE, cookie);
                 Ok(answer)
             }
-            _ => Err(Status::not_found("there is no such form")),
+            _ => Err(Status::not_found("form not found")),
         }
     }
 
@@ -220,7 +220,7 @@ impl Console {
         });
         let body = StreamBody::new(events).boxed_unsync();
         let answer = Response::builder().header(CONTENT_TYPE, "text/event-stream").header(CACHE_CONTROL, "no-store");
-        answer.body(body).expect("the parts are constants")
+        answer.body(body).expect("the headers are constants")
     }
 }
 
@@ -269,9 +269,9 @@ fn refusal(status: &Status) -> Answer {
         Code::Unauthenticated => (StatusCode::UNAUTHORIZED, View::still("Sign in", &SignIn { why })),
         Code::PermissionDenied => (StatusCode::FORBIDDEN, View::still("Not allowed", &SignIn { why })),
         Code::NotFound => (StatusCode::NOT_FOUND, View::still("Not found", &Refusal { why })),
-        Code::InvalidArgument => (StatusCode::BAD_REQUEST, View::still("Not possible", &Refusal { why })),
+        Code::InvalidArgument => (StatusCode::BAD_REQUEST, View::still("Invalid request", &Refusal { why })),
         Code::FailedPrecondition | Code::Aborted => (StatusCode::CONFLICT, View::still("Refused", &Refusal { why })),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, View::still("Not now", &Refusal { why })),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, View::still("Unavailable", &Refusal { why })),
     };
     html(code, view.map_or_else(|status| status.message().to_owned(), |view| view.page()))
 }
@@ -279,18 +279,18 @@ fn refusal(status: &Status) -> Answer {
 fn html(code: StatusCode, page: String) -> Answer {
     let answer = Response::builder().status(code).header(CONTENT_TYPE, "text/html; charset=utf-8");
     let answer = answer.header(CONTENT_SECURITY_POLICY, POLICY).header(CACHE_CONTROL, "no-store");
-    answer.header("x-content-type-options", "nosniff").body(whole(page)).expect("the parts are constants")
+    answer.header("x-content-type-options", "nosniff").body(whole(page)).expect("the headers are constants")
 }
 
 fn asset(kind: &str, text: &'static str) -> Answer {
     let answer = Response::builder().header(CONTENT_TYPE, kind).header(CACHE_CONTROL, "no-cache");
-    answer.body(whole(text)).expect("the parts are constants")
+    answer.body(whole(text)).expect("the headers are constants")
 }
 
 /// A redirect to `to`.
 fn moved(to: &str) -> Answer {
     let answer = Response::builder().status(StatusCode::SEE_OTHER).header(LOCATION, to);
-    answer.body(whole("")).expect("a path is a header")
+    answer.body(whole("")).expect("a path is a valid header value")
 }
 
 fn whole(text: impl Into<Bytes>) -> UnsyncBoxBody<Bytes, Infallible> {

@@ -49,8 +49,8 @@ pub(super) async fn plan(way: Way, name: &str, to: &str) -> Result<View, Status>
     let plan = FailoverServiceClient::new(way).plan_failover(request).await?.into_inner();
     let lacks = plan.exposure.unwrap_or_default();
     let loss = match &plan.outage {
-        Some(_) => format!("{} does not answer, so it is not known what {to} lacks", plan.from_cluster),
-        None if lacks.events == 0 && !lacks.at_least => format!("{to} has everything"),
+        Some(_) => format!("{} does not respond, so the data loss (RPO) in {to} is unknown", plan.from_cluster),
+        None if lacks.events == 0 && !lacks.at_least => format!("{to} has all data (RPO 0)"),
         None => {
             let age = seconds(duration(lacks.age.as_ref()));
             let more = if lacks.at_least { " at least" } else { "" };
@@ -58,7 +58,7 @@ pub(super) async fn plan(way: Way, name: &str, to: &str) -> Result<View, Status>
         }
     };
     let page = Plan { name, from: plan.from_cluster, to, blockers: plan.blockers, loss };
-    View::still(format!("Move {name} to {to}"), &page)
+    View::still(format!("Fail over {name} to {to}"), &page)
 }
 
 impl Moves {
@@ -67,7 +67,7 @@ impl Moves {
         let to = asked.field("to").to_owned();
         if asked.field("how") == "forced" {
             if asked.field("sure") != "yes" {
-                return Err(Status::failed_precondition("a forced failover has to be confirmed"));
+                return Err(Status::failed_precondition("a forced failover must be confirmed"));
             }
             let replication_config =
                 NamespaceReplicationConfig { active_cluster_name: to.clone(), ..NamespaceReplicationConfig::default() };
@@ -77,14 +77,15 @@ impl Moves {
                 ..UpdateNamespaceRequest::default()
             };
             let moved = WorkflowServiceClient::new(way).update_namespace(request).await?.into_inner();
-            let text = format!("It is active in {to} at failover version {}, forced.", moved.failover_version);
+            let text =
+                format!("The namespace is active in {to} at failover version {}, forced.", moved.failover_version);
             self.note(name, Move { to, is_over: true, text });
             return Ok(());
         }
         let request =
             HandOverRequest { namespace: name.to_owned(), to_cluster: to.clone(), ..HandOverRequest::default() };
         let stages = FailoverServiceClient::new(way).hand_over(request).await?.into_inner();
-        self.note(name, Move { to: to.clone(), is_over: false, text: "It has begun.".to_owned() });
+        self.note(name, Move { to: to.clone(), is_over: false, text: "The failover has started.".to_owned() });
         let (moves, name) = (self.clone(), name.to_owned());
         spawn(Box::pin(async move { moves.follow(name, to, stages).await }));
         Ok(())
@@ -97,15 +98,17 @@ impl Moves {
                     let paused = seconds(duration(ended.writes_paused.as_ref()));
                     let active = &ended.active_cluster;
                     let text = match ended.result() {
-                        HandoverResult::Moved => format!("It is active in {active}. Writes paused for {paused}."),
-                        _ => format!("It is active in {active}: {}.", ended.reason),
+                        HandoverResult::Moved => {
+                            format!("The namespace is active in {active}. Writes paused for {paused}.")
+                        }
+                        _ => format!("The namespace is active in {active}: {}.", ended.reason),
                     };
                     (true, text)
                 }
                 Ok(Some(HandoverProgress { stage: Some(stage) })) => (false, progress(&stage, &to)),
                 Ok(Some(HandoverProgress { stage: None })) => continue,
-                Ok(None) => (true, "The server stopped telling how it goes.".to_owned()),
-                Err(status) => (true, format!("It is not known what became of it: {}.", status.message())),
+                Ok(None) => (true, "The server closed the progress stream.".to_owned()),
+                Err(status) => (true, format!("The outcome of the failover is unknown: {}.", status.message())),
             };
             self.note(&name, Move { to: to.clone(), is_over, text });
             if is_over {
@@ -121,9 +124,10 @@ impl Moves {
     /// The page with the progress of a namespace's latest failover.
     pub(super) fn show(&self, name: &str) -> Result<View, Status> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
-        let known = known.ok_or_else(|| Status::not_found("no failover of this namespace was begun here"))?;
+        let known =
+            known.ok_or_else(|| Status::not_found("no failover of this namespace was started from this console"))?;
         let page = Shown { name, is_over: known.is_over, text: &known.text };
-        View::live(format!("{name} moves to {}", known.to), &page)
+        View::live(format!("Failover of {name} to {}", known.to), &page)
     }
 }
 

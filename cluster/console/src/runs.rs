@@ -40,10 +40,10 @@ impl Diverged {
     fn sum(run: &Run) -> String {
         let sum = |count: fn(&Conflict) -> i64| run.conflicts.iter().map(count).sum::<i64>();
         let counts = [
-            (sum(|conflict| conflict.reapplied), "given to the winner"),
+            (sum(|conflict| conflict.reapplied), "reapplied to the winner"),
             (sum(|conflict| conflict.known), "known to the winner"),
             (sum(|conflict| conflict.discarded), "discarded"),
-            (sum(|conflict| conflict.pending), "not decided yet"),
+            (sum(|conflict| conflict.pending), "pending reapplication"),
         ];
         let said = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, fate)| format!("{count} {fate}"));
         said.collect::<Vec<_>>().join(", ")
@@ -56,7 +56,7 @@ pub(super) async fn diverged(way: Way, namespace: &str, asked: &Asked) -> Result
     let request = ListDivergencesRequest {
         namespace: namespace.to_owned(),
         page_size: PAGE,
-        next_page_token: place.map_err(|_| Status::invalid_argument("there is no such page"))?.into(),
+        next_page_token: place.map_err(|_| Status::invalid_argument("invalid page token"))?.into(),
         ..ListDivergencesRequest::default()
     };
     let answer = DivergenceServiceClient::new(way).list_divergences(request).await?.into_inner();
@@ -64,7 +64,7 @@ pub(super) async fn diverged(way: Way, namespace: &str, asked: &Asked) -> Result
         .filter(|token| !token.is_empty())
         .map(|token| BASE64_URL_SAFE_NO_PAD.encode(token));
     let runs = answer.runs.into_iter().map(Run::from).collect();
-    View::live(format!("What lost in {namespace}"), &Diverged { namespace: namespace.to_owned(), runs, after })
+    View::live(format!("Conflicts in {namespace}"), &Diverged { namespace: namespace.to_owned(), runs, after })
 }
 
 #[derive(Template)]
@@ -114,7 +114,7 @@ pub(super) async fn run(way: Way, namespace: &str, asked: &Asked) -> Result<View
 }
 
 #[derive(Template)]
-#[template(source = "<p>Name a workflow to see its branches.</p>", ext = "html")]
+#[template(source = "<p>Enter a workflow ID to see its branches.</p>", ext = "html")]
 struct Nothing {}
 
 /// Draw the branches of a run. Branches that lost to another run are left out.

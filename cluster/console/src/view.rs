@@ -28,13 +28,13 @@ impl View {
     pub(super) fn page(&self) -> String {
         let Self { title, top, body, is_live } = self;
         let layout = Layout { title, top, body, is_live: *is_live, links: &LINKS };
-        layout.render().expect("the template writes plain data")
+        layout.render().expect("the template renders plain data")
     }
 }
 
 /// Render a template.
 pub(super) fn render(template: &impl Template) -> Result<String, Status> {
-    template.render().map_err(|error| Status::internal(format!("the page cannot be written: {error}")))
+    template.render().map_err(|error| Status::internal(format!("cannot render the page: {error}")))
 }
 
 #[derive(Template)]

@@ -123,8 +123,8 @@ impl Quorum {
         let members = names.join(", ");
         let (is_led, is_paused) = (!answer.leader.is_empty(), decisions.is_paused);
         let sentence = match (is_led, is_paused) {
-            (false, _) => format!("Quorum of {members}: no majority, so nothing can be decided."),
-            (true, true) => format!("Quorum of {members}: paused, so nothing moves by itself."),
+            (false, _) => format!("Quorum of {members}: no majority, so no decisions can be made."),
+            (true, true) => format!("Quorum of {members}: automatic failover is paused."),
             (true, false) => format!("Quorum of {members}, led by {}.", answer.leader),
         };
         let automatic = |governed: &&Governed| governed.policy.as_ref().is_some_and(|it| it.mode() == Mode::Automatic);
@@ -132,8 +132,8 @@ impl Quorum {
         let (has_lease, is_well) = (answer.lease.is_some(), is_led && !is_paused);
         let lease = match (needs_lease, has_lease) {
             (false, _) => "",
-            (true, true) => " This cluster has a lease, so it answers for the namespaces that the quorum gave it.",
-            (true, false) => " This cluster has no lease, so it does not answer for namespaces that the quorum moves.",
+            (true, true) => " This cluster has a lease, so it serves the namespaces that the quorum assigned to it.",
+            (true, false) => " This cluster has no lease, so it does not serve namespaces with automatic failover.",
         };
         Self { sentence: sentence + lease, is_well: is_well && (has_lease || !needs_lease), findings: answer.findings }
     }
@@ -150,12 +150,12 @@ async fn clusters(way: &Way) -> Result<Vec<Cluster>, Status> {
     let status = StatusServiceClient::new(way.clone()).get_replication_status(GetReplicationStatusRequest {}).await?;
     let status = status.into_inner();
     let (peers, all) = (status.peers, status.clusters);
-    let mut clusters = vec![Cluster { name: own.clone(), is_well: true, state: "answers this page".to_owned() }];
+    let mut clusters = vec![Cluster { name: own.clone(), is_well: true, state: "serving this page".to_owned() }];
     for cluster in all.into_iter().filter(|cluster| cluster.cluster_name != own) {
         let peer = peers.iter().find(|peer| peer.cluster_name == cluster.cluster_name);
         let (is_well, state) = match peer {
             _ if !cluster.is_connection_enabled => (false, "disconnected by an operator".to_owned()),
-            None => (false, "not known yet".to_owned()),
+            None => (false, "status unknown".to_owned()),
             Some(peer) => state(peer),
         };
         clusters.push(Cluster { name: cluster.cluster_name, is_well, state });
@@ -166,11 +166,11 @@ async fn clusters(way: &Way) -> Result<Vec<Cluster>, Status> {
 fn state(peer: &PeerStatus) -> (bool, String) {
     let lag = duration(peer.lag.as_ref());
     match () {
-        () if peer.seeding_namespaces > 0 => (false, "is being sent everything".to_owned()),
-        () if peer.has_gap => (false, "was away for too long".to_owned()),
-        () if !peer.connected => (false, "not reached".to_owned()),
-        () if peer.lag_events == 0 => (true, "has everything".to_owned()),
-        () => (lag.as_secs() < 10, format!("{} events behind, for {}", peer.lag_events, seconds(lag))),
+        () if peer.seeding_namespaces > 0 => (false, "resyncing".to_owned()),
+        () if peer.has_gap => (false, "needs resync".to_owned()),
+        () if !peer.connected => (false, "unreachable".to_owned()),
+        () if peer.lag_events == 0 => (true, "up to date".to_owned()),
+        () => (lag.as_secs() < 10, format!("{} events behind, lag {}", peer.lag_events, seconds(lag))),
     }
 }
 

@@ -74,7 +74,7 @@ fn each_field(message: &Bytes, mut see: impl FnMut(u32, Bytes)) -> Result<(), Er
         if wire_type == WireType::LengthDelimited {
             let len = usize::try_from(decode_varint(&mut rest).map_err(undecodable)?).unwrap_or(usize::MAX);
             if rest.remaining() < len {
-                return Err(undecodable("a field ends after the message"));
+                return Err(undecodable("a field extends past the end of the message"));
             }
             see(tag, rest.split_to(len));
         } else {

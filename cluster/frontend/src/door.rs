@@ -126,7 +126,7 @@ async fn admit(frontend: &Frontend, rpc: &'static Rpc, mut request: Request<Body
     }
     let (head, body) = request.into_parts();
     let whole = Limited::new(body, MAX_REQUEST).collect().await;
-    let whole = whole.map_err(|error| Status::resource_exhausted(format!("the request cannot be read: {error}")))?;
+    let whole = whole.map_err(|error| Status::resource_exhausted(format!("cannot read the request: {error}")))?;
     let whole = whole.to_bytes();
     let message = message(whole.clone())?;
     let claim = Claim::read(rpc, &message)?;
@@ -137,11 +137,11 @@ async fn admit(frontend: &Frontend, rpc: &'static Rpc, mut request: Request<Body
 /// Returns the request's single message, without its frame header and decompressed.
 fn message(mut frame: Bytes) -> Result<Bytes, Status> {
     if frame.len() < FRAME {
-        return Err(undecodable("it has no message").into());
+        return Err(undecodable("the body has no message").into());
     }
     let (is_packed, length) = (frame.get_u8() != 0, frame.get_u32());
     if usize::try_from(length) != Ok(frame.len()) {
-        return Err(undecodable("it is not one message").into());
+        return Err(undecodable("the body is not exactly one message").into());
     }
     if !is_packed {
         return Ok(frame);
@@ -157,8 +157,8 @@ fn message(mut frame: Bytes) -> Result<Bytes, Status> {
 }
 
 /// The error message for a cluster that presents an invalid secret.
-const WRONG_SECRET: &str = "the caller shows a secret that this cluster shares with no connected cluster of that name; \
-                            compare the files of global.clusterTokens";
+const WRONG_SECRET: &str = "the caller presented a secret that this cluster does not share with a connected cluster of that name; compare \
+     the files of global.clusterTokens";
 
 /// Size of the frame header: the compression flag and the message length.
 const FRAME: usize = 5;

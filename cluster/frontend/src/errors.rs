@@ -171,11 +171,11 @@ impl From<Error> for Status {
                 status(Code::PermissionDenied, text.into(), &detail::PermissionDeniedFailure::default())
             }
             Error::Internal(message) => {
-                tracing::error!(message, "a call failed because of a fault of ours");
-                Self::internal("something went wrong here; the server's log says what")
+                tracing::error!(message, "a call failed with an internal error");
+                Self::internal("internal error; see the server log for details")
             }
             Error::Wanted(host) => {
-                let mut status = plain(Code::Unavailable, "there is work on another host; try again".into());
+                let mut status = plain(Code::Unavailable, "tasks are waiting on another host; try again".into());
                 let host = host.to_string().parse().expect("a UUID is plain text");
                 status.metadata_mut().insert(hosts::WANTED_AT, host);
                 status
@@ -246,7 +246,7 @@ fn multiple(operations: [Option<Status>; 2]) -> Status {
 
 /// The status for a call whose shard or task queue this host does not own. Hosts reroute the call; clients retry.
 fn moved() -> Status {
-    let mut status = plain(Code::Unavailable, "it is on its way to another host; try again".into());
+    let mut status = plain(Code::Unavailable, "the shard or task queue is moving to another host; try again".into());
     status.metadata_mut().insert(hosts::MOVED, MetadataValue::from_static("true"));
     status
 }

@@ -416,7 +416,7 @@ impl World {
         timeout: Option<Duration>,
     ) -> Result<A, Status> {
         let answer = self.send(method, request.encode_to_vec(), headers, timeout).await?;
-        Ok(A::decode(answer).expect("an answer of this method"))
+        Ok(A::decode(answer).expect("a response of this method"))
     }
 
     /// The status code and message that a request gets.
@@ -486,7 +486,7 @@ pub(crate) fn guarded() -> Frontend {
             .into(),
         decider: None,
     };
-    let guard = authorization::Guard::new(&config).expect("a proper configuration");
+    let guard = authorization::Guard::new(&config).expect("a valid configuration");
     World::alone(|request, _| panic!("{request:?}"))
         .frontend
         .behind(Entrance { guard: Some(guard), ..Entrance::default() })

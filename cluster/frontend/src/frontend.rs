@@ -275,5 +275,5 @@ impl std::ops::Deref for Frontend {
 
 /// The error for a response that does not match its request.
 pub(crate) fn unexpected(response: &Response) -> Error {
-    Error::Internal(format!("a shard answered {response:?}"))
+    Error::Internal(format!("unexpected response from a shard: {response:?}"))
 }

@@ -47,7 +47,7 @@ impl Frontend {
         match request.kind() {
             Kind::Workflow | Kind::Sticky => poll_workflow_task::start_for(self, run, request).await,
             Kind::Activity => poll_activity::start_for(self, run, request).await,
-            Kind::Nexus | Kind::Unspecified => Err(Error::invalid("kind is none that a shard starts")),
+            Kind::Nexus | Kind::Unspecified => Err(Error::invalid("kind is not a task kind that a shard starts")),
         }
     }
 

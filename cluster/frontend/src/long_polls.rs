@@ -39,7 +39,7 @@ impl LongPolls {
 
     fn leave(&self, key: &(NamespaceId, &'static str)) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = waiting.get_mut(key).expect("whoever leaves has entered");
+        let count = waiting.get_mut(key).expect("the call was counted when it entered");
         *count -= 1;
         if *count == 0 {
             waiting.remove(key);

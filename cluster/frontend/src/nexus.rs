@@ -91,7 +91,7 @@ impl Frontend {
                 (patience, self.origin(&connection, &headers, false), headers)
             }
         };
-        let (rpc, patience) = (rpcs::handled(method).expect("it is built"), patience.min(LONGEST));
+        let (rpc, patience) = (rpcs::handled(method).expect("the method is implemented"), patience.min(LONGEST));
         let (request, deadline) = (request.encode_to_vec().into(), Some(self.now() + patience));
         let caller = Caller { rpc, request, headers, origin, deadline, is_inside: false };
         let answer = if is_stranger {

@@ -51,7 +51,7 @@ impl Frontend {
         let completion = RespondWorkflowTaskCompletedRequest::decode(caller.request.clone()).map_err(undecodable)?;
         let is_own = |namespace: &str| own.is_some_and(|own| own.name == namespace);
         for (method, namespace) in completion.commands.iter().filter_map(named).filter(|(_, name)| !is_own(name)) {
-            let rpc = WORKFLOW.find(method).expect("it is built");
+            let rpc = WORKFLOW.find(method).expect("the method is implemented");
             let Caller { headers, origin, .. } = caller;
             self.permit(&Asked { rpc, headers, origin, request: &Bytes::new() }, Some(namespace)).await?;
         }
@@ -107,7 +107,7 @@ impl Frontend {
             None => {
                 let whole = || "the whole cluster".to_owned();
                 let place = namespace.map_or_else(whole, |namespace| format!("namespace {namespace:?}"));
-                Err(Error::Denied(format!("{} takes the role {role} in {place}", asked.rpc.name)))
+                Err(Error::Denied(format!("{} requires the role {role} in {place}", asked.rpc.name)))
             }
             Some(decider) => {
                 let question = Question {
@@ -123,7 +123,7 @@ impl Frontend {
                     Ok(Decision::Allowed) => Ok(()),
                     Ok(Decision::Denied(reason)) => Err(Error::Denied(reason)),
                     Err(trouble) => {
-                        let text = format!("the service that decides who may do what cannot be asked: {trouble}");
+                        let text = format!("the external authorizer is unavailable: {trouble}");
                         Err(Failure::Unavailable(text).into())
                     }
                 }

@@ -158,7 +158,7 @@ impl Frontend {
             biased;
             answer = self.forward(caller, cluster, namespace.id) => answer.map_err(Error::from),
             Some(()) = has_left => {
-                let text = format!("cluster {cluster} does not answer, and the namespace has left it; try again");
+                let text = format!("cluster {cluster} does not respond, and the namespace has failed over from it; try again");
                 Err(Failure::Unavailable(text).into())
             }
         }
@@ -217,11 +217,11 @@ impl Frontend {
         match self.check_lease(namespace) {
             // A worker stops on "not active". If it retries, it gets tasks from the new active cluster.
             Err(Error::Refused(_)) if caller.rpc.is_poll => {
-                Err(Failure::Unavailable("the namespace has moved to another cluster; poll again".into()).into())
+                Err(Failure::Unavailable("the namespace has failed over to another cluster; poll again".into()).into())
             }
             // "Not active" would imply that nothing was written.
             Err(Error::Refused(_)) if !self.may_forward(caller, namespace) => {
-                let text = "the namespace has moved to another cluster during the call, whose outcome is unknown";
+                let text = "the namespace failed over to another cluster during the call; the outcome is unknown";
                 Err(Failure::Unavailable(text.into()).into())
             }
             checked => checked.map(|()| answer),

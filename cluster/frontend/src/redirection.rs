@@ -54,7 +54,9 @@ impl Frontend {
         namespace: NamespaceId,
     ) -> Result<Bytes, Status> {
         let Some(channel) = (self.peers)(cluster) else {
-            return Err(Status::unavailable(format!("no way to cluster {cluster}, where the namespace is active")));
+            return Err(Status::unavailable(format!(
+                "no connection to cluster {cluster}, where the namespace is active"
+            )));
         };
         let mut request = Request::new(caller.request.clone());
         *request.metadata_mut() = headers(&caller.headers, &self.about.cluster);
@@ -92,7 +94,7 @@ pub(crate) fn check_meant(caller: &Caller, namespace: &Namespace) -> Result<(), 
     }
     let by = caller.header(FORWARDED_BY);
     Err(Status::failed_precondition(format!(
-        "namespace {name:?} of cluster {by}, id {meant}, is not the one that has this name here, id {here}"
+        "namespace {name:?} of cluster {by} has id {meant}, but is a different namespace here, id {here}"
     ))
     .into())
 }
@@ -101,7 +103,7 @@ pub(crate) fn check_meant(caller: &Caller, namespace: &Namespace) -> Result<(), 
 ///
 /// The caller's SDK should retry. It does so after this error, but not after a failed precondition.
 pub(crate) fn undecided(namespace: &str) -> Error {
-    Status::unavailable(format!("namespace {namespace} is moving to another cluster, try again")).into()
+    Status::unavailable(format!("namespace {namespace} is failing over to another cluster, try again")).into()
 }
 
 /// The headers that are forwarded, and those that mark the call.
@@ -130,8 +132,8 @@ fn as_it_was(cluster: &ClusterName, status: Status) -> Status {
 }
 
 fn unreachable(cluster: &ClusterName, cause: &impl std::error::Error) -> Status {
-    tracing::warn!(%cluster, %cause, "a call could not be passed on");
-    Status::unavailable(format!("cluster {cluster}, where the namespace is active, is not reached"))
+    tracing::warn!(%cluster, %cause, "failed to forward a call");
+    Status::unavailable(format!("cluster {cluster}, where the namespace is active, is unreachable"))
 }
 
 /// The largest timeout, in seconds, that fits into the header.

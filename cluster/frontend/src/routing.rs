@@ -98,7 +98,7 @@ impl Frontend {
     pub(crate) async fn pass(&self, host: &Host, caller: &Caller) -> Result<Bytes, Error> {
         let mut headers = keep(&caller.headers, &[&KEPT[..], &PLACE[..]].concat());
         if let Some(hosts) = &self.hosts {
-            headers.insert(PASSED_BY, hosts.me().to_string().parse().expect("a UUID is a header's value"));
+            headers.insert(PASSED_BY, hosts.me().to_string().parse().expect("a UUID is a valid header value"));
         }
         caller.origin.tell(&mut headers);
         let patience = caller.deadline.map(|deadline| deadline.since(self.now()));
@@ -106,11 +106,16 @@ impl Frontend {
             Ok(answer) => Ok(answer),
             Err(Trouble::Refused(status)) => Err(as_it_was(&status).into()),
             Err(trouble) if trouble.is_harmless() || changes_nothing(caller.rpc) => {
-                tracing::debug!(host = host.member().address, method = caller.rpc.name, ?trouble, "tried again");
+                tracing::debug!(
+                    host = host.member().address,
+                    method = caller.rpc.name,
+                    ?trouble,
+                    "retrying a forwarded call"
+                );
                 Err(Error::Refused(Failure::Moved))
             }
             Err(_) => {
-                let text = "the host that has it was lost; whether the call was carried out is not known; try again";
+                let text = "lost the connection to the owning host; the outcome of the call is unknown; try again";
                 Err(Failure::Unavailable(text.into()).into())
             }
         }

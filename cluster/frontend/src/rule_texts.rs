@@ -55,13 +55,13 @@ fn read(text: &str, known: Vocabulary) -> Result<Test, String> {
 
 fn translate(condition: Condition, known: Vocabulary, depth: usize) -> Result<Test, String> {
     if DEEPEST < depth {
-        return Err(format!("more than {DEEPEST} conditions are inside each other"));
+        return Err(format!("conditions are nested more than {DEEPEST} levels deep"));
     }
     let each =
         |parts: Vec<_>| parts.into_iter().map(|part| translate(part, known, depth + 1)).collect::<Result<_, _>>();
     let is = |attribute: &Attribute, relation: Relation, value| {
         let found = known.iter().find(|(name, ..)| *name == attribute.name());
-        let (_, fact, _) = found.ok_or_else(|| format!("it cannot ask for {}", attribute.name()))?;
+        let (_, fact, _) = found.ok_or_else(|| format!("the attribute {} is not supported", attribute.name()))?;
         let test = Test { fact: (*fact).into(), relation: relation.into(), ..Test::default() };
         Ok::<_, String>(match value {
             Value::Text(text) => Test { text, ..test },

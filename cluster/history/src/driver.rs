@@ -170,7 +170,7 @@ impl Driver {
             let _ = caller.send(Err(Failure::Moved));
         }
         self.watches.end(self.shard.id());
-        tracing::info!(shard = self.shard.id().0, "shard is let go");
+        tracing::info!(shard = self.shard.id().0, "shard released");
     }
 
     /// Reports the shard's memory use, and applies its current limits.
@@ -438,7 +438,7 @@ async fn peer_history(
     loop {
         let asked = client.get_workflow_execution_raw_history_v2(request.clone());
         let answer = tokio::time::timeout(FETCH, asked).await;
-        let page = match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the peer does not answer"))) {
+        let page = match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the peer does not respond"))) {
             Ok(page) => page.into_inner(),
             Err(status) if status.code() == tonic::Code::NotFound => return Loaded::PeerNotFound,
             Err(status) => return Loaded::Failed(status.message().to_owned()),

@@ -55,7 +55,7 @@ impl Endpoint {
         let workflow = WorkflowKey { namespace, workflow: execution.workflow_id.as_str().into() };
         match self.history.call(Ask { workflow, run, call: Call::View }).await {
             Ok(Answer::View(view)) => Ok(*view),
-            Ok(_) => Err(Status::internal("an answer to another question")),
+            Ok(_) => Err(Status::internal("unexpected response type")),
             Err(failure) => Err(status(failure)),
         }
     }
@@ -89,12 +89,15 @@ impl ReplicationEndpoint for Endpoint {
         }
 
         if let Some(caller) = Introduction::of(request.metadata())?.filter(|caller| caller.id != peer.id) {
-            return Err(Status::failed_precondition(format!("cluster {} reads as cluster {}", caller.name, peer.name)));
+            return Err(Status::failed_precondition(format!(
+                "cluster {} opened a stream as cluster {}",
+                caller.name, peer.name
+            )));
         }
 
         let key = StreamKey { cluster: peer.id, shard: ShardId(reader_shard), role: StreamRole::Source };
         let Some(events) = self.history.handle(ShardId(shard)).map(|handle| handle.events.clone()) else {
-            return Err(Status::unavailable(format!("shard {shard} is on its way to another host")));
+            return Err(Status::unavailable(format!("shard {shard} is moving to another host")));
         };
         let (frames, outgoing) = mpsc::unbounded_channel();
         let open = Open::new(key, events.clone(), frames);
@@ -246,7 +249,7 @@ fn numbers(metadata: &MetadataMap) -> Result<[i32; 4], Status> {
     for (name, number) in HEADERS.into_iter().zip(&mut numbers) {
         let text = metadata.get(name).and_then(|value| value.to_str().ok());
         let value = text.and_then(|text| text.parse().ok());
-        *number = value.ok_or_else(|| Status::invalid_argument(format!("{name} is missing or no number")))?;
+        *number = value.ok_or_else(|| Status::invalid_argument(format!("{name} is missing or not a number")))?;
     }
     Ok(numbers)
 }

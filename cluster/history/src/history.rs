@@ -308,7 +308,7 @@ pub(crate) fn lock(recent: &Mutex<Recent>) -> MutexGuard<'_, Recent> {
 
 fn failure(error: HistoryError) -> Failure {
     match error {
-        HistoryError::NotFound => Failure::NotFound("the history of the run is gone".into()),
+        HistoryError::NotFound => Failure::NotFound("the history of the run no longer exists".into()),
         HistoryError::DataLoss(what) => Failure::Unavailable(format!("history cannot be read: {what}")),
         HistoryError::Unavailable(why) => Failure::Unavailable(why.0),
     }

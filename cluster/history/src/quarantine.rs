@@ -45,7 +45,7 @@ impl History {
         sent.map_err(|_| gone())?;
         match reply.await.unwrap_or_else(|_| Err(gone()))? {
             Response::Skipped(tasks) => Ok(tasks),
-            _ => Err(Failure::Unavailable("an answer to another question".into())),
+            _ => Err(Failure::Unavailable("unexpected response type".into())),
         }
     }
 }

@@ -85,7 +85,7 @@ impl Shards {
         let (namespace, workflow) = (request.workflow.namespace, &request.workflow.workflow);
         let handle = self.get(shard_of(namespace, workflow, self.count)).ok_or(Failure::Moved)?;
         let Some(waiting) = self.room.admit(request.weight()) else {
-            let message = "too many requests wait for their answers on this host".into();
+            let message = "too many requests are pending on this host".into();
             return Err(Failure::ResourceExhausted { message, cause: ResourceExhaustedCause::SystemOverloaded.into() });
         };
         let span = if tracing::enabled!(target: CALLS, Level::INFO) { Span::current() } else { Span::none() };
@@ -156,7 +156,7 @@ impl Shards {
         state.panics.insert(id, panics);
         state.panic_count += 1;
         drop(state);
-        tracing::error!(shard = id.0, backoff = ?panics.restart - Instant::now(), "a shard panicked, and starts again");
+        tracing::error!(shard = id.0, backoff = ?panics.restart - Instant::now(), "a shard panicked and will restart");
         let myself = self.myself.clone();
         (self.ports.spawn)(Box::pin(async move {
             sleep_until(panics.restart).await;

@@ -121,7 +121,8 @@ impl Way {
         let me = ports.clusters.borrow().federation.topology.current_id();
         let numbers = [me.0.to_string(), ours.0.to_string(), peer.id.0.to_string(), theirs.0.to_string()];
         for (name, number) in HEADERS.into_iter().zip(numbers) {
-            let value = MetadataValue::try_from(number).map_err(|_| Status::internal("a number is no header"))?;
+            let value = MetadataValue::try_from(number)
+                .map_err(|_| Status::internal("a number is not a valid header value"))?;
             request.metadata_mut().insert(name, value);
         }
         let mut incoming = peer.admin().stream_workflow_replication_messages(request).await?.into_inner();

@@ -57,7 +57,8 @@ impl Host {
             message.set_timeout(patience.min(LONGEST_TIMEOUT));
         }
         let path = PathAndQuery::try_from(format!("/{WORKFLOW_SERVICE}/{method}"));
-        let path = path.map_err(|_| Trouble::Refused(Status::internal(format!("{method:?} is no method"))))?;
+        let path =
+            path.map_err(|_| Trouble::Refused(Status::internal(format!("{method:?} is not a valid method name"))))?;
         let mut client = Grpc::new(self.channel()).max_decoding_message_size(usize::MAX);
         let span = calls::hop(method, &self.member.address, message.metadata_mut());
         let answer = async move {

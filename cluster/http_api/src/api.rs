@@ -149,7 +149,7 @@ where
             _ => {
                 let mut message = body.to_bytes();
                 if message.len() < FRAME {
-                    return Err(Status::internal("a method answered nothing"));
+                    return Err(Status::internal("the method returned no response"));
                 }
                 Ok(message.split_off(FRAME))
             }
@@ -214,7 +214,7 @@ fn message(
 }
 
 fn unreadable(error: impl std::fmt::Display) -> Status {
-    Status::internal(format!("an answer cannot be written as JSON: {error}"))
+    Status::internal(format!("the response cannot be written as JSON: {error}"))
 }
 
 /// Bytes before a gRPC message: the compression flag and the length.

@@ -37,7 +37,7 @@ impl Form {
             verbs[route.verb().as_str().to_ascii_lowercase()] = schemas.operation(route);
         }
         let schemas: Map<_, _> = schemas.known.into_iter().collect();
-        let info = json!({"title": "Temporal's API, answered by Meridian", "version": env!("CARGO_PKG_VERSION")});
+        let info = json!({"title": "Temporal's API, served by Meridian", "version": env!("CARGO_PKG_VERSION")});
         let whole = match self {
             Self::OpenApi => {
                 json!({"openapi": "3.0.3", "info": info, "paths": paths, "components": {"schemas": schemas}})
@@ -123,7 +123,7 @@ impl Schemas {
             "message": {"type": "string"},
             "details": {"type": "array", "items": {"type": "object"}},
         }});
-        self.said("A refusal", &schema)
+        self.said("An error", &schema)
     }
 
     /// The fields that can be query parameters: scalars and lists of scalars, including those in nested messages.

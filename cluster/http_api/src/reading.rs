@@ -92,7 +92,7 @@ impl Reader {
                 return Err(Mistake::new(format!("is not a field of {}", kind.name())).of(name));
             };
             if seen.contains(&field.number()) {
-                return Err(Mistake::new("is there twice, in two spellings").of(name));
+                return Err(Mistake::new("is given twice, in two spellings").of(name));
             }
             seen.push(field.number());
             if value.is_null() && !is_any_value(&field) {
@@ -100,7 +100,7 @@ impl Reader {
             }
             let others = field.containing_oneof().map(|oneof| oneof.fields().collect::<Vec<_>>()).unwrap_or_default();
             if let Some(other) = others.iter().find(|other| message.has_field(other)) {
-                let text = format!("cannot be there together with {}", other.json_name());
+                let text = format!("cannot be set together with {}", other.json_name());
                 return Err(Mistake::new(text).of(name));
             }
             if let Some(value) = self.field(&field, value).map_err(|mistake| mistake.of(name))? {
@@ -193,7 +193,7 @@ fn said(value: &Value) -> &'static str {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
-        Value::String(_) => "a text",
+        Value::String(_) => "a string",
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     }

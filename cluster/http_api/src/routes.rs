@@ -224,7 +224,7 @@ fn route(method: &MethodDescriptor, rule: &DynamicMessage) -> Option<Route> {
 /// The value of a field that is given as text.
 fn value_of(field: &FieldDescriptor, mut texts: Vec<String>) -> Result<Value, Mistake> {
     if field.is_map() || field.kind().as_message().is_some_and(|message| !has_own_form(message)) {
-        return Err(Mistake::new("is no single value, so it has no place in a path or a query"));
+        return Err(Mistake::new("is not a scalar, so it cannot be given in a path or a query"));
     }
     if field.is_list() {
         return texts.into_iter().map(|text| one_value(&field.kind(), text)).collect();

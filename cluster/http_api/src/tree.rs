@@ -28,7 +28,7 @@ impl<'de> Visitor<'de> for Tree {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value of JSON")
+        f.write_str("a JSON value")
     }
 
     fn visit_unit<E>(self) -> Result<Value, E> {
@@ -71,7 +71,7 @@ impl<'de> Visitor<'de> for Tree {
         let mut all = Map::new();
         while let Some(name) = entries.next_key::<String>()? {
             if all.contains_key(&name) {
-                return Err(A::Error::custom(format!("field {name:?} is there twice")));
+                return Err(A::Error::custom(format!("field {name:?} is given twice")));
             }
             let value = entries.next_value_seed(Tree)?;
             all.insert(name, value);

@@ -121,7 +121,7 @@ impl Backlog {
     pub(crate) fn pop(&mut self, mut permit: impl FnMut(&Rank) -> Permit) -> Option<(i32, Serial, TaskName)> {
         loop {
             let (rank, age) = self.peek()?;
-            let level = self.levels.get_mut(&rank.level).expect("it has a task");
+            let level = self.levels.get_mut(&rank.level).expect("the peeked level has a task");
             match permit(&rank) {
                 Permit::At(until) => level.rest(rank.key, until),
                 Permit::Never => level.rest(rank.key, Timestamp::MAX),

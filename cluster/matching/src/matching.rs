@@ -449,7 +449,7 @@ impl State {
                 None
             }
             Output::Answer(id, matched) => {
-                let poll = self.polls.remove(&id).expect("a poll that waits is waited for");
+                let poll = self.polls.remove(&id).expect("a waiting poll has a response channel");
                 let matching = matching.clone();
                 let answer = match matched {
                     Matched::Nothing => return None,
@@ -457,7 +457,7 @@ impl State {
                     Matched::Wanted(host) => Err(PollRefused::Wanted(host)),
                     Matched::Task(handed) => Ok(Match::Task(MatchedTask { matching, handed, is_ours: true })),
                     Matched::Query(id, queue) => {
-                        let asked = self.queries.get(&id).expect("a query that is handed out is asked").asked.clone();
+                        let asked = self.queries.get(&id).expect("a dispatched query is pending").asked.clone();
                         Ok(Match::Query(QueryTask { matching, id, queue, asked, is_ours: true }))
                     }
                 };

@@ -93,7 +93,8 @@ impl Wants {
             return None;
         }
         let (_, key, host) = self.due.pop_first().expect("seen");
-        let want = self.by_queue.get_mut(&key).and_then(|wants| wants.get_mut(&host)).expect("what is due is wanted");
+        let want =
+            self.by_queue.get_mut(&key).and_then(|wants| wants.get_mut(&host)).expect("a due entry has a demand");
         (want.left, want.again) = (want.count, None);
         Some(key)
     }

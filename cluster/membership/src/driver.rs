@@ -76,7 +76,7 @@ impl Driver {
                 received = socket.receive(&mut buffer) => match received {
                     Ok(length) => self.hear(begin.elapsed(), &buffer[..length]),
                     Err(error) => {
-                        debug!(%error, "gossip cannot be heard");
+                        debug!(%error, "cannot receive gossip");
                         sleep(RECOVERY).await;
                     }
                 },
@@ -123,15 +123,15 @@ impl Driver {
 fn tell(before: &View, after: &View) {
     for member in after.all().filter(|member| before.at(&member.address).map(|known| known.id) != Some(member.id)) {
         let Member { host, address, services, .. } = member;
-        info!(host, address, %services, "a member is there");
+        info!(host, address, %services, "a member joined");
     }
     for member in before.all() {
         match after.at(&member.address) {
             None => info!(host = member.host, address = member.address, "a member is gone"),
             Some(now) if now.id != member.id || now.presence == member.presence => {}
             Some(Member { host, address, presence, .. }) => match presence {
-                Presence::Whole => info!(host, address, "a member does not drain any more"),
-                Presence::Draining => info!(host, address, "a member drains"),
+                Presence::Whole => info!(host, address, "a member stopped draining"),
+                Presence::Draining => info!(host, address, "a member is draining"),
                 Presence::Leaving => info!(host, address, "a member is about to stop"),
             },
         }

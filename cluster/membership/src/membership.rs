@@ -139,7 +139,7 @@ impl Membership {
             let mut seen = joined.watch();
             let met = seen.wait_for(|view| view.all().nth(1).is_some());
             if timeout(options.max_join, met).await.is_err() {
-                warn!("nobody answers of those that were here a moment ago");
+                warn!("none of the recently active hosts responds");
             }
         }
         Ok(joined)

@@ -97,7 +97,7 @@ impl Registry {
     pub(crate) async fn leave(&self) {
         *self.is_gone.lock().await = true;
         if let Err(cause) = self.rows.remove_members(vec![self.me.id]).await {
-            warn!(%cause, "this host's row cannot be removed; others will call it for a while");
+            warn!(%cause, "this host's row cannot be removed; other hosts will keep contacting it for a while");
         }
     }
 }

@@ -44,7 +44,7 @@ impl Sealed {
         if unheard.said.is_none_or(|said| QUIET <= said.elapsed()) {
             unheard.said = Some(Instant::now());
             let count = unheard.count;
-            tracing::warn!(count, "gossip is not heard that nobody made who has the key, or that was heard before");
+            tracing::warn!(count, "ignoring gossip that is not signed with a known key, or is a replay");
         }
     }
 }

@@ -40,9 +40,9 @@ const VERSION: u32 = 1;
 pub(crate) enum Malformed {
     #[error(transparent)]
     Message(#[from] DecodeError),
-    #[error("{0} is missing or none")]
+    #[error("{0} is missing or invalid")]
     Field(&'static str),
-    #[error("there are {MAX_MEMBERS} members already")]
+    #[error("there are already {MAX_MEMBERS} members")]
     Full,
     #[error(transparent)]
     Long(#[from] EncodeError),

@@ -37,7 +37,7 @@ impl Certificate {
         if is_of(cluster) {
             return Ok(());
         }
-        tracing::warn!(cluster, %names, what, "a caller speaks for another cluster than it has shown to be");
+        tracing::warn!(cluster, %names, what, "a caller claims to be a different cluster than it authenticated as");
         Err(Status::permission_denied(format!("the {what} of the caller is for {names}, not for cluster {cluster}")))
     }
 }

@@ -108,7 +108,7 @@ impl Clusters {
                 return Ok(clusters);
             }
         }
-        Err(OpenError::Unavailable(Unavailable("somebody else writes this cluster's record".into())))
+        Err(OpenError::Unavailable(Unavailable("another host keeps writing this cluster's record".into())))
     }
 
     /// `None` when another host of the cluster wrote the record concurrently.
@@ -288,7 +288,7 @@ impl Clusters {
         let mut peer = AdminServiceClient::new((self.ports.dial)(address));
         let question = peer.describe_cluster(DescribeClusterRequest { cluster_name: name.to_owned() });
         let answer = tokio::time::timeout(DESCRIBE, question).await;
-        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer within 10 s"))).map(|a| a.into_inner())
+        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response within 10 s"))).map(|a| a.into_inner())
     }
 
     /// The cluster that responded, with a channel to it, if it is to be connected and is not yet.
@@ -403,7 +403,7 @@ impl Own {
 fn check_own(own: &Own) -> Result<(), OpenError> {
     own.topology().map_err(|error| OpenError::Contradiction(error.to_string()))?;
     if own.name.as_str().is_empty() || own.shard_count == 0 {
-        return Err(OpenError::Contradiction("a cluster has a name and at least one shard".into()));
+        return Err(OpenError::Contradiction("a cluster needs a name and at least one shard".into()));
     }
     Ok(())
 }
@@ -421,7 +421,7 @@ fn check_immutable(before: &ClusterMetadata, now: &ClusterMetadata) -> Result<()
         same("the failover version increment", &before.failover_version_increment, &now.failover_version_increment)?;
         same("the initial failover version", &before.initial_failover_version, &now.initial_failover_version)?;
         if !now.is_global_namespace_enabled {
-            return Err(format!("cluster {name} has global namespaces and cannot be without them again"));
+            return Err(format!("cluster {name} has global namespaces enabled, and they cannot be disabled again"));
         }
     }
     Ok(())

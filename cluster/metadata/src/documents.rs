@@ -36,7 +36,7 @@ pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
             return Ok((next, Some(version)));
         }
     }
-    Err(Status::unavailable("other hosts are changing the same; try again"))
+    Err(Status::unavailable("another host made a concurrent change; try again"))
 }
 
 /// Compares documents with all peers concurrently, for at most `patience`. `subject` names the documents in the log.
@@ -51,7 +51,7 @@ pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
         let (cluster, comparison) = (peer.name.clone(), compare(peer.clone()));
         comparisons.push(async move {
             if let Err(status) = comparison.await {
-                tracing::debug!(%cluster, %status, "{subject} are not compared");
+                tracing::debug!(%cluster, %status, "cannot compare {subject}");
             }
         });
     }

@@ -112,7 +112,7 @@ impl Feed {
         if forget > NOTHING
             && let Err(cause) = self.ports.store.forget_published(forget).await
         {
-            tracing::warn!(%cause, "what every peer has heard stays in the namespace replication queue for now");
+            tracing::warn!(%cause, "cannot trim acknowledged messages from the namespace replication queue");
         }
     }
 
@@ -133,7 +133,7 @@ impl Feed {
             messages.last_retrieved_message_id = id;
             match ReplicationTask::decode(bytes) {
                 Ok(task) => messages.replication_tasks.push(task),
-                Err(error) => tracing::error!(id, %error, "a stored namespace message cannot be read; it is left out"),
+                Err(error) => tracing::error!(id, %error, "skipping a stored namespace message that cannot be decoded"),
             }
         }
         Ok(messages)

@@ -59,11 +59,11 @@ impl Introduction {
         }
         let text = |header: &str| {
             let text = metadata.get(header).and_then(|value| value.to_str().ok());
-            text.ok_or_else(|| Status::invalid_argument(format!("{header} is missing or no text")))
+            text.ok_or_else(|| Status::invalid_argument(format!("{header} is missing or not text")))
         };
         let number = |header: &str| {
             let number = text(header)?.parse::<i64>();
-            number.map_err(|_| Status::invalid_argument(format!("{header} is no number")))
+            number.map_err(|_| Status::invalid_argument(format!("{header} is not a number")))
         };
         let id = |header: &str| {
             let id = i32::try_from(number(header)?);
@@ -141,11 +141,11 @@ impl Interceptor for Guard {
             caller.check(&view).inspect_err(|refusal| {
                 let (cluster, reason) = (&caller.name, refusal.message());
                 if view.peers.contains_key(cluster) {
-                    tracing::warn!(%cluster, reason, "a peer's call is refused");
+                    tracing::warn!(%cluster, reason, "rejected a call from a peer");
                 } else {
                     // Two clusters are connected one after the other, so this is normal for a moment. If it lasts, the
                     // caller reports it.
-                    tracing::info!(%cluster, reason, "the call of a cluster that is not connected is refused");
+                    tracing::info!(%cluster, reason, "rejected a call from a cluster that is not connected");
                 }
             })?;
         }
@@ -195,7 +195,7 @@ mod tests {
             let mut request = introduction().call(Request::new(())).unwrap();
             request.metadata_mut().remove(header);
             let refusal = Introduction::of(request.metadata()).unwrap_err();
-            assert_eq!(refusal.message(), format!("{header} is missing or no text"));
+            assert_eq!(refusal.message(), format!("{header} is missing or not text"));
         }
         let mut request = introduction().call(Request::new(())).unwrap();
         request.metadata_mut().insert(INCREMENT, "ten".parse().unwrap());

@@ -72,7 +72,7 @@ impl NamedPeers {
         let mut is_logged = false;
         while let Err(status) = self.connect_one(&address).await {
             if !std::mem::replace(&mut is_logged, true) {
-                tracing::warn!(address, cause = status.message(), "a peer that has to be asked is not connected yet");
+                tracing::warn!(address, cause = status.message(), "a peer that must be consulted is not connected yet");
             }
             tokio::time::sleep(RETRY).await;
         }
@@ -93,7 +93,7 @@ impl NamedPeers {
                 self.clusters.add_or_update(join, answer).await?;
             }
         } else {
-            tracing::warn!(address, "the cluster there does not know this one, so it is not asked");
+            tracing::warn!(address, "the cluster at this address does not know this cluster, so it is not consulted");
         }
         self.strike_off(address).await.map_err(|cause| crate::status::unavailable(&cause))
     }

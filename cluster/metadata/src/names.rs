@@ -85,7 +85,7 @@ impl Names {
             Ok(theirs) => theirs.and_then(|theirs| between(name, ours, &theirs)),
             Err(cause) => {
                 let cause = cause.message();
-                tracing::info!(namespace = name, %peer, cause, "a cluster cannot be asked yet what has this name there");
+                tracing::info!(namespace = name, %peer, cause, "cannot check this name in the other cluster yet");
                 self.found().get(&(peer.clone(), name.to_owned())).cloned()
             }
         };
@@ -199,7 +199,7 @@ impl Names {
             }
             None => {
                 if self.found().remove(&key).is_some() {
-                    tracing::info!(namespace = name, %peer, "the name does not stand for two shared namespaces any more");
+                    tracing::info!(namespace = name, %peer, "the namespace name collision is resolved");
                 }
             }
         }
@@ -229,7 +229,7 @@ async fn ask(channel: PeerChannel, name: &str, peer: &ClusterName) -> Result<Opt
     request.set_timeout(PATIENCE);
     let mut admin = AdminServiceClient::new(channel);
     let answer = tokio::time::timeout(PATIENCE, admin.get_namespace(request)).await;
-    match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))) {
+    match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) {
         Ok(answer) => Ok(Held::of_answer(answer.get_ref(), peer)),
         Err(status) if status.code() == Code::NotFound => Ok(None),
         Err(status) => Err(status),

@@ -399,7 +399,7 @@ impl Shared {
                 }
                 Ok(NamespacesWritten::Conflict) => self.reload(&mut writer).await?,
                 Ok(NamespacesWritten::Unknown) => {
-                    tracing::warn!(namespace = change.namespace.name, "it is not known whether a change was written");
+                    tracing::warn!(namespace = change.namespace.name, "the outcome of a namespace write is unknown");
                     doubtful = Some(change.namespace);
                     self.reload_at_last(&mut writer).await;
                     // If it was written, so was its message to peers.
@@ -408,7 +408,7 @@ impl Shared {
                 Err(cause) => return Err(unavailable(&cause)),
             }
         }
-        Err(Status::unavailable("namespaces are being changed by others, try again"))
+        Err(Status::unavailable("namespaces are being changed concurrently; try again"))
     }
 
     async fn forget(&self, id: NamespaceId) -> Result<(), Status> {
@@ -427,14 +427,14 @@ impl Shared {
                 Err(cause) => return Err(unavailable(&cause)),
             }
         }
-        Err(Status::unavailable("namespaces are being changed by others, try again"))
+        Err(Status::unavailable("namespaces are being changed concurrently; try again"))
     }
 
     /// An id that no namespace here has. Even if a seed is used twice, a new namespace must not replace another.
     fn fresh_id(&self, table: &Table) -> NamespaceId {
         let mut entropy = self.entropy.lock().unwrap_or_else(PoisonError::into_inner);
         let mut ids = std::iter::repeat_with(|| NamespaceId(entropy.uuid()));
-        ids.find(|id| !table.by_id.contains_key(id)).expect("ids do not end")
+        ids.find(|id| !table.by_id.contains_key(id)).expect("the sequence of ids is infinite")
     }
 
     /// Make a durable change visible.
@@ -473,7 +473,7 @@ impl Shared {
     async fn reload_at_last(&self, writer: &mut Writer) {
         let mut pause = RELOAD_PAUSE;
         while let Err(cause) = self.reload(writer).await {
-            tracing::warn!(%cause, "namespaces cannot be read again yet");
+            tracing::warn!(%cause, "cannot reload the namespaces yet");
             tokio::time::sleep(pause).await;
             pause = (2 * pause).min(RELOAD_PAUSE_LONGEST);
         }

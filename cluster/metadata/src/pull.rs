@@ -134,7 +134,7 @@ impl Puller {
             match answer {
                 Ok((messages, waited)) => {
                     if LASTING <= failures {
-                        tracing::info!(peer = %self.peer.name, "namespaces are heard of again");
+                        tracing::info!(peer = %self.peer.name, "receiving namespaces from the peer again");
                     }
                     (pause, failures) = (Duration::ZERO, 0);
                     if all_after == Some(NOWHERE) && !waited {
@@ -159,7 +159,7 @@ impl Puller {
                 Err(cause) => {
                     failures += 1;
                     if failures == LASTING {
-                        tracing::warn!(peer = %self.peer.name, %cause, "namespaces are not heard of");
+                        tracing::warn!(peer = %self.peer.name, %cause, "cannot receive namespaces from the peer");
                     }
                     pause = (2 * pause).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
                     tokio::time::sleep(pause).await;
@@ -180,10 +180,10 @@ impl Puller {
         request.set_timeout(FETCH);
         let mut admin = self.peer.admin();
         let answer = tokio::time::timeout(FETCH, admin.get_namespace_replication_messages(request)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))?;
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))?;
         let waited = answer.metadata().contains_key(WAIT);
         let messages = answer.into_inner().messages;
-        Ok((messages.ok_or_else(|| Status::internal("an answer without messages"))?, waited))
+        Ok((messages.ok_or_else(|| Status::internal("a response without messages"))?, waited))
     }
 
     /// Applies a message, or skips and records it when that is impossible.
@@ -210,7 +210,7 @@ impl Puller {
             Some(Attributes::TaskQueueUserDataAttributes(_)) => return,
             _ => format!("messages of type {} are not known", type_name(&task)),
         };
-        tracing::error!(peer = %self.peer.name, cause, "a message about a namespace is set aside");
+        tracing::error!(peer = %self.peer.name, cause, "skipped a namespace message that cannot be applied");
         let mut aside = self.shared.aside.lock().unwrap_or_else(PoisonError::into_inner);
         if aside.len() == LONGEST_ASIDE {
             aside.pop_front();

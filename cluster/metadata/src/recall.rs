@@ -60,7 +60,8 @@ impl Recall {
             tracing::warn!(
                 namespace,
                 clusters = others.iter().map(ClusterName::as_str).collect::<Vec<_>>().join(", "),
-                "the store was brought back from a backup: the namespace rests until these were asked"
+                "the store was restored from a backup: the namespace is paused until these clusters have \
+                     responded"
             );
         }
         recall
@@ -89,7 +90,7 @@ impl Recall {
         let peers: BTreeSet<ClusterName> = self.clusters.view().peers.keys().cloned().collect();
         let all = heard.wait_for(|heard| peers.is_subset(heard));
         if tokio::time::timeout(patience, all).await.is_err() {
-            tracing::info!("not every peer says where namespaces are active; going on as it was");
+            tracing::info!("not every peer has sent its namespaces; continuing with the stored records");
         }
     }
 
@@ -113,7 +114,7 @@ impl Recall {
             let tries = stream::iter(ready).map(|known| self.resume(known)).buffered(AT_ONCE);
             let held: BTreeMap<_, _> = tries.filter_map(|tried| std::future::ready(tried.err())).collect().await;
             for (namespace, cause) in held.iter().filter(|(name, cause)| logged.get(*name) != Some(*cause)) {
-                tracing::warn!(namespace, cause, "cannot go on yet");
+                tracing::warn!(namespace, cause, "the namespace cannot resume yet");
             }
             logged = held;
             tokio::select! {
@@ -137,7 +138,7 @@ impl Recall {
         let ruling = ruling.map_err(|cause| (namespace.clone(), cause))?;
         let version = self.namespaces.resume(namespace.clone(), ruling).await;
         let version = version.map_err(|status| (namespace.clone(), status.message().to_owned()))?;
-        tracing::info!(namespace, version, "goes on after the backup was brought back");
+        tracing::info!(namespace, version, "namespace resumed after the restore");
         Ok(())
     }
 

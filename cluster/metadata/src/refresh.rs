@@ -36,7 +36,7 @@ impl Refresher {
         let request = GetNamespaceRequest { attributes: Some(Attributes::Id(namespace.to_string())) };
         let mut admin = peer.admin();
         let answer = tokio::time::timeout(FETCH, admin.get_namespace(request)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))?.into_inner();
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))?.into_inner();
         if answer.is_global_namespace {
             self.namespaces.hear(task_of_answer(answer)).await?;
         }

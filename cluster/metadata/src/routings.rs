@@ -115,7 +115,8 @@ impl Routings {
             let most = LARGEST.max(record.encoded_len());
             decide(record)?;
             if most < record.encoded_len() {
-                let text = format!("the deployments and task queue settings of a namespace may have {LARGEST} bytes");
+                let text =
+                    format!("the deployments and task queue settings of a namespace may have at most {LARGEST} bytes");
                 return Err(Status::failed_precondition(text));
             }
             Ok(())

@@ -16,7 +16,7 @@ pub fn status(code: Code, message: impl Into<String>, detail: impl Name) -> Stat
     let packed = rpc::Status {
         code: code.into(),
         message: message.clone(),
-        details: vec![prost_types::Any::from_msg(&detail).expect("a vector takes what it is given")],
+        details: vec![prost_types::Any::from_msg(&detail).expect("encoding into a vector cannot fail")],
     };
     Status::with_details(code, message, Bytes::from(packed.encode_to_vec()))
 }

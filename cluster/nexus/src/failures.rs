@@ -205,6 +205,6 @@ const OPERATION_ERROR: &str = "nexus.OperationError";
 const UNWRAP: &str = "unwrap-error";
 
 static DESCRIPTOR: LazyLock<MessageDescriptor> = LazyLock::new(|| {
-    let pool = DescriptorPool::decode(proto::FILE_DESCRIPTOR_SET).expect("the build made them");
+    let pool = DescriptorPool::decode(proto::FILE_DESCRIPTOR_SET).expect("the generated descriptors are valid");
     pool.get_message_by_name(&Failure::full_name()).expect("the API has failures")
 });

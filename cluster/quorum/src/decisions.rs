@@ -157,7 +157,7 @@ impl Decisions {
             }
             What::Enfranchise(_) => Ok(()),
             What::Leave(id) => {
-                let gone = self.members.remove(id).ok_or("it is no member")?;
+                let gone = self.members.remove(id).ok_or("it is not a member")?;
                 self.note(index, order, gone.name.to_string(), Kind::Left);
                 Ok(())
             }
@@ -170,7 +170,7 @@ impl Decisions {
     }
 
     fn governed(&mut self, namespace: NamespaceId) -> Result<&mut Governed, Refusal> {
-        self.namespaces.get_mut(&namespace).ok_or_else(|| "the quorum does not decide about the namespace".to_owned())
+        self.namespaces.get_mut(&namespace).ok_or_else(|| "the quorum does not govern the namespace".to_owned())
     }
 
     fn set_policy(
@@ -224,7 +224,7 @@ impl Decisions {
         }
         let has_moved = governed.tenancy == Tenancy::Free && governed.version < version;
         if governed.holder != *by && !has_moved {
-            return Err(format!("the namespace is in cluster {}", governed.holder));
+            return Err(format!("the namespace is active in cluster {}", governed.holder));
         }
         let from = std::mem::replace(&mut governed.holder, by.clone());
         governed.version = governed.version.max(version);
@@ -252,7 +252,7 @@ impl Decisions {
             return Err(OVERTAKEN.into());
         }
         if *is_seizure && !(is_leased && matches!(governed.tenancy, Tenancy::Held(_))) {
-            return Err("the cluster that has the namespace may answer without a lease".into());
+            return Err("the active cluster may be serving the namespace without a lease".into());
         }
         if let Some(partner) = governed.partner.as_ref().filter(|partner| !is_complete && *partner != to) {
             return Err(lacks(partner, to));
@@ -332,8 +332,8 @@ mod tests;
 
 /// The error for a failover to a cluster other than the synchronous replica.
 pub(crate) fn lacks(partner: &ClusterName, to: &ClusterName) -> String {
-    format!("cluster {partner} has everything that was acknowledged, and {to} may not: move it to {partner}")
+    format!("cluster {partner} has every acknowledged write, and {to} may not: fail over to {partner}")
 }
 
 /// The error for a command with a stale revision.
-const OVERTAKEN: &str = "there was another decision about the namespace meanwhile";
+const OVERTAKEN: &str = "another decision about the namespace was made in the meantime";

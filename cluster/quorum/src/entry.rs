@@ -42,7 +42,7 @@ pub(crate) fn order(entry: &Entry) -> Option<Order> {
         return None;
     }
     let order = wire::Order::decode(&**bytes).map_err(|_| Malformed("order")).and_then(|order| Order::try_from(&order));
-    Some(order.expect("an entry was checked when it came"))
+    Some(order.expect("entries are validated on receipt"))
 }
 
 fn entry_out(entry: &Entry) -> wire::Entry {
@@ -82,7 +82,7 @@ pub(crate) fn snapshot(decisions: &Decisions, index: u64, term: u64, members: &C
 pub(crate) fn decisions(snapshot: &Snapshot) -> Decisions {
     let decisions = wire::Decisions::decode(&*snapshot.data).map_err(|_| Malformed("decisions"));
     let decisions = decisions.and_then(|decisions| Decisions::try_from(&decisions));
-    decisions.expect("a snapshot was checked when it came")
+    decisions.expect("snapshots are validated on receipt")
 }
 
 pub(crate) fn snapshot_out(snapshot: &Snapshot) -> wire::Snapshot {

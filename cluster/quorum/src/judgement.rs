@@ -55,7 +55,7 @@ impl Moment<'_> {
         if let Some((trouble, is_down)) = self.trouble(holder, governed.policy.patience(), stay) {
             let to = match is_down || governed.policy.minimum_stay <= stay {
                 true => self.successor(namespace, governed),
-                false => Err(format!("it came to cluster {holder} only {} s ago", stay.as_secs())),
+                false => Err(format!("it became active in cluster {holder} only {} s ago", stay.as_secs())),
             };
             return found(trouble, to, false);
         }
@@ -96,14 +96,14 @@ impl Moment<'_> {
     /// would serve it without a lease.
     pub(crate) fn absence(&self, governed: &Governed, cluster: &ClusterName) -> Option<String> {
         let Some(peer) = self.decisions.cluster(cluster) else { return Some("it has no member in the quorum".into()) };
-        let Some(report) = self.reports.fresh(peer.id, self.now) else { return Some("it does not answer".into()) };
+        let Some(report) = self.reports.fresh(peer.id, self.now) else { return Some("it does not respond".into()) };
         (report.applied < governed.governed_from).then(|| "it does not know the policy yet".into())
     }
 
     /// What prevents a cluster from taking over a namespace.
     fn obstacle(&self, namespace: NamespaceId, governed: &Governed, cluster: &ClusterName) -> Option<String> {
         if !governed.is_safe_in(cluster) {
-            return Some("it may lack writes that were acknowledged".into());
+            return Some("it may lack acknowledged writes".into());
         }
         self.ailment(namespace, governed, cluster)
     }
@@ -130,9 +130,9 @@ impl Finding {
     pub fn sentence(&self, mode: Mode) -> String {
         let Self { name, why, to, .. } = self;
         match (to, mode) {
-            (Ok(to), Mode::Automatic) => format!("namespace {name} moves to {to}: {why}"),
-            (Ok(to), _) => format!("namespace {name} should move to {to}: {why}"),
-            (Err(obstacles), _) => format!("namespace {name} cannot leave its cluster: {why}. {obstacles}"),
+            (Ok(to), Mode::Automatic) => format!("namespace {name} is failing over to {to}: {why}"),
+            (Ok(to), _) => format!("namespace {name} should fail over to {to}: {why}"),
+            (Err(obstacles), _) => format!("namespace {name} cannot fail over: {why}. {obstacles}"),
         }
     }
 }

@@ -50,7 +50,7 @@ impl Log {
     /// Appends entries at their index, replacing any existing entries from there on.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
-        let keep = usize::try_from(first.index - self.base.0 - 1).expect("an entry of memory");
+        let keep = usize::try_from(first.index - self.base.0 - 1).expect("the offset of an in-memory entry fits");
         self.entries.truncate(keep);
         self.entries.extend_from_slice(entries);
     }
@@ -93,7 +93,7 @@ impl Storage for Log {
         if low <= self.base.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
-        let at = |index: u64| usize::try_from(index - self.base.0 - 1).expect("an entry of memory");
+        let at = |index: u64| usize::try_from(index - self.base.0 - 1).expect("the offset of an in-memory entry fits");
         Ok(self.entries[at(low)..at(high)].to_vec())
     }
 

@@ -281,7 +281,7 @@ impl Member {
         let kept = self.stored();
         let identity = Identity { me: self.me.clone(), life: self.life, is_restored: false };
         let (seed, now) = (self.entropy.next_u64(), self.now);
-        let mut founded = Self::new(identity, Some(&kept), seed, now).expect("it was written just now");
+        let mut founded = Self::new(identity, Some(&kept), seed, now).expect("the state was just encoded");
         founded.wall = self.wall;
         founded.records = std::mem::take(&mut self.records);
         founded.own = std::mem::take(&mut self.own);
@@ -570,7 +570,8 @@ impl Member {
         for one in entries {
             let order = entry::order(one);
             if let Some(change) = order.as_ref().and_then(entry::change) {
-                let members = self.node.apply_conf_change(&change).expect("a change of one member is simple");
+                let members =
+                    self.node.apply_conf_change(&change).expect("a single-member configuration change is valid");
                 let log = self.node.mut_store();
                 (log.members, log.membership) = (members, one.index);
                 self.step_down_if_removed();

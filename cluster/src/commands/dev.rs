@@ -98,7 +98,7 @@ impl Dev {
 /// Creates the directory if necessary, and checks that the database files can be written.
 fn prepare(folder: &Path, clusters: &[Config]) -> Result<(), Failed> {
     let refused =
-        |path: &Path, error| Failed(format!("cannot write to {} ({error}); give another --db-dir", path.display()));
+        |path: &Path, error| Failed(format!("cannot write to {} ({error}); use another --db-dir", path.display()));
     fs::create_dir_all(folder).map_err(|error| refused(folder, error))?;
     for config in clusters {
         if let Location::File(file) = &config.persistence.location {
@@ -159,17 +159,17 @@ impl fmt::Display for Running {
         }
         let first = &clusters[0].grpc;
         writeln!(f, "{table}")?;
-        writeln!(f, "Operators look at {}\n", clusters[0].console)?;
+        writeln!(f, "Operator console: {}\n", clusters[0].console)?;
         writeln!(
             f,
-            "Namespace {namespace} is in all of them and active in {active}. SDKs connect to any; for example:\n"
+            "Namespace {namespace} exists in every cluster and is active in {active}. SDKs can connect to any:\n"
         )?;
         writeln!(f, "  temporal workflow list --address {first}")?;
         writeln!(f, "  meridian status --address {first}")?;
         if let Some(other) = clusters.get(1) {
             writeln!(f, "  meridian failover {namespace} --to {} --address {first}", other.name)?;
         }
-        writeln!(f, "\nCtrl-C stops.")
+        writeln!(f, "\nPress Ctrl-C to stop.")
     }
 }
 

@@ -104,7 +104,9 @@ impl Tables {
         let store = database.store.read()?;
         let (before, latest) = match &store {
             Named::File(_) => {
-                return Err(store::Failed("that is no URL; whoever opens a SQLite file prepares it".into()));
+                return Err(store::Failed(
+                    "expected a URL; a SQLite file is set up automatically when it is opened".into(),
+                ));
             }
             Named::Postgres(options) => {
                 (known(options, postgres::schema::inspect(options).await?)?, postgres::schema::VERSION)
@@ -159,7 +161,7 @@ async fn begin_life(store: &Named) -> Result<i64, store::Failed> {
         Named::Mysql(options) => mysql::schema::restored(options).await?,
         Named::Cassandra(options) => cassandra::schema::restored(options).await?,
         Named::Search(_) => {
-            return Err(store::Failed("after an index was restored, run meridian visibility rebuild".into()));
+            return Err(store::Failed("after restoring an index, run meridian visibility rebuild".into()));
         }
     })
 }
@@ -176,7 +178,8 @@ impl fmt::Display for Lives {
         let Self { store, life } = self;
         write!(
             f,
-            "{store} lives its life number {life}. Its cluster asks all others what it lacks before it is active again."
+            "{store} is at store incarnation {life}. Its cluster resyncs from all peers before it is active \
+                 again."
         )
     }
 }
@@ -194,13 +197,13 @@ impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { store, version, before, known } = self;
         match (version, before) {
-            (None, _) => write!(f, "{store} has no tables yet"),
-            (Some(version), None) => write!(f, "{store} was prepared: schema version {version}"),
+            (None, _) => write!(f, "{store} has no schema yet"),
+            (Some(version), None) => write!(f, "{store} was set up with schema version {version}"),
             (Some(version), Some(before)) if version > before => {
-                write!(f, "{store} was brought from schema version {before} to {version}")
+                write!(f, "{store} was migrated from schema version {before} to {version}")
             }
             (Some(version), _) if version > known => {
-                write!(f, "{store} has schema version {version}, newer than this program, which knows {known}")
+                write!(f, "{store} has schema version {version}, newer than this binary supports ({known})")
             }
             (Some(version), _) => write!(f, "{store} has schema version {version}"),
         }

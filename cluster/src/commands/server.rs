@@ -32,7 +32,7 @@ pub struct Chosen {
 }
 
 fn service(name: &str) -> Result<Service, String> {
-    Service::from_name(name).ok_or_else(|| "there are frontend, history, matching and worker".to_owned())
+    Service::from_name(name).ok_or_else(|| "expected frontend, history, matching or worker".to_owned())
 }
 
 impl Chosen {
@@ -61,7 +61,7 @@ impl Server {
         let listeners = Listeners::bind(&config).await.map_err(|error| Failed(error.to_string()))?;
         logs::begin(&config.log);
         if config.authorization.is_none() && !self.allow_no_auth && !config.frontend.grpc.ip().is_loopback() {
-            warn!("every caller may do everything; set global.authorization, or say --allow-no-auth");
+            warn!("authorization is disabled; set global.authorization, or pass --allow-no-auth");
         }
         process::run(config, listeners).await
     }

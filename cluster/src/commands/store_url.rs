@@ -54,7 +54,7 @@ impl StoreUrl {
             "postgres" | "postgresql" => postgres::Options::from_url(&self.0).map(Named::Postgres),
             "mysql" | "mariadb" => mysql::Options::from_url(&self.0).map(Named::Mysql),
             "cassandra" | "http" | "https" => read(scheme, rest),
-            _ => Err(wrong("it begins with none of postgres://, mysql://, cassandra://, http:// and https://")),
+            _ => Err(wrong("expected postgres://, mysql://, cassandra://, http:// or https://")),
         }
     }
 }
@@ -67,22 +67,24 @@ fn read(scheme: &str, rest: &str) -> Result<Named, Failed> {
     let (login, rest) = rest.rsplit_once('@').map_or((None, rest), |(login, rest)| (Some(pair(login, ':')), rest));
     let login = login.map(|(user, password)| Login { user, password });
     let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
-    let (hosts, name) =
-        rest.split_once('/').filter(|(_, name)| !name.is_empty()).ok_or_else(|| wrong("no name follows the host"))?;
+    let (hosts, name) = rest
+        .split_once('/')
+        .filter(|(_, name)| !name.is_empty())
+        .ok_or_else(|| wrong("expected a name after the host"))?;
     let mut settings: BTreeMap<_, _> = settings.split_terminator('&').map(|setting| pair(setting, '=')).collect();
     let mut file =
         |key: &str| settings.remove(key).map(|path| Pem { path: key.into(), source: PemSource::File(path.into()) });
     let (authority, identity) = match (file("caFile"), file("certFile"), file("keyFile")) {
         (authority, Some(certificate), Some(key)) => (authority, Some(TlsIdentity { certificate, key })),
         (authority, None, None) => (authority, None),
-        _ => return Err(wrong("certFile and keyFile belong together")),
+        _ => return Err(wrong("certFile and keyFile must be set together")),
     };
     let mut switch = |key| {
         settings
             .remove(key)
             .map(|value| value.parse())
             .transpose()
-            .map_err(|_| wrong(&format!("{key} is true or false")))
+            .map_err(|_| wrong(&format!("{key} must be true or false")))
     };
     let is_secured = switch("tls")?.unwrap_or(authority.is_some() || identity.is_some());
     let verify_host = switch("enableHostVerification")?.unwrap_or(scheme != "http");
@@ -94,7 +96,7 @@ fn read(scheme: &str, rest: &str) -> Result<Named, Failed> {
     };
     let datacenter = settings.remove("datacenter");
     if !settings.is_empty() {
-        return Err(wrong("its keys may be datacenter, tls, caFile, certFile, keyFile and enableHostVerification"));
+        return Err(wrong("the valid keys are datacenter, tls, caFile, certFile, keyFile and enableHostVerification"));
     }
     let name = name.to_owned();
     match scheme {
@@ -105,13 +107,13 @@ fn read(scheme: &str, rest: &str) -> Result<Named, Failed> {
             storage::keyspace(&keyspace).map(Named::Cassandra)
         }
         "http" if is_secured => Err(wrong("TLS needs https://")),
-        _ if !SearchIndex::is_name(&name) => Err(wrong("the name of an index has small letters, digits and - _ .")),
+        _ if !SearchIndex::is_name(&name) => Err(wrong("an index name may have lowercase letters, digits and - _ .")),
         _ => Ok(Named::Search(SearchIndex { origin: format!("{scheme}://{hosts}"), name, login, tls })),
     }
 }
 
 fn wrong(why: &str) -> Failed {
-    Failed(format!("the URL of the store is wrong: {why}"))
+    Failed(format!("invalid store URL: {why}"))
 }
 
 #[cfg(test)]
@@ -123,7 +125,7 @@ mod tests {
         for (url, expected) in [
             ("cassandra://me:hunter2@a,b:1/k?datacenter=east", "keyspace k at a:9042,b:1"),
             ("http://me:hunter2/?@@es:9200/runs", "index runs at http://es:9200"),
-            ("cassandra://me:hunter2@a", "no name follows the host"),
+            ("cassandra://me:hunter2@a", "expected a name after the host"),
             ("cassandra://a/k?password=hunter2", "and enableHostVerification"),
             ("http://me:hunter2@es/runs?tls=true", "TLS needs https://"),
             ("https://me:hunter2@es/*", "digits and - _ ."),

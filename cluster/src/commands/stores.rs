@@ -70,7 +70,7 @@ impl Stores {
         let runs = match (self, &to) {
             (Self::Copy(_), _) => Some(copy(open(&from).await?, &to).await?),
             (Self::Backup(_), Named::File(file)) => back_up(&from, file).await.map(|()| None)?,
-            (Self::Backup(_), _) => return Err(Failed("--to is a URL; a backup goes to a file".into())),
+            (Self::Backup(_), _) => return Err(Failed("--to is a URL, but a backup is written to a file".into())),
         };
         Ok(Copied { from: from.to_string().into(), to: to.to_string().into(), runs })
     }
@@ -90,7 +90,7 @@ pub(super) async fn open(store: &Named) -> Result<Arc<dyn Whole>, Failed> {
             Arc::new(mysql::open(options, &spawn).await?)
         }
         Named::Cassandra(options) => Arc::new(cassandra::open(options, &spawn).await?),
-        Named::Search(_) => return Err(Failed("an index is filled by meridian visibility rebuild".into())),
+        Named::Search(_) => return Err(Failed("to populate an index, use meridian visibility rebuild".into())),
     })
 }
 
@@ -117,7 +117,7 @@ fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
 async fn back_up(from: &Named, file: &Path) -> Result<(), Failed> {
     let failed = |error: io::Error| Failed(format!("{} cannot be written: {error}", file.display()));
     if file.exists() {
-        return Err(Failed(format!("{} is there already", file.display())));
+        return Err(Failed(format!("{} already exists", file.display())));
     }
     let folder = PathBuf::from(format!("{}.{}.partial", file.display(), std::process::id()));
     fs::create_dir(&folder).map_err(failed)?;
@@ -129,7 +129,7 @@ async fn back_up(from: &Named, file: &Path) -> Result<(), Failed> {
             Named::Postgres(options) => _ = copy(postgres::snapshot(options).await?, &target).await?,
             Named::Mysql(options) => _ = copy(mysql::snapshot(options).await?, &target).await?,
             _ => {
-                return Err(Failed(format!("{from} cannot be read as of one moment: use the snapshots of its server")));
+                return Err(Failed(format!("{from} has no point-in-time reads: use its server's own snapshots")));
             }
         }
         // A cluster that starts from the backup must fetch later writes from its peers.
@@ -147,7 +147,7 @@ impl fmt::Display for Copied {
         match self {
             Self { from, to, runs: None } => write!(f, "{to} is a backup of {from}"),
             Self { from, to, runs: Some(runs) } => {
-                write!(f, "{runs} runs were copied from {from} to {to}. Start no server on the source again.")
+                write!(f, "Copied {runs} runs from {from} to {to}. Do not start a server on the source again.")
             }
         }
     }

@@ -57,8 +57,8 @@ impl ValidateConfig {
         findings.write(output)?;
         match findings.problems.len() {
             0 => Ok(()),
-            1 => Err(Failed(format!("{} has a problem that must be changed", findings.file))),
-            count => Err(Failed(format!("{} has {count} problems that must be changed", findings.file))),
+            1 => Err(Failed(format!("{} has a problem that must be fixed", findings.file))),
+            count => Err(Failed(format!("{} has {count} problems that must be fixed", findings.file))),
         }
     }
 

@@ -115,10 +115,10 @@ fn until(namespace: &Namespace) -> Option<Timestamp> {
 async fn release(namespaces: &Namespaces, namespace: &Namespace, now: Timestamp) {
     let decide = move |old: &Namespace, _, _: &_| match until(old) {
         Some(until) if until <= now => Ok(change::release(old)),
-        _ => Err(Refusal::InvalidArgument("somebody was first".into())),
+        _ => Err(Refusal::InvalidArgument("the pause was already released or replaced".into())),
     };
     match namespaces.change(namespace.name.clone(), decide).await {
-        Ok(_) => tracing::warn!(namespace = namespace.name, "writes that nobody released are taken again"),
+        Ok(_) => tracing::warn!(namespace = namespace.name, "released an abandoned write pause; writes resume"),
         Err(cause) => tracing::debug!(namespace = namespace.name, cause = cause.message(), "nothing to release"),
     }
 }

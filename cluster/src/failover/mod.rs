@@ -64,7 +64,9 @@ impl Failovers {
         }
         let active = &namespace.active;
         if headers.contains_key(PASSED_ON) {
-            return Err(Status::unavailable(format!("namespace {name} is moving to cluster {active}, try again")));
+            return Err(Status::unavailable(format!(
+                "namespace {name} is failing over to cluster {active}, try again"
+            )));
         }
         let peer = view.peers.get(active).ok_or_else(|| {
             Status::failed_precondition(format!("cluster {active}, where {name} is active, is not connected"))
@@ -86,7 +88,7 @@ impl Failovers {
                 while progress.next().await.is_some() {}
             }
             Err(status) => {
-                tracing::warn!(namespace = namespace.name, %to, status = status.message(), "a namespace is not handed over");
+                tracing::warn!(namespace = namespace.name, %to, status = status.message(), "cannot start the requested handover");
             }
         }
     }
@@ -129,7 +131,7 @@ impl FailoverService for Failovers {
         let without: BTreeSet<ClusterName> = request.without_clusters.iter().map(|name| name.as_str().into()).collect();
         for name in &without {
             if !namespace.is_on(name) || *name == to || *name == namespace.active {
-                let text = format!("without_clusters: {name} is no third cluster of namespace {}", namespace.name);
+                let text = format!("without_clusters: {name} is not a third cluster of namespace {}", namespace.name);
                 return Err(Status::invalid_argument(text));
             }
         }
@@ -143,7 +145,7 @@ impl FailoverService for Failovers {
             max_pause: bounded("max_pause", request.max_pause.as_ref(), MAX_PAUSE)?,
         };
         let stages = self.driver.begin(&namespace, terms, without, author).ok_or_else(|| {
-            Status::failed_precondition(format!("namespace {} is being handed over already", namespace.name))
+            Status::failed_precondition(format!("namespace {} is already being handed over", namespace.name))
         })?;
         let (told, messages) = mpsc::unbounded_channel();
         (self.driver.spawn)(Box::pin(tell(stages, wire::Teller::of(&namespace, &view), told)));
@@ -257,14 +259,14 @@ fn at_home(namespace: &Namespace, status: Status) -> Status {
     if std::error::Error::source(&status).is_none() {
         return status;
     }
-    Status::unavailable(format!("the host that hands {} over is not reached, try again", namespace.name))
+    Status::unavailable(format!("the host that drives handovers of {} is unreachable, try again", namespace.name))
 }
 
 fn unreached(namespace: &Namespace, status: Status) -> Status {
     if std::error::Error::source(&status).is_none() {
         return status;
     }
-    Status::unavailable(format!("cluster {}, where {} is active, is not reached", namespace.active, namespace.name))
+    Status::unavailable(format!("cluster {}, where {} is active, is unreachable", namespace.active, namespace.name))
 }
 
 /// Validates a duration from a request, or returns the default if it is unset.

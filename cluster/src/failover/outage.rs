@@ -52,7 +52,7 @@ impl Failovers {
             }
         }
         let mut plan = plan(namespace, to, &Readiness::default(), Outage::default());
-        plan.blockers.push(format!("cluster {to} does not answer either"));
+        plan.blockers.push(format!("cluster {to} does not respond either"));
         plan
     }
 }
@@ -69,7 +69,7 @@ fn outage<'a>(of_active: impl Iterator<Item = &'a Standing>, now: Timestamp) -> 
 
 fn plan(namespace: &Namespace, to: &ClusterName, readiness: &Readiness, outage: Outage) -> FailoverPlan {
     let mut blockers =
-        vec![format!("cluster {}, where {} is active, does not answer", namespace.active, namespace.name)];
+        vec![format!("cluster {}, where {} is active, does not respond", namespace.active, namespace.name)];
     if !namespace.is_on(to) {
         blockers.push(format!("namespace {} is not in cluster {to}", namespace.name));
     }

@@ -24,7 +24,7 @@ impl Failovers {
             blockers.push(refusal.to_string());
         }
         if namespace.replication_state.pause().is_some() {
-            blockers.push("it is being handed over already".to_owned());
+            blockers.push("a handover is already in progress".to_owned());
         }
         let standings = self.driver.shards.standings(LONGEST_COUNT).await;
         let peer = view.federation.topology.id_of(to);
@@ -79,12 +79,12 @@ impl Failovers {
     async fn peer_blockers(&self, namespace: &Namespace, to: &ClusterName) -> Vec<String> {
         let readiness = match readiness::ask(&self.driver.metadata, namespace, to).await {
             Ok(readiness) => readiness,
-            Err(status) => return vec![format!("cluster {to} cannot be asked: {}", status.message())],
+            Err(status) => return vec![format!("cannot query cluster {to}: {}", status.message())],
         };
         let mut blockers = readiness::all(&readiness, to, &BTreeSet::new());
         if readiness.failover_version < namespace.failover_version.0 {
             let (known, now) = (readiness.failover_version, namespace.failover_version);
-            blockers.push(format!("cluster {to} knows failover version {known} of it, and not {now}"));
+            blockers.push(format!("cluster {to} has the namespace at failover version {known}, not {now}"));
         }
         blockers
     }
@@ -96,12 +96,12 @@ fn stream_blockers(shards: &[(ShardId, Option<Standing>)], to: &ClusterName) -> 
     let down: Vec<_> =
         shards.iter().filter(|(_, one)| !one.as_ref().is_some_and(|one| one.is_open)).map(|(id, _)| *id).collect();
     if !down.is_empty() {
-        blockers.push(format!("no stream to {to} from {}", named(&down.into_iter().collect())));
+        blockers.push(format!("no replication stream to {to} from {}", named(&down.into_iter().collect())));
     }
     let answers = || shards.iter().filter_map(|(id, one)| Some((*id, one.as_ref()?)));
     let lost: BTreeSet<_> = answers().filter(|(_, one)| !one.has_range()).map(|(id, _)| id).collect();
     if !lost.is_empty() {
-        blockers.push(format!("the database has not answered {}, so {to} may lack more", named(&lost)));
+        blockers.push(format!("the database has not responded to {}, so {to} may lack more", named(&lost)));
     }
     let behind = |standing: &Standing| standing.exposures.values().map(|exposure| exposure.tasks).sum::<u64>();
     let far = answers().filter(|(_, one)| one.has_range()).map(|(id, one)| (id, behind(one), !one.is_counted()));

@@ -25,7 +25,7 @@ pub(super) async fn ask(
     let mut request = tonic::Request::new(wire::GetReadinessRequest { namespace: namespace.name.clone() });
     request.set_timeout(PATIENCE);
     let answer = tokio::time::timeout(PATIENCE, client.get_readiness(request)).await;
-    answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))).map(tonic::Response::into_inner)
+    answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(tonic::Response::into_inner)
 }
 
 /// Rejects a target cluster that lacks something that no stream will deliver. If a stream will deliver it, or the
@@ -65,11 +65,13 @@ fn lacks(
 ) -> Option<String> {
     let readiness = match answer {
         Ok(readiness) => readiness,
-        Err(status) if status.code() == Code::NotFound => return Some(format!("cluster {to} does not know it yet")),
-        Err(status) => return Some(format!("cluster {to} cannot be asked: {}", status.message())),
+        Err(status) if status.code() == Code::NotFound => {
+            return Some(format!("cluster {to} does not know the namespace yet"));
+        }
+        Err(status) => return Some(format!("cannot query cluster {to}: {}", status.message())),
     };
     if readiness.failover_version < version.0 {
-        return Some(format!("cluster {to} has not heard of failover version {version}"));
+        return Some(format!("cluster {to} has not received failover version {version}"));
     }
     let blockers = all(&readiness, to, without);
     (!blockers.is_empty()).then(|| blockers.join("; "))
@@ -85,20 +87,20 @@ pub(super) fn all(readiness: &wire::Readiness, to: &ClusterName, without: &BTree
 /// The blocker for quarantined tasks, which only an operator can resolve.
 fn quarantined(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
     let kept = readiness.quarantined_tasks;
-    (kept > 0).then(|| format!("cluster {to} keeps {kept} tasks of it in quarantine, which it could not apply"))
+    (kept > 0).then(|| format!("cluster {to} has {kept} quarantined tasks of the namespace"))
 }
 
 /// The blocker for shards that still need a resync, because the namespace is new in the target cluster or was lost.
 fn untold(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
     let shards = named(&readiness.untold_shards.iter().copied().map(ShardId).collect());
     (!readiness.untold_shards.is_empty())
-        .then(|| format!("cluster {to} is still to be told of earlier runs in {shards}"))
+        .then(|| format!("cluster {to} still needs a resync of the namespace in {shards}"))
 }
 
 /// The blocker for shards of the target cluster that do not respond, because they are moving between hosts.
 fn silent(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
     let shards = named(&readiness.silent_shards.iter().copied().map(ShardId).collect());
-    (!readiness.silent_shards.is_empty()).then(|| format!("no host of cluster {to} answers for {shards} at the moment"))
+    (!readiness.silent_shards.is_empty()).then(|| format!("no host of cluster {to} is currently serving {shards}"))
 }
 
 /// The blocker for writes that streams from third clusters will deliver, if those clusters are up.
@@ -107,7 +109,7 @@ fn unheard(readiness: &wire::Readiness, to: &ClusterName, without: &BTreeSet<Clu
     names.retain(|name| !without.contains(&ClusterName::from(name.as_str())));
     (!names.is_empty()).then(|| {
         let names = names.join(", ");
-        format!("cluster {to} has not heard all that {names} wrote (--without names clusters that are gone)")
+        format!("cluster {to} may lack writes from {names} (exclude lost clusters with --without)")
     })
 }
 

@@ -143,7 +143,7 @@ impl Driver {
             let outcome = driver.drive(handover, &begun, events, &stage).await;
             let (namespace, to) = (&begun.namespace, &begun.terms.to);
             driver.running.end(namespace.id);
-            tracing::info!(namespace = namespace.name, %to, ?outcome, "a handover is over");
+            tracing::info!(namespace = namespace.name, %to, ?outcome, "handover finished");
             driver.metrics.handover(&namespace.name, to, &outcome);
             stage.send_replace(Stage::Over(outcome));
         }));

@@ -44,11 +44,11 @@ impl Teller {
             Outcome::Moved { version, paused } => (HandoverResult::Moved, *version, *paused, String::new()),
             Outcome::Kept { why, paused } => (HandoverResult::Kept, self.version, *paused, sentence(why)),
             Outcome::TakenBack { version, paused } => {
-                let reason = "the new side did not confirm in time that it is active, so the old one is again";
+                let reason = "the target cluster did not confirm in time, so the previous cluster is active again";
                 (HandoverResult::TakenBack, *version, *paused, reason.to_owned())
             }
             Outcome::Overtaken { version } => {
-                let reason = "somebody else failed it over meanwhile".to_owned();
+                let reason = "another failover happened in the meantime".to_owned();
                 (HandoverResult::Overtaken, *version, Duration::ZERO, reason)
             }
         };
@@ -71,9 +71,11 @@ fn waiting(shards: &BTreeSet<ShardId>) -> Waiting {
 fn sentence(why: &Kept) -> String {
     match why {
         Kept::Aborted => "it was aborted".to_owned(),
-        Kept::Behind(shards) => format!("the new side was too far behind, or not connected, in {}", named(shards)),
+        Kept::Behind(shards) => {
+            format!("the target cluster was too far behind, or not connected, in {}", named(shards))
+        }
         Kept::Unready(lacks) => lacks.clone(),
-        Kept::Undrained(shards) => format!("the new side did not have everything in time in {}", named(shards)),
+        Kept::Undrained(shards) => format!("the target cluster did not catch up fully in time in {}", named(shards)),
         Kept::Unwritten(reason) => reason.clone(),
     }
 }

@@ -41,7 +41,7 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
     let span = info_span!("witness", witness = witness.name);
     let security = Security::of(&witness.tls, None).map_err(|problems| {
         let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
-        Failed(format!("the certificates of witness {} are refused{}", witness.name, lines.concat()))
+        Failed(format!("the certificates of witness {} are invalid{}", witness.name, lines.concat()))
     })?;
     let mut ports = Ports::real(span.clone());
     ports.connect = security.to_peers();
@@ -125,7 +125,7 @@ impl Interceptor for Known {
         if self.tokens.is_empty() || shown.is_some_and(|shown| self.tokens.caller(shown).is_some()) {
             return Ok(request);
         }
-        let text = format!("the caller does not show a secret that it shares with witness {}", self.name);
+        let text = format!("the caller did not present a secret that it shares with witness {}", self.name);
         let mut refusal = Status::permission_denied(text);
         refusal.metadata_mut().insert_bin(Ways::WITNESS_NAME, MetadataValue::from_bytes(self.name.as_bytes()));
         Err(refusal)

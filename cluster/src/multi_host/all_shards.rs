@@ -135,7 +135,7 @@ impl AllShards {
             async move {
                 let answer = ask(&host, question, async |client, request| call(client, request).await).await;
                 let lost = |trouble| {
-                    tracing::warn!(host = host.member().address, ?trouble, "a host does not answer for its shards");
+                    tracing::warn!(host = host.member().address, ?trouble, "cannot query a host's shards");
                 };
                 answer.map_err(lost).ok()
             }
@@ -195,7 +195,7 @@ where
             request.set_timeout(PATIENCE);
             match host.ask(call(client(&host), request)).await {
                 Ok(()) => return,
-                Err(trouble) => tracing::debug!(host = host.member().address, ?trouble, "a host is told once more"),
+                Err(trouble) => tracing::debug!(host = host.member().address, ?trouble, "retrying a call to a host"),
             }
             sleep(PAUSE).await;
         }
@@ -223,7 +223,7 @@ fn failure(trouble: Trouble) -> Failure {
     match trouble {
         Trouble::Refused(status) => Failure::Unavailable(status.message().to_owned()),
         Trouble::Moved | Trouble::NotReached => Failure::Moved,
-        Trouble::Lost => Failure::Unavailable("the host of the shard was lost; look again".into()),
+        Trouble::Lost => Failure::Unavailable("lost contact with the shard's host; check the outcome".into()),
     }
 }
 

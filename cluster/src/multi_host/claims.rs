@@ -83,14 +83,14 @@ impl Claims {
             async move {
                 let call = async |mut client: HostServiceClient<Channel>, request| client.r#yield(request).await;
                 if let Err(trouble) = host.call(PATIENCE, request, call).await {
-                    tracing::info!(host = host.member().address, ?trouble, "a host does not let go of shards");
+                    tracing::info!(host = host.member().address, ?trouble, "a host did not release its shards");
                 }
             }
         });
         join_all(asked).await;
         let read = self.metadata.read_again().await;
         if let Err(status) = &read {
-            tracing::warn!(reason = status.message(), "shards are not taken: namespaces cannot be read again");
+            tracing::warn!(reason = status.message(), "not acquiring shards: cannot reload namespaces");
         }
         read.is_ok()
     }

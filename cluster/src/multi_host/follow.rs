@@ -36,7 +36,7 @@ impl Follower {
             let is_back = died != deaths;
             if is_back {
                 deaths = died;
-                tracing::warn!("this host was believed dead");
+                tracing::warn!("other hosts had declared this host dead");
                 self.history.doubt();
             }
             self.hold();
@@ -51,7 +51,7 @@ impl Follower {
             if looks > 0 {
                 self.keep_queues(&view);
                 if let Err(status) = self.metadata.read_again().await {
-                    tracing::warn!(reason = status.message(), "namespaces and clusters cannot be read again yet");
+                    tracing::warn!(reason = status.message(), "cannot reload namespaces and clusters; retrying");
                     looks = LOOKS;
                 }
             }

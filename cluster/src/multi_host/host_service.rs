@@ -57,7 +57,7 @@ impl HostService for Inside {
                 Ok(Change::Offered(dispatch, partition)) => self.matching.offer(dispatch, partition),
                 Ok(Change::Withdrawn(run, scheduled)) => self.matching.withdraw(run, scheduled),
                 // A malformed entry does not affect the others.
-                Err(Malformed(field)) => tracing::warn!(field, "another host offers a task that says nothing"),
+                Err(Malformed(field)) => tracing::warn!(field, "ignoring a malformed task offer from another host"),
             }
         }
         Ok(Response::new(OfferResponse { elsewhere }))
@@ -71,7 +71,7 @@ impl HostService for Inside {
         let id = Uuid::parse_str(&host_id).map_err(|_| Status::invalid_argument("host_id is not a UUID"))?;
         // The demand of an unknown host would never be removed when that host is gone.
         if self.hosts.as_ref().is_none_or(|hosts| hosts.of_life(id).is_none()) {
-            return Err(Status::unavailable("host_id is not known yet; ask again"));
+            return Err(Status::unavailable("host_id is not known yet; try again"));
         }
         for want in wants {
             match wire::read_want(want) {
@@ -90,7 +90,7 @@ impl HostService for Inside {
                     );
                 }
                 Err(Malformed(field)) => {
-                    tracing::warn!(field, "another host wants pollers at a queue that says nothing")
+                    tracing::warn!(field, "ignoring malformed poller demand from another host")
                 }
             }
         }
@@ -114,7 +114,7 @@ impl HostService for Inside {
         let shards: Vec<_> = request.into_inner().shard_ids.into_iter().map(ShardId).collect();
         let count = self.history.shard_count();
         if (count as usize) < shards.len() || !shards.iter().all(|shard| (1..=count).contains(&shard.0)) {
-            return Err(Status::invalid_argument(format!("shard_ids are not all of 1 to {count}")));
+            return Err(Status::invalid_argument(format!("shard_ids must be between 1 and {count}")));
         }
         self.history.released(&shards).await;
         Ok(Response::new(YieldResponse {}))

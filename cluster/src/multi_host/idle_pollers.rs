@@ -112,7 +112,7 @@ impl Wants {
         let Some(other) = self.others.get_mut(&id) else { return };
         other.is_busy = false;
         if let Err((trouble, queues)) = outcome {
-            tracing::debug!(host = other.host.member().address, ?trouble, "a host is told once more what is lacking");
+            tracing::debug!(host = other.host.member().address, ?trouble, "cannot send poller demand; retrying");
             // Whether the host received the update is unknown.
             other.wanted.extend(queues.iter().cloned());
             other.untold.extend(queues);

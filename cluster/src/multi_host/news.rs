@@ -30,7 +30,7 @@ fn start(spawn: &Spawner, host: Host) -> tokio::sync::oneshot::Receiver<()> {
         let telling = async {
             let call = async |mut client: HostServiceClient<Channel>, request| client.refresh(request).await;
             while let Err(trouble) = host.call(PATIENCE, RefreshRequest {}, call).await {
-                tracing::info!(host = host.member().address, ?trouble, "a host does not hear what is new");
+                tracing::info!(host = host.member().address, ?trouble, "cannot notify a host of a change; retrying");
                 sleep(PAUSE).await;
             }
         };

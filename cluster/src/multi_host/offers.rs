@@ -135,7 +135,7 @@ impl Carrier {
                 match self.host.call(PATIENCE, request.clone(), call).await {
                     Ok(answer) => break answer,
                     Err(trouble) => {
-                        tracing::debug!(host = self.host.member().address, ?trouble, "tasks are offered once more");
+                        tracing::debug!(host = self.host.member().address, ?trouble, "cannot offer tasks; retrying");
                         sleep(PAUSE).await;
                     }
                 }

@@ -61,7 +61,7 @@ where
                         return Ok(match host.channel().oneshot(request).await {
                             Ok(response) => response.map(|body| Body::new(Joined { body, gone: Box::pin(gone) })),
                             Err(error) => {
-                                tracing::debug!(host = host.member().address, %error, "a stream cannot be passed on");
+                                tracing::debug!(host = host.member().address, %error, "cannot proxy a stream");
                                 unavailable(shard)
                             }
                         });
@@ -79,7 +79,7 @@ where
 }
 
 fn unavailable(shard: ShardId) -> Response<Body> {
-    Status::unavailable(format!("shard {shard} is on its way to another host")).into_http()
+    Status::unavailable(format!("shard {shard} is moving to another host")).into_http()
 }
 
 /// The shard of a stream, if the request is for one.

@@ -42,7 +42,7 @@ async fn ask<Q, A>(
         Ok(answer) => Ok(answer),
         Err(Trouble::Refused(status)) => Err(status),
         // The peer retries the call.
-        Err(_) => Err(Status::unavailable("the host that has the workflow is not reached")),
+        Err(_) => Err(Status::unavailable("the host that owns the workflow is unreachable")),
     }
 }
 

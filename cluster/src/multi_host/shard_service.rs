@@ -32,7 +32,7 @@ impl ShardsHere {
         let is_one = (1..=count).contains(&number);
         is_one
             .then_some(ShardId(number))
-            .ok_or_else(|| Status::invalid_argument(format!("shard_id is {number}, and not one of 1 to {count}")))
+            .ok_or_else(|| Status::invalid_argument(format!("shard_id {number} is not between 1 and {count}")))
     }
 }
 
@@ -119,7 +119,7 @@ fn namespace(id: &str) -> Result<NamespaceId, Status> {
 
 fn refused(failure: Failure) -> Status {
     match failure {
-        Failure::Moved => Status::unavailable("the shard is on its way to another host"),
+        Failure::Moved => Status::unavailable("the shard is moving to another host"),
         failure => Status::unavailable(format!("{failure:?}")),
     }
 }

@@ -106,7 +106,7 @@ impl Site {
             }
             (None, Some(api)) if has_api => return api.answer(request).await.map(|body| body.boxed_unsync()),
             (None, Some(_)) => {
-                let refused = refusal(Code::PermissionDenied, "the API is answered by TLS alone: use https");
+                let refused = refusal(Code::PermissionDenied, "the API is only served over TLS: use https");
                 return refused.map(|body| body.boxed_unsync());
             }
             (None, None) => (StatusCode::NOT_FOUND, TEXT, "not found\n".to_owned()),

@@ -49,7 +49,7 @@ impl Listeners {
         let passed = passed_on().map_err(|error| failed("gRPC", config.frontend.grpc, error))?;
         let named = [Some(config.frontend.grpc), config.frontend.http, config.metrics];
         if let Some(address) = passed.keys().find(|address| !named.contains(&Some(**address))) {
-            let error = io::Error::other("the configuration does not name this address; change ListenStream");
+            let error = io::Error::other("this address is not in the configuration; change ListenStream");
             return Err(failed("the socket unit", *address, error));
         }
         let bind = async |purpose, address: SocketAddr| {
@@ -93,9 +93,9 @@ fn passed_on() -> io::Result<BTreeMap<SocketAddr, std::net::TcpListener>> {
 
 fn cause(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::AddrInUse => "the port is taken".to_owned(),
+        io::ErrorKind::AddrInUse => "the port is in use".to_owned(),
         io::ErrorKind::AddrNotAvailable => "this machine does not have that address".to_owned(),
-        io::ErrorKind::PermissionDenied => "not allowed; ports below 1024 are for the superuser".to_owned(),
+        io::ErrorKind::PermissionDenied => "permission denied; ports below 1024 require root".to_owned(),
         _ => error.to_string(),
     }
 }

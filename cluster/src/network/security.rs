@@ -66,7 +66,7 @@ impl Security {
     pub(crate) fn begin(config: &Config) -> Result<Self, Failed> {
         Self::load(config).map_err(|problems| {
             let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
-            Failed(format!("the certificates of cluster {} are refused{}", config.cluster.name, lines.concat()))
+            Failed(format!("the certificates of cluster {} are invalid{}", config.cluster.name, lines.concat()))
         })
     }
 
@@ -161,7 +161,7 @@ impl Watch {
                         // Log the same problems only once.
                         if failing.get(&at) != Some(&problems) {
                             for problem in &problems {
-                                error!(%problem, "new certificates cannot be used, and the old ones are kept");
+                                error!(%problem, "cannot reload certificates; keeping the old ones");
                             }
                             failing.insert(at, problems);
                         }
@@ -226,7 +226,7 @@ pub(crate) fn refusals(port: &'static str, metrics: &Metrics, span: Span) -> Ref
     Arc::new(move |from: SocketAddr, reason: Reason| {
         metrics.families().tls_handshakes_refused.with_label_values(&[port, reason.as_str()]).inc();
         if let Some(withheld) = quiet.may_say(reason.as_str()) {
-            span.in_scope(|| warn!(port, %from, %reason, withheld, "a caller is refused"));
+            span.in_scope(|| warn!(port, %from, %reason, withheld, "TLS handshake failed"));
         }
     })
 }

@@ -56,11 +56,11 @@ pub(crate) async fn fetch(address: &str, patience: Duration) -> Result<Vec<u8>, 
 /// Sends a POST, or a GET if there is nothing to post, and returns the response body.
 pub(crate) async fn ask(url: &str, question: Option<Question>, patience: Duration) -> Result<Vec<u8>, String> {
     let answer = timeout(patience, answer(url, question)).await;
-    answer.unwrap_or_else(|_| Err(format!("does not answer within {} ms", patience.as_millis())))
+    answer.unwrap_or_else(|_| Err(format!("did not respond within {} ms", patience.as_millis())))
 }
 
 async fn answer(url: &str, question: Option<Question>) -> Result<Vec<u8>, String> {
-    let mut uri: Uri = url.parse().map_err(|error| format!("is no URL: {error}"))?;
+    let mut uri: Uri = url.parse().map_err(|error| format!("is not a URL: {error}"))?;
     for _ in 0..=REDIRECTS {
         let response = send(uri.clone(), question.as_ref()).await?;
         if response.status().is_success() {
@@ -70,7 +70,7 @@ async fn answer(url: &str, question: Option<Question>) -> Result<Vec<u8>, String
         let location =
             response.headers().get(LOCATION).filter(|_| question.is_none() && response.status().is_redirection());
         let next = location.and_then(|location| redirected(&uri, location.to_str().ok()?));
-        uri = next.ok_or_else(|| format!("answers {}", response.status()))?;
+        uri = next.ok_or_else(|| format!("responded with {}", response.status()))?;
     }
     Err(format!("redirects more than {REDIRECTS} times"))
 }

@@ -37,7 +37,7 @@ fn begin_followed(log: &Log, endpoint: &str) {
     // Fails only if a subscriber is already installed.
     let _second = tracing_subscriber::registry().with(layer.with_filter(filter(log.level))).with(followed).try_init();
     if let Some(trouble) = trouble {
-        tracing::error!(endpoint, trouble, "calls are not followed");
+        tracing::error!(endpoint, trouble, "cannot export traces; tracing is disabled");
     }
 }
 

@@ -173,7 +173,7 @@ impl Metrics {
     #[must_use]
     pub fn render(&self) -> String {
         let mut text = Vec::new();
-        TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("memory does not fail");
+        TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to memory cannot fail");
         String::from_utf8(text).expect("names and labels are text")
     }
 }
@@ -193,20 +193,20 @@ impl Metrics {
                 Report::Ready { range, tasks } => info!(%shard, %range, tasks, "shard is ready"),
                 Report::OwnershipLost { outcome } => {
                     families.sharditem_acquisition_lost_count.inc();
-                    warn!(%shard, ?outcome, "shard is taken over again");
+                    warn!(%shard, ?outcome, "shard ownership is lost or uncertain; reacquiring");
                 }
                 Report::ConditionFailed { workflow } => {
-                    warn!(%shard, ?workflow, "a run was not stored as expected and is read again");
+                    warn!(%shard, ?workflow, "a conditional write failed; reloading the workflow");
                 }
                 Report::Promoted { namespace, version, unheard } => {
                     families.namespace_promotions.inc();
                     info!(%shard, %namespace, %version, unheard, "namespace is active here");
                 }
                 Report::Restored { namespaces } => {
-                    warn!(%shard, namespaces, "the store was brought back from a backup; peers are asked for what it lacks");
+                    warn!(%shard, namespaces, "the store was restored from a backup; resyncing from peers");
                 }
                 Report::Recovered { namespace } => {
-                    info!(%shard, %namespace, "all that other clusters have is here again");
+                    info!(%shard, %namespace, "namespace recovered from peers after the restore");
                 }
                 Report::Applied { from, written } => {
                     let from = [name(from)];
@@ -216,34 +216,34 @@ impl Metrics {
                 Report::DigestDiffers { run, from } => {
                     let from = name(from);
                     families.replication_digest_mismatches.with_label_values(&[&from]).inc();
-                    error!(%shard, ?run, cluster = from, "a peer made something else of the same events");
+                    error!(%shard, ?run, cluster = from, "digest mismatch: a peer's state differs after the same events");
                 }
                 Report::Refused { from, task, run, reason } => {
                     let from = name(from);
                     families.replication_tasks_failed.with_label_values(&[&from]).inc();
-                    error!(%shard, cluster = from, %task, ?run, reason, "a peer's task cannot be applied and is kept");
+                    error!(%shard, cluster = from, %task, ?run, reason, "cannot apply a peer's task; quarantined");
                 }
                 Report::Released { from, task, run } => {
-                    info!(%shard, cluster = name(from), %task, ?run, "a peer's task that was kept is done with");
+                    info!(%shard, cluster = name(from), %task, ?run, "a peer's task left quarantine");
                 }
                 Report::Gap { from: peer, is_new: true } | Report::GapTold { to: peer, is_new: true } => {
-                    info!(%shard, cluster = name(peer), "a peer is new, and the two begin with a full resend");
+                    info!(%shard, cluster = name(peer), "new peer; starting with a resync");
                 }
                 Report::Gap { from, .. } => {
-                    warn!(%shard, cluster = name(from), "a peer no longer has what it did not tell; it is asked for all");
+                    warn!(%shard, cluster = name(from), "a peer deleted tasks that it had not sent; requesting a resync");
                 }
                 Report::GapTold { to, .. } => {
-                    warn!(%shard, cluster = name(to), "a peer was away for too long and will be told everything anew");
+                    warn!(%shard, cluster = name(to), "a peer was disconnected for too long and will be resynced");
                 }
                 Report::Forsaken { namespace, from } => {
-                    warn!(%shard, %namespace, cluster = name(from), "a peer tells of a namespace that is not known here");
+                    warn!(%shard, %namespace, cluster = name(from), "dropping a peer's tasks of an unknown namespace");
                 }
                 Report::Untold { run, to, reason } => {
-                    error!(%shard, ?run, cluster = name(to), reason, "a peer asked for a run that cannot be read");
+                    error!(%shard, ?run, cluster = name(to), reason, "cannot read a run; the peer's resync omits it");
                 }
                 Report::Conflict { run, won, lost } => {
                     families.replication_conflicts.with_label_values(&[namespace(run.workflow.namespace)]).inc();
-                    info!(%shard, ?run, %won, %lost, "branches of a run diverged, and another one is current now");
+                    info!(%shard, ?run, %won, %lost, "a run's history diverged; the current branch changed");
                 }
                 Report::Lost { run, events, bytes } => {
                     let namespace = [namespace(run.workflow.namespace)];
@@ -263,7 +263,7 @@ impl Metrics {
                         let labels = [&namespace(from.workflow.namespace), outcome];
                         families.replication_reapplied.with_label_values(&labels).inc_by(count as u64);
                     }
-                    info!(%shard, ?from, ?into, given, known, lost, "inputs of losing branches were looked through");
+                    info!(%shard, ?from, ?into, given, known, lost, "processed the inputs of losing branches for reapplication");
                 }
             }
         })
@@ -378,40 +378,40 @@ impl Families {
             dynamic_config_update_failure: plain(
                 registry,
                 "dynamic_config_update_failure",
-                "Whether the dynamic configuration cannot be used, and an old one is",
+                "Whether the dynamic configuration is invalid and the previous one is in use",
             ),
             certificates_expiring: plain(registry, "certificates_expiring", "Certificates that expire soon"),
             certificates_expired: plain(registry, "certificates_expired", "Certificates that have expired"),
             certificate_expires_seconds: gauge(
                 registry,
                 "certificate_expires_seconds",
-                "Seconds until a certificate expires, by the key that names it",
+                "Seconds until a certificate expires, by configuration key",
                 &["certificate"],
             ),
             certificate_refresh_failures: {
-                let help = "Looks at files whose certificates could not be used";
+                let help = "Certificate reloads that failed";
                 registered(registry, IntCounter::new("certificate_refresh_failures", help).expect(CONSTANT))
             },
-            tls_connections: counter(registry, "tls_connections", "Callers with whom hands were shaken", &["port"]),
+            tls_connections: counter(registry, "tls_connections", "Successful TLS handshakes", &["port"]),
             tls_handshakes_refused: counter(
                 registry,
                 "tls_handshakes_refused",
-                "Callers with whom hands were not shaken",
+                "Failed TLS handshakes",
                 &["port", "reason"],
             ),
             service_requests: counter(registry, "service_requests", "Requests", &request),
-            service_errors: counter(registry, "service_errors", "Requests answered with an error", &request),
+            service_errors: counter(registry, "service_errors", "Requests that failed with a server error", &request),
             service_error_with_type: counter(registry, "service_error_with_type", "Errors by type", &error),
             service_errors_unauthorized: counter(
                 registry,
                 "service_errors_unauthorized",
-                "Requests whose caller may not do that",
+                "Requests rejected because the caller is not authorized",
                 &["operation"],
             ),
             service_errors_authorize_failed: counter(
                 registry,
                 "service_errors_authorize_failed",
-                "Requests of which nobody could say whether their caller may do that",
+                "Requests rejected because authorization could not be decided",
                 &["operation"],
             ),
             service_latency: times(registry, "service_latency", "How long requests took, in seconds", &request),
@@ -430,7 +430,7 @@ impl Families {
             replication_seeding: gauge(
                 registry,
                 "replication_seeding",
-                "Namespaces of which a peer is getting a full resend",
+                "Namespaces that are being resynced to a peer",
                 &["to_cluster"],
             ),
             replication_gap: gauge(
@@ -439,21 +439,21 @@ impl Families {
                 "Whether a peer was disconnected for longer than tasks are kept for it",
                 &["to_cluster"],
             ),
-            shard_panics: counter(registry, "shard_panics", "Panics of shards", &[]).with_label_values::<&str>(&[]),
-            shards_failing: plain(registry, "shards_failing", "Shards that panic again and again"),
-            quorum_leader: plain(registry, "quorum_leader", "Whether the quorum can decide"),
+            shard_panics: counter(registry, "shard_panics", "Shard panics", &[]).with_label_values::<&str>(&[]),
+            shards_failing: plain(registry, "shards_failing", "Shards that panic repeatedly"),
+            quorum_leader: plain(registry, "quorum_leader", "Whether the quorum has a leader"),
             quorum_spare_members: plain(
                 registry,
                 "quorum_spare_members",
-                "Members of the quorum that can be lost before it has no majority",
+                "Quorum members that can fail without losing the majority",
             ),
             quorum_lease_seconds: {
-                let help = "For how long this cluster may answer for namespaces about which the quorum decides";
+                let help = "Seconds left on this cluster's lease for the namespaces that the quorum governs";
                 registered(registry, prometheus::Gauge::new("quorum_lease_seconds", help).expect(CONSTANT))
             },
             replication_held_back_seconds: {
                 let opts =
-                    Opts::new("replication_held_back_seconds", "For how long a limit has kept tasks from being sent");
+                    Opts::new("replication_held_back_seconds", "How long a limit has kept tasks from being sent");
                 registered(registry, prometheus::GaugeVec::new(opts, &["to_cluster", "limit"]).expect(CONSTANT))
             },
             replication_lag_events: gauge(
@@ -473,22 +473,22 @@ impl Families {
                 let opts = Opts::new("replication_namespace_lag_seconds", help);
                 registered(registry, prometheus::GaugeVec::new(opts, &["namespace", "to_cluster"]).expect(CONSTANT))
             },
-            numshards_gauge: plain(registry, "numshards_gauge", "Shards that this host has, or is taking over"),
-            cache_size: gauge(registry, "cache_size", "Bytes that a cache may hold", &cache),
-            cache_usage: gauge(registry, "cache_usage", "Bytes that a cache holds", &cache),
-            cache_entries: gauge(registry, "cache_entries", "Things in a cache", &cache),
-            cache_evictions: gauge(registry, "cache_evictions", "Things taken out of a cache to make room", &cache),
+            numshards_gauge: plain(registry, "numshards_gauge", "Shards that this host owns or is acquiring"),
+            cache_size: gauge(registry, "cache_size", "Capacity of a cache, in bytes", &cache),
+            cache_usage: gauge(registry, "cache_usage", "Bytes in a cache", &cache),
+            cache_entries: gauge(registry, "cache_entries", "Entries in a cache", &cache),
+            cache_evictions: gauge(registry, "cache_evictions", "Entries evicted from a cache", &cache),
             history_requests_waiting_bytes: plain(
                 registry,
                 "history_requests_waiting_bytes",
-                "Bytes of requests that wait for a shard's answer",
+                "Bytes of requests waiting for a shard's reply",
             ),
             history_requests_refused: plain(
                 registry,
                 "history_requests_refused",
-                "Requests that were refused because too much waits",
+                "Requests rejected because too many bytes were waiting",
             ),
-            pending_polls: plain(registry, "pending_polls", "Polls that wait"),
+            pending_polls: plain(registry, "pending_polls", "Waiting polls"),
             loaded_task_queue_count: plain(registry, "loaded_task_queue_count", "Task queues in memory"),
             approximate_backlog_count: plain(registry, "approximate_backlog_count", "Tasks that wait for a worker"),
             replication_tasks_applied: counter(
@@ -512,25 +512,25 @@ impl Families {
             replication_digest_mismatches: counter(
                 registry,
                 "replication_digest_mismatches",
-                "Runs of which a peer made something else than we did",
+                "Runs for which a peer's digest differs from this cluster's",
                 &["from_cluster"],
             ),
             replication_quarantined: gauge(
                 registry,
                 "replication_quarantined",
-                "Tasks of peers that are kept because they could not be applied",
+                "Quarantined tasks of peers",
                 &["namespace", "from_cluster"],
             ),
             namespace_name_collisions: gauge(
                 registry,
                 "namespace_name_collisions",
-                "Names that stand for two namespaces, of which one is to be in both clusters",
+                "Names that belong to two namespaces, one of which should be in both clusters",
                 &["namespace", "from_cluster", "to_cluster"],
             ),
             replication_conflicts: counter(
                 registry,
                 "replication_conflicts",
-                "Branches that gave way to one of a peer",
+                "Branches superseded by a peer's branch",
                 &["namespace"],
             ),
             replication_lost_events: counter(
@@ -548,11 +548,11 @@ impl Families {
             replication_reapplied: counter(
                 registry,
                 "replication_reapplied",
-                "Inputs of losing branches, by what became of them",
+                "Inputs of losing branches, by outcome",
                 &["namespace", "outcome"],
             ),
             sharditem_acquisition_lost_count: {
-                let help = "Shards that had to be taken over again";
+                let help = "Shards that had to be reacquired";
                 registered(registry, IntCounter::new("sharditem_acquisition_lost_count", help).expect(CONSTANT))
             },
             namespace_promotions: {
@@ -568,16 +568,11 @@ impl Families {
             handover_pause_seconds: times(
                 registry,
                 "handover_pause_seconds",
-                "How long writes were held back while a namespace was handed over",
+                "How long handovers paused writes",
                 &["namespace", "to_cluster"],
             ),
-            handovers: counter(
-                registry,
-                "handovers",
-                "Handovers by how they ended",
-                &["namespace", "to_cluster", "outcome"],
-            ),
-            build_information: gauge(registry, "build_information", "Which program this is", &["build_version"]),
+            handovers: counter(registry, "handovers", "Handovers by outcome", &["namespace", "to_cluster", "outcome"]),
+            build_information: gauge(registry, "build_information", "Version of this binary", &["build_version"]),
         }
     }
 }

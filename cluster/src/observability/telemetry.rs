@@ -5,10 +5,7 @@
 //! standard environment variables configure the export (`OTEL_EXPORTER_OTLP_ENDPOINT`, `OTEL_SERVICE_NAME`,
 //! `OTEL_TRACES_SAMPLER` and others). Without an endpoint, calls are not traced.
 
-#![allow(
-    clippy::disallowed_methods,
-    reason = "whoever collects spans belongs to the process and not to a cluster's world"
-)]
+#![allow(clippy::disallowed_methods, reason = "the span exporter belongs to the process, not to a simulated cluster")]
 
 use std::{
     env,
@@ -72,7 +69,7 @@ where
     let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource.build()).build();
     let tracer = provider.tracer("meridian");
     if PROVIDER.set(provider).is_err() {
-        return Err("spans are collected already".into());
+        return Err("spans are already being exported".into());
     }
     calls::propagate_by(|headers| {
         TraceContextPropagator::new().inject_context(&Span::current().context(), &mut Given(headers))
@@ -86,8 +83,8 @@ pub async fn end() {
     let Some(provider) = PROVIDER.get() else { return };
     match tokio::task::spawn_blocking(|| provider.shutdown()).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => warn!(%error, "some spans were not told"),
-        Err(error) => warn!(%error, "some spans were not told"),
+        Ok(Err(error)) => warn!(%error, "cannot export the remaining spans"),
+        Err(error) => warn!(%error, "cannot export the remaining spans"),
     }
 }
 

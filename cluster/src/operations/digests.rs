@@ -112,7 +112,7 @@ async fn batches_here(
 ) -> Result<ListBatchDigestsResponse, Status> {
     let ask = Ask { workflow, run: run_id(&request.run_id)?, call: Call::View };
     let Answer::View(view) = operations.history.call(ask).await.map_err(refused)? else {
-        return Err(Status::internal("an answer to another question"));
+        return Err(Status::internal("unexpected response type"));
     };
     let branch = view.histories.all().iter().find(|branch| branch.versions.to_string() == request.versions);
     let branch = branch.ok_or_else(|| Status::not_found(format!("the run has no branch [{}]", request.versions)))?;
@@ -148,7 +148,7 @@ fn found(loaded: Loaded) -> Result<Option<replicator::io::StoredRun>, Status> {
         Loaded::Run(run) | Loaded::Current(run) => Ok(run),
         Loaded::NoRuns => Ok(None),
         Loaded::Failed(why) => Err(Status::unavailable(why)),
-        _ => Err(Status::internal("an answer to another question")),
+        _ => Err(Status::internal("unexpected response type")),
     }
 }
 
@@ -186,7 +186,7 @@ fn of_run(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
 fn shard_count(count: u32) -> Result<u32, Status> {
     match count {
         1..=MOST_SHARDS => Ok(count),
-        _ => Err(Status::invalid_argument(format!("shard_count is not one of 1 to {MOST_SHARDS}"))),
+        _ => Err(Status::invalid_argument(format!("shard_count must be between 1 and {MOST_SHARDS}"))),
     }
 }
 
@@ -195,7 +195,7 @@ fn place(token: &[u8]) -> Result<Option<(WorkflowId, RunId)>, Status> {
     if token.is_empty() {
         return Ok(None);
     }
-    let malformed = || Status::invalid_argument("next_page_token is none");
+    let malformed = || Status::invalid_argument("next_page_token is invalid");
     let (run, workflow) = token.split_first_chunk::<16>().ok_or_else(malformed)?;
     let workflow = std::str::from_utf8(workflow).map_err(|_| malformed())?;
     Ok(Some((workflow.into(), RunId::from_bytes(*run))))

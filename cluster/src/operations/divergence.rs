@@ -84,7 +84,7 @@ impl Operations {
         match self.store.load(shard, load).await {
             Loaded::Tasks(tasks) => Ok(tasks),
             Loaded::Failed(why) => Err(Status::unavailable(why)),
-            _ => Err(Status::internal("an answer to another question")),
+            _ => Err(Status::internal("unexpected response type")),
         }
     }
 
@@ -103,7 +103,7 @@ impl Operations {
                     let client = DivergenceServiceClient::new(host.channel());
                     let mut client = client.max_decoding_message_size(usize::MAX);
                     let told = told(host.ask(client.describe_divergence(request.clone())).await);
-                    told.and_then(|told| told.run.ok_or_else(|| Status::internal("an answer to another question")))
+                    told.and_then(|told| told.run.ok_or_else(|| Status::internal("unexpected response type")))
                 }
             };
             match answer {
@@ -117,10 +117,10 @@ impl Operations {
     async fn divergence_here(&self, workflow: WorkflowKey, run: Option<RunId>) -> Result<RunDivergence, Status> {
         let ask = |run, call| self.history.call(Ask { workflow: workflow.clone(), run, call });
         let Answer::Divergence(diverged) = ask(run, Call::Divergence).await.map_err(refused)? else {
-            return Err(Status::internal("an answer to another question"));
+            return Err(Status::internal("unexpected response type"));
         };
         let Answer::View(view) = ask(Some(diverged.run.run), Call::View).await.map_err(refused)? else {
-            return Err(Status::internal("an answer to another question"));
+            return Err(Status::internal("unexpected response type"));
         };
         let mut conflicts = Vec::new();
         for conflict in diverged.conflicts() {
@@ -183,7 +183,7 @@ impl Operations {
         let call = Call::Fates(inputs.collect());
         let answer = self.history.call(Ask { workflow: workflow.clone(), run: Some(run), call }).await;
         let Answer::Fates(fates) = answer.map_err(refused)? else {
-            return Err(Status::internal("an answer to another question"));
+            return Err(Status::internal("unexpected response type"));
         };
         let mut fates = fates.into_iter();
         Ok(events.iter().map(|event| if asks(&event) { fates.next().flatten() } else { None }).collect())
@@ -252,7 +252,7 @@ fn place(token: &[u8]) -> Result<(ShardId, Option<TaskKey>), Status> {
         return Ok((ShardId(1), None));
     }
     let parts = token.split_first_chunk::<4>().and_then(|(shard, id)| Some((shard, id.try_into().ok()?)));
-    let (shard, id) = parts.ok_or_else(|| Status::invalid_argument("next_page_token is none"))?;
+    let (shard, id) = parts.ok_or_else(|| Status::invalid_argument("next_page_token is invalid"))?;
     let id = TaskId(i64::from_be_bytes(id));
     Ok((ShardId(u32::from_be_bytes(*shard).max(1)), Some(TaskKey { fire_time: Timestamp::ZERO, id })))
 }

@@ -155,7 +155,7 @@ impl DrillService for Drills {
         let is_passed_on = request.metadata().contains_key(PASSED_ON);
         let id = request.into_inner().id;
         if self.find(&id).await?.state() != State::Running {
-            return Err(Status::failed_precondition(format!("drill {id} is over")));
+            return Err(Status::failed_precondition(format!("drill {id} has already ended")));
         }
         let abort = |before: Option<Drill>| before.map(|drill| Drill { is_to_abort: true, ..drill });
         self.write(&id, abort).await.map_err(unavailable)?;
@@ -170,9 +170,9 @@ impl DrillService for Drills {
     }
 }
 
-#[allow(clippy::needless_pass_by_value, reason = "it is called with what went wrong")]
+#[allow(clippy::needless_pass_by_value, reason = "it is passed to map_err")]
 fn unavailable(cause: Unavailable) -> Status {
-    Status::unavailable(format!("the store cannot be read or written now: {cause}"))
+    Status::unavailable(format!("the store is unavailable: {cause}"))
 }
 
 fn name(number: u32) -> String {

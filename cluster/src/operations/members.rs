@@ -43,7 +43,7 @@ impl MembershipService for Operations {
         let view = self.membership.view();
         let member = find(&view, &process)?;
         let Some(hosts) = &self.shards.hosts else {
-            let why = if is_draining { "nobody could take what it has" } else { "it has everything" };
+            let why = if is_draining { "no other could take over its work" } else { "it already does all the work" };
             return Err(Status::failed_precondition(format!("the cluster has one process, and {why}")));
         };
         let Some(host) = hosts.all_others().into_iter().find(|host| host.member().id == member.id) else {
@@ -54,7 +54,7 @@ impl MembershipService for Operations {
         let mut client = MembershipServiceClient::new(host.channel());
         host.ask(client.set_draining(request)).await.map_err(|trouble| match trouble {
             Trouble::Refused(status) => status,
-            trouble => Status::unavailable(format!("the process does not answer ({trouble:?})")),
+            trouble => Status::unavailable(format!("the process does not respond ({trouble:?})")),
         })
     }
 }
@@ -64,18 +64,18 @@ impl Operations {
     async fn set_draining_here(&self, is_draining: bool) -> Result<SetDrainingResponse, Status> {
         if is_draining && let Some(service) = irreplaceable(&self.membership.view()) {
             let service = service.as_str();
-            let why = format!("no other process runs {service}, and nobody could take what this one has");
+            let why = format!("no other process runs {service}, so none could take over this one's work");
             return Err(Status::failed_precondition(why));
         }
         if !is_draining && self.membership.view().me().presence == Presence::Leaving {
-            return Err(Status::failed_precondition("the process is about to stop, and is given nothing any more"));
+            return Err(Status::failed_precondition("the process is stopping and cannot return to service"));
         }
         let presence = if is_draining { Presence::Draining } else { Presence::Whole };
         self.membership.set_presence(presence).await;
         if is_draining {
             let all: Vec<_> = (1..=self.history.shard_count()).map(ShardId).collect();
             if timeout(LETTING_GO, self.history.released(&all)).await.is_err() {
-                tracing::warn!("some shards are not let go in time");
+                tracing::warn!("timed out waiting for shards to be released");
             }
         }
         let view = self.membership.view();
@@ -95,7 +95,7 @@ fn find<'v>(view: &'v View, named: &str) -> Result<&'v Member, Status> {
     let of_name: Vec<_> = view.all().filter(|member| member.host == named).collect();
     match of_name[..] {
         [member] => Ok(member),
-        [] => Err(Status::not_found(format!("no process is called {named:?}, lies there or has that id"))),
+        [] => Err(Status::not_found(format!("no process has the host name, address or id {named:?}"))),
         _ => {
             let addresses: Vec<_> = of_name.iter().map(|member| member.address.as_str()).collect();
             let several = format!("there are several processes on {named}: name one of {}", addresses.join(", "));

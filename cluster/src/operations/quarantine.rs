@@ -121,7 +121,7 @@ impl Operations {
         let filter = Filter::of(self, &request)?;
         let after = match &request.next_page_token[..] {
             [] => (ShardId(0), TaskId(0)),
-            token => key(&TaskName::decode(token).map_err(|_| Status::invalid_argument("next_page_token is none"))?),
+            token => key(&TaskName::decode(token).map_err(|_| Status::invalid_argument("next_page_token is invalid"))?),
         };
         let all = All::of(&self.shards).await;
         let size = page_size(request.page_size);
@@ -137,11 +137,11 @@ impl Operations {
     /// Validates task names against this cluster's shard count.
     fn check(&self, names: &[TaskName]) -> Result<(), Status> {
         if names.is_empty() {
-            return Err(Status::invalid_argument("tasks is empty: name those that are meant"));
+            return Err(Status::invalid_argument("tasks is empty: name at least one task"));
         }
         let shards = self.history.shard_count();
         match names.iter().position(|name| !(1..=shards).contains(&name.shard_id)) {
-            Some(at) => Err(Status::invalid_argument(format!("tasks[{at}].shard_id is not one of 1 to {shards}"))),
+            Some(at) => Err(Status::invalid_argument(format!("tasks[{at}].shard_id must be between 1 and {shards}"))),
             None => Ok(()),
         }
     }

@@ -58,7 +58,7 @@ pub(super) fn told<A>(answer: Result<Response<A>, Trouble>) -> Result<A, Status>
 
 /// The error of a host that does not own the target of a call.
 pub(super) fn moved() -> Status {
-    let mut status = Status::unavailable("the workflow is on its way to another host; try again");
+    let mut status = Status::unavailable("the workflow is moving to another host; try again");
     status.metadata_mut().insert(MOVED, MetadataValue::from_static("true"));
     status
 }

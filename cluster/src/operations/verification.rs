@@ -97,10 +97,13 @@ impl Comparison {
         let others = namespace.clusters.iter().filter(|name| *name != view.current());
         let name = match request.cluster_name.as_str() {
             "" => others.map(|name| name.as_str().to_owned()).next().ok_or_else(|| {
-                Status::failed_precondition(format!("namespace {} is in no other cluster", namespace.name))
+                Status::failed_precondition(format!(
+                    "namespace {} is not replicated to any other cluster",
+                    namespace.name
+                ))
             })?,
             name if view.current().as_str() == name => {
-                return Err(Status::invalid_argument("cluster_name is the cluster that was asked"));
+                return Err(Status::invalid_argument("cluster_name must not be the cluster that serves the request"));
             }
             name => name.to_owned(),
         };
@@ -180,7 +183,7 @@ impl Comparison {
         let there = there.map_err(|status| self.silent(&status))?.into_inner().shards;
         let here = here?.shards;
         if here.len() != there.len() {
-            return Err(Status::internal(format!("cluster {} answered about other shards", self.names[0])));
+            return Err(Status::internal(format!("cluster {} returned a different number of shards", self.names[0])));
         }
         Ok((here, there))
     }

@@ -45,7 +45,7 @@ async fn to_cluster(peer: Peer, request: Request) -> Option<Answer> {
     match timeout(PATIENCE, client.deliver(message(request)?)).await.ok()? {
         Ok(response) => read(response.into_inner()),
         Err(status) => {
-            tracing::debug!(%status, cluster = %peer.name, "another cluster refuses what a workflow wants of another one");
+            tracing::debug!(%status, cluster = %peer.name, "another cluster rejected an external request");
             None
         }
     }
@@ -59,7 +59,7 @@ async fn to_host(hosts: &Hosts, request: Request) -> Option<Answer> {
         Ok(response) => read(response),
         Err(trouble) => {
             if let Trouble::Refused(status) = &trouble {
-                tracing::debug!(%status, "another host refuses what a workflow wants of another one");
+                tracing::debug!(%status, "another host rejected an external request");
             }
             None
         }
@@ -111,7 +111,7 @@ pub(crate) async fn deliver(history: &History, request: DeliverRequest) -> Resul
 
 /// Decodes a message into a request.
 fn named(request: DeliverRequest) -> Result<Request, Status> {
-    let invalid = |field: &str| Status::invalid_argument(format!("{field} is missing or makes no sense"));
+    let invalid = |field: &str| Status::invalid_argument(format!("{field} is missing or invalid"));
     let namespace = NamespaceId::parse(&request.namespace_id).map_err(|_| invalid("namespace_id"))?;
     let run = match request.run_id.as_str() {
         "" => None,

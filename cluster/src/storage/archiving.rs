@@ -53,11 +53,11 @@ impl Archiving {
                 "Attempts to archive a run",
                 &["namespace", "outcome"],
             ),
-            backlog: metrics::gauge(registry, "archival_backlog", "Runs that are due for the archives", &["namespace"]),
+            backlog: metrics::gauge(registry, "archival_backlog", "Runs that are due for archival", &["namespace"]),
             lag: metrics::seconds(
                 registry,
                 "archival_lag_seconds",
-                "How long the oldest of them is due",
+                "How long the oldest unarchived run has been due",
                 &["namespace"],
             ),
         }))
@@ -84,7 +84,7 @@ impl Archiving {
         if let Err(cause) = &kept
             && let Some(withheld) = self.quiet.may_say(outcome)
         {
-            tracing::warn!(namespace = namespace.name, run = %run.run, %cause, withheld, "a run is not archived yet");
+            tracing::warn!(namespace = namespace.name, run = %run.run, %cause, withheld, "cannot archive a run yet");
         }
         kept.is_ok()
     }

@@ -51,8 +51,8 @@ impl Lists {
                 "Age of the oldest change that an index lacks",
                 by,
             ),
-            failures: metrics::counter(registry, "visibility_index_failures", "Rounds of writes that failed", by),
-            written: metrics::counter(registry, "visibility_index_writes", "Changes that an index took", by),
+            failures: metrics::counter(registry, "visibility_index_failures", "Failed rounds of index writes", by),
+            written: metrics::counter(registry, "visibility_index_writes", "Changes written to an index", by),
         })
     }
 
@@ -71,7 +71,7 @@ impl Lists {
     fn apart(&self) -> Result<&Queued, Status> {
         self.queued
             .as_deref()
-            .ok_or_else(|| Status::failed_precondition("lists are in the default store alone, and need no rebuild"))
+            .ok_or_else(|| Status::failed_precondition("visibility is only in the default store and needs no rebuild"))
     }
 }
 
@@ -100,7 +100,12 @@ impl VisibilityService for Lists {
         let names = match wanted {
             _ if wanted.is_empty() => all,
             _ if all.contains(&wanted) => vec![wanted],
-            _ => return Err(Status::invalid_argument(format!("index is {wanted:?}; there are: {}", all.join(", ")))),
+            _ => {
+                return Err(Status::invalid_argument(format!(
+                    "unknown index {wanted:?}; the indexes are: {}",
+                    all.join(", ")
+                )));
+            }
         };
         rebuild::begin(queued, &names, self.shards)
             .await

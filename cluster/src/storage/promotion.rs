@@ -29,7 +29,7 @@ pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Sto
             Ok(store) => break (store, replaced),
             // The database's host name may resolve to different servers for a while, and nothing would restart the
             // process.
-            Err(cause) if last_life.is_some() => warn!(%cause, "the new primary cannot be opened yet"),
+            Err(cause) if last_life.is_some() => warn!(%cause, "cannot open the new primary; retrying"),
             Err(cause) => return Err(cause),
         }
         sleep(RETRY).await;
@@ -37,9 +37,9 @@ pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Sto
     let life = store.life().await?.number();
     let watch = async move {
         replaced.cancelled().await;
-        error!("another server has become the database's primary, and may lack the last commits; starting anew");
+        error!("the database has a new primary, which may lack the last commits; restarting");
         let cause = start_anew(Command::new(program()).args(env::args_os().skip(1)).env(variable, life.to_string()));
-        error!(%cause, "the process cannot start anew, and ends");
+        error!(%cause, "cannot restart the process; exiting");
         std::process::exit(1);
     };
     spawn(Box::pin(watch.instrument(Span::current())));

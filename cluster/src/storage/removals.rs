@@ -90,7 +90,7 @@ impl Removals {
                     Ok(true) => _ = open.remove(&namespace.id),
                     Ok(false) => {}
                     Err(cause) => {
-                        tracing::debug!(namespace = namespace.name, %cause, "what is left of it is deleted later");
+                        tracing::debug!(namespace = namespace.name, %cause, "cannot clean up a removed namespace; retrying");
                     }
                 }
             }
@@ -125,7 +125,7 @@ impl Removals {
             }
         }
         if is_empty && self.lock().remove(&namespace.id).is_some() {
-            tracing::info!(namespace = namespace.name, "no run of the removed namespace is left");
+            tracing::info!(namespace = namespace.name, "all runs of the removed namespace are deleted");
         }
         Ok(is_empty)
     }

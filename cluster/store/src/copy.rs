@@ -136,7 +136,7 @@ pub async fn copy(
         .await?;
     }
     if from.inventory().await? != inventory {
-        return Err(Failed("the source has changed meanwhile: stop every server on it".into()));
+        return Err(Failed("the source changed during the copy: stop every server that uses it".into()));
     }
     to.put_document(UNFINISHED, Some(1), Bytes::new()).await?;
     Ok(runs)
@@ -221,7 +221,7 @@ impl Copy<'_> {
             let writes = some.iter().map(|namespace| NamespaceWrite::Put(namespace.id, namespace.record.clone()));
             let written = to.write_namespaces(number, writes.collect(), Vec::new()).await?;
             if !matches!(written, NamespacesWritten::Committed { .. }) {
-                return Err(Failed(format!("the target did not take the namespaces: {written:?}")));
+                return Err(Failed(format!("the target rejected the namespaces: {written:?}")));
             }
         }
         Ok(namespaces.iter().map(|namespace| namespace.id).collect())
@@ -318,7 +318,7 @@ impl Copy<'_> {
     async fn commit(&self, transaction: Transaction) -> Result<(), Failed> {
         match self.to.commit(transaction).await? {
             CommitOutcome::Committed => Ok(()),
-            other => Err(Failed(format!("the target did not take a write: {other:?}"))),
+            other => Err(Failed(format!("the target rejected a write: {other:?}"))),
         }
     }
 }
@@ -330,7 +330,7 @@ fn put(record: RecordVersion, state: Bytes) -> RunChange {
 fn unread(loaded: Loaded) -> Failed {
     match loaded {
         Loaded::Failed(why) => Failed(why),
-        _ => Failed("it is gone: stop every server on the source".into()),
+        _ => Failed("data disappeared during the copy: stop every server that uses the source".into()),
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) fn loaded(page: Result<HistoryPage, HistoryError>) -> Result<Loaded, 
             batches: page.batches.into_iter().map(|batch| batch.events).collect(),
             next: page.next,
         }),
-        Err(HistoryError::NotFound) => Err(Unavailable("there is no such stretch of history".into())),
+        Err(HistoryError::NotFound) => Err(Unavailable("there is no such range of history events".into())),
         Err(HistoryError::DataLoss(text)) => Err(Unavailable(text)),
         Err(HistoryError::Unavailable(cause)) => Err(cause),
     }

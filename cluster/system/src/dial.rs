@@ -66,7 +66,7 @@ impl Way {
         self.client.connect(host, stream).await.map_err(|error| {
             let reason = reason(&error);
             if let Some(withheld) = self.quiet.as_ref().and_then(|quiet| quiet.may_say(reason.as_str())) {
-                warn!(address = self.address, %reason, withheld, "no connection: the other side is refused, or refuses");
+                warn!(address = self.address, %reason, withheld, "TLS handshake failed: one side rejected the other");
             }
             io::Error::other(reason.to_string())
         })

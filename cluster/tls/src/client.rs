@@ -197,13 +197,13 @@ fn trusted_here() -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     if roots.is_empty() {
-        return Err("names no rootCaFiles, and this machine trusts nobody".into());
+        return Err("names no rootCaFiles, and this machine has no trusted CAs".into());
     }
     Ok(roots)
 }
 
 fn name_of(host: &str) -> Result<ServerName<'static>, String> {
-    ServerName::try_from(bare(host).to_owned()).map_err(|_| format!("{host:?} is no name that a certificate can have"))
+    ServerName::try_from(bare(host).to_owned()).map_err(|_| format!("{host:?} is not a valid name for a certificate"))
 }
 
 /// Removes the brackets of an IPv6 address.

@@ -51,7 +51,7 @@ impl Texts {
         let mut roots = RootCertStore::empty();
         for pem in pems {
             for certificate in self.certificates(pem)? {
-                let problem = |error| Problem::new(&pem.path, format!("vouches for nobody: {error}"));
+                let problem = |error| Problem::new(&pem.path, format!("is not a usable CA certificate: {error}"));
                 roots.add(certificate).map_err(problem)?;
             }
         }

@@ -51,14 +51,14 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::UnknownAuthority => "unknown CA: nobody who is trusted here vouches for its certificate",
+            Self::UnknownAuthority => "unknown CA: its certificate is not signed by a CA that is trusted here",
             Self::Expired => "its certificate has expired or is not valid yet",
-            Self::WrongName => "wrong name: its certificate is for another one",
-            Self::NoCertificate => "it shows no certificate, and one is required",
-            Self::NotBelieved(why) => return write!(f, "it does not accept the certificate that it is shown ({why})"),
+            Self::WrongName => "wrong name: its certificate is for another name",
+            Self::NoCertificate => "it presented no certificate, and one is required",
+            Self::NotBelieved(why) => return write!(f, "it does not accept the certificate presented to it ({why})"),
             Self::NotTls => "it does not speak TLS",
             Self::Slow => "it did not finish the handshake in time",
-            Self::Crowded => "too many handshakes are under way",
+            Self::Crowded => "too many handshakes are in progress",
             Self::HungUp => "it hung up during the handshake",
             Self::Other(why) => return f.write_str(why),
         })
@@ -87,7 +87,7 @@ pub fn reason(error: &io::Error) -> Reason {
             Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate | Alert::DecryptError => {
                 Reason::NotBelieved("bad certificate".into())
             }
-            alert => Reason::Other(format!("it refuses: {alert:?}")),
+            alert => Reason::Other(format!("it sent the alert {alert:?}")),
         },
         Some(Error::InvalidMessage(_)) => Reason::NotTls,
         Some(error) => Reason::Other(error.to_string()),

@@ -61,7 +61,7 @@ impl Queued {
     #[must_use]
     pub fn start(Parts { store, indexes, shards, clock }: Parts, spawner: &Spawner) -> Self {
         let mut readers = 0..indexes.iter().filter(|(_, index)| index.is_some()).count();
-        assert!(!readers.is_empty(), "somebody reads the queues");
+        assert!(!readers.is_empty(), "at least one index must read the queues");
         let queues = Arc::new(Queues::new(store.clone(), readers.len()));
         let pumps = indexes.into_iter().map(|(name, index)| {
             let reader = index.as_ref().and_then(|_| readers.next());
@@ -95,7 +95,7 @@ async fn drive(pump: Arc<Pump>, mut rebuilder: Rebuilder) {
             Ok(true) => continue,
             Ok(false) => rest = LINGER,
             Err(cause) => {
-                tracing::warn!(index = pump.name, %cause, "lists fall behind");
+                tracing::warn!(index = pump.name, %cause, "the visibility store is falling behind");
                 pump.health().failures += 1;
                 rest = LONGEST_REST.min(rest * 2);
             }

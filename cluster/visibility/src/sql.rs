@@ -49,7 +49,7 @@ impl SqlIndex {
                 return Ok(store);
             }
             store.close().await;
-            Err(Unavailable("the database for lists is the store of a cluster".into()))
+            Err(Unavailable("the visibility database is the store of a cluster".into()))
         });
         Ok(&**store.await?)
     }
@@ -106,7 +106,9 @@ async fn take(store: &dyn Store, shard: ShardId, owned: RangeId) -> Result<Range
     };
     let ours = Bytes::copy_from_slice(&owned.0.to_be_bytes());
     if ours < last {
-        return Err(Unavailable(format!("a later owner of shard {shard} has written the lists, or another cluster")));
+        return Err(Unavailable(format!(
+            "a later owner of shard {shard}, or another cluster, has written to the visibility database"
+        )));
     }
     committed(store.commit(Transaction { shard_state: Some(ours), ..nothing(shard, range) }).await?)?;
     Ok(range)
@@ -198,7 +200,7 @@ pub(crate) fn nothing(shard: ShardId, range: RangeId) -> Transaction {
 pub(crate) fn unread(loaded: Loaded) -> Unavailable {
     match loaded {
         Loaded::Failed(why) => Unavailable(why),
-        _ => Unavailable("the store answered another question".into()),
+        _ => Unavailable("the store returned an unexpected result".into()),
     }
 }
 
@@ -209,6 +211,6 @@ fn unchanged(record: RecordVersion, state: Bytes) -> RunChange {
 fn committed(outcome: CommitOutcome) -> Result<(), Unavailable> {
     match outcome {
         CommitOutcome::Committed => Ok(()),
-        other => Err(Unavailable(format!("the database for lists did not take a write: {other:?}"))),
+        other => Err(Unavailable(format!("the visibility database rejected a write: {other:?}"))),
     }
 }

@@ -60,7 +60,7 @@ impl Client {
                 body.map_err(|error| if error.is::<LengthLimitError>() { TOO_LARGE.into() } else { cause(&*error) })?;
             Ok(Response::from_parts(head, body.to_bytes()))
         };
-        let late = |_| Err(format!("no answer within {} s", patience.as_secs()));
+        let late = |_| Err(format!("no response within {} s", patience.as_secs()));
         tokio::time::timeout(patience, answer).await.unwrap_or_else(late)
     }
 }

@@ -52,7 +52,7 @@ pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
 
 /// Decide whether a run is current after its history was extended or rebuilt.
 pub fn update(draft: &mut Draft<'_>, id: RunId, rebuilt: bool) {
-    let run = draft.runs.get(&id).expect("the run was just changed");
+    let run = draft.runs.get(&id).expect("the run was just updated");
     let clock = RunClock::of(&run.state);
     let survives_deletion = match run.state.execution.close() {
         None => draft.buried.is_some_and(|buried| buried <= clock.version),

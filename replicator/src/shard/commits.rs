@@ -118,7 +118,7 @@ impl Shard {
             if planted(Defect::FailedWriteIsAcknowledged) {
                 self.storage.say(output);
             } else if let Output::Reply(request, _) = output {
-                let failure = Failure::Unavailable("the write may or may not have happened; try again".into());
+                let failure = Failure::Unavailable("the outcome of the write is unknown; try again".into());
                 self.storage.refuse(request, failure);
             } else if let Output::Call(call, _) = output {
                 self.outbound.end_call(&call);
@@ -163,5 +163,5 @@ impl Shard {
 /// The error for a request whose in-memory state was dropped. It either had no effect, or its outcome is in the
 /// history.
 fn read_again() -> Failure {
-    Failure::Unavailable("the workflow is being read again; try again".into())
+    Failure::Unavailable("the workflow is being reloaded; try again".into())
 }

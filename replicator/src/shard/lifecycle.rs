@@ -181,7 +181,7 @@ impl Shard {
         self.storage.forget_reads();
         self.workflows.forget_reads();
         self.sender.forget_reads();
-        assert!(self.storage.range().is_some(), "only an owner renews");
+        assert!(self.storage.range().is_some(), "only the shard's owner renews its range");
         self.queues.forget_stored();
         self.quarantine.clear();
         self.tombstones.clear();

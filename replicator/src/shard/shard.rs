@@ -191,7 +191,7 @@ impl Shard {
             return;
         }
         if self.failover.is_recovering(key.namespace) {
-            let failure = Failure::Unavailable("the store was brought back from a backup and is catching up".into());
+            let failure = Failure::Unavailable("the store was restored from a backup and is catching up".into());
             self.storage.refuse(id, failure);
             return;
         }

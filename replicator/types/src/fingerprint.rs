@@ -8,7 +8,7 @@
 #[must_use]
 pub(crate) fn fingerprint32(bytes: &[u8]) -> u32 {
     let n = bytes.len();
-    assert!(n > 24, "{n} bytes are no workflow key");
+    assert!(n > 24, "{n} bytes are too few for a workflow key");
     let tail = |back: usize| spread(word(bytes, n - back));
     let mut h = stir(stir(length(bytes) ^ tail(4)) ^ tail(16));
     let mut g = C1.wrapping_mul(length(bytes));

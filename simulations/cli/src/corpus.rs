@@ -33,7 +33,7 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Case>> {
 }
 
 fn plan(file: &Path, text: &str) -> anyhow::Result<Case> {
-    let plans = Plans::read(text).map_err(|problem| anyhow!("{} is no plan: {problem}", file.display()))?;
+    let plans = Plans::read(text).map_err(|problem| anyhow!("{} is not a valid plan: {problem}", file.display()))?;
     Ok(Case::CorpusPlan(file.to_owned(), Box::new(plans)))
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn run(
             let (sender, cases, is_enough) = (sender.clone(), &cases, &is_enough);
             scope.spawn(move || {
                 while !is_enough.load(Ordering::Relaxed) {
-                    let Some((place, case)) = cases.lock().expect("nobody panics with it").next() else { return };
+                    let Some((place, case)) = cases.lock().expect("the lock is not poisoned").next() else { return };
                     // The receiver is gone if the main thread has failed.
                     if sender.send(run_one(place, case)).is_err() {
                         return;

@@ -22,7 +22,7 @@ use crate::{
     steps::Speakers,
 };
 
-const PROMISE: &str = "a conversation goes as it is written";
+const PROMISE: &str = "a conversation matches its recording";
 
 /// Runs the conversation of a seed. Seeds select conversations round-robin, and every third round has no faults.
 ///

@@ -38,7 +38,7 @@ pub fn sites(root: &Path, folders: &[PathBuf], since: Option<&str>) -> anyhow::R
     let mut all = Vec::new();
     for file in files {
         let text = fs::read_to_string(root.join(&file)).with_context(|| format!("cannot read {}", file.display()))?;
-        let found = find(&text).with_context(|| format!("{} is no Rust", file.display()))?;
+        let found = find(&text).with_context(|| format!("{} is not valid Rust", file.display()))?;
         let lines = since.map(|since| copy::changed(root, since, &file)).transpose()?;
         let is_meant = |line: usize| lines.as_ref().is_none_or(|all| all.iter().any(|lines| lines.contains(&line)));
         let meant = found.into_iter().filter(|mutant| is_meant(mutant.line));
@@ -226,7 +226,7 @@ impl CompileError {
 fn program(messages: &[Value], target: &str) -> anyhow::Result<PathBuf> {
     let built = messages.iter().filter(|message| message["target"]["name"] == target);
     let program = built.filter_map(|message| message["executable"].as_str()).next_back();
-    program.map(PathBuf::from).with_context(|| format!("cargo has built no program {target}"))
+    program.map(PathBuf::from).with_context(|| format!("cargo has built no binary {target}"))
 }
 
 /// The packages of the core.

@@ -48,8 +48,8 @@ pub(crate) async fn want(people: People, namespace: NamespaceId, number: usize, 
             people.ledger.count("client: start acknowledged");
             people.ledger.acknowledged(&Fact::Started { workflow: key.clone(), request_id, run });
         }
-        Some(Err(_)) => people.refused("StartWorkflowExecution", &"a run id that is none"),
-        None => people.ledger.count("client: start was there already"),
+        Some(Err(_)) => people.refused("StartWorkflowExecution", &"an invalid run id"),
+        None => people.ledger.count("client: start already applied"),
     }
 
     let begin = Instant::now();
@@ -84,7 +84,7 @@ async fn signal(people: &People, region: usize, workflow: &WorkflowKey, run: Run
         async move { client.signal_workflow_execution(request).await }
     });
     if signaled.await.is_none() {
-        return people.ledger.count("client: signal was there already");
+        return people.ledger.count("client: signal already applied");
     }
     people.ledger.count("client: signal acknowledged");
     people.ledger.acknowledged(&Fact::Signaled { workflow: workflow.clone(), request_id, run });

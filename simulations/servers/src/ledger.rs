@@ -70,7 +70,12 @@ impl Ledger {
         for write in transaction.runs.iter().filter(|write| matches!(write.change, RunChange::Put { .. })) {
             match tables.rows.run(&write.run).map(MutableState::decode) {
                 Some(Ok(state)) => runs.push(state.into()),
-                _ => return self.find("a shard writes what can be read", Finding::of(&write.run, "not so".into())),
+                _ => {
+                    return self.find(
+                        "a shard writes only decodable state",
+                        Finding::of(&write.run, "the state cannot be decoded".into()),
+                    );
+                }
             }
         }
         self.see(&Seen::Committed { cluster, transaction, runs: &runs, store: &tables.rows });

@@ -44,7 +44,7 @@ impl Machines {
                 }
             }
             Fault::Part(cluster, time) => {
-                self.ledger.count("fault: hosts parted");
+                self.ledger.count("fault: hosts partitioned");
                 let sites: Vec<Site> = self.sites(cluster).collect();
                 self.cut(&sites, &sites, time);
             }
@@ -69,7 +69,7 @@ impl Machines {
                 self.between(Network::reset);
             }
             Fault::Unreached(cluster, time) => {
-                self.ledger.count("fault: people cut off");
+                self.ledger.count("fault: callers cut off");
                 let here: Vec<Site> = self.sites(cluster).collect();
                 let people: Vec<Site> = (0..CLUSTERS).map(Site::People).collect();
                 self.cut(&people, &here, time);

@@ -109,7 +109,7 @@ async fn force(people: &People, to: usize) {
             people.ledger.note(format!("{} is active under {}", name(to), answer.into_inner().failover_version));
         }
         Ok(Err(status)) => told(people, "UpdateNamespace", &status),
-        Err(_) => people.ledger.count("operator: no answer"),
+        Err(_) => people.ledger.count("operator: no response"),
     }
 }
 
@@ -126,21 +126,21 @@ async fn hand_over(people: &People, asks: usize, to: usize) {
     let mut stages = match timeout(PATIENCE, client.hand_over(request)).await {
         Ok(Ok(stages)) => stages.into_inner(),
         Ok(Err(status)) => return told(people, "HandOver", &status),
-        Err(_) => return people.ledger.count("operator: no answer"),
+        Err(_) => return people.ledger.count("operator: no response"),
     };
     loop {
         let stage = match timeout(PATIENCE, stages.message()).await {
             Ok(Ok(Some(progress))) => progress.stage,
-            Ok(Ok(None) | Err(_)) => return people.ledger.count("operator: handover broke off"),
-            Err(_) => return people.ledger.count("operator: no answer"),
+            Ok(Ok(None) | Err(_)) => return people.ledger.count("operator: handover interrupted"),
+            Err(_) => return people.ledger.count("operator: no response"),
         };
         let Some(Stage::Ended(ended)) = stage else { continue };
         people.ledger.note(format!("the handover ended: {ended:?}"));
         return people.ledger.count(match ended.result() {
             HandoverResult::Moved => "operator: handed over",
-            HandoverResult::Kept => "operator: handover kept",
+            HandoverResult::Kept => "operator: handover abandoned",
             HandoverResult::TakenBack => "operator: handover taken back",
-            HandoverResult::Overtaken => "operator: handover overtaken",
+            HandoverResult::Overtaken => "operator: handover superseded",
             HandoverResult::Unspecified => "operator: handover without a result",
         });
     }

@@ -133,14 +133,14 @@ impl People {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Told<T> {
         match timeout(CALL, call).await {
-            Err(_) => self.ledger.count("people: no answer in time"),
+            Err(_) => self.ledger.count("callers: timed out"),
             Ok(Ok(answer)) => return Told::Answer(answer.into_inner()),
             Ok(Err(status)) if patience.is_content(&status) => return Told::Enough,
             Ok(Err(status)) => {
                 if !patience.is_unshaken(&status) {
                     self.refused(what, &status);
                 }
-                self.ledger.count("people: told to come again");
+                self.ledger.count("callers: retried after an error");
             }
         }
         Told::Again
@@ -148,7 +148,7 @@ impl People {
 
     /// Reports a violation: a caller got an error that no SDK retries.
     pub(crate) fn refused(&self, what: &'static str, told: &dyn Debug) {
-        self.ledger.broken("nobody is told what an SDK does not try again", format!("{what}: {told:?}"));
+        self.ledger.broken("no caller gets an error that an SDK does not retry", format!("{what}: {told:?}"));
     }
 }
 

@@ -129,7 +129,7 @@ pub(crate) async fn look(people: &People, plan: &Plan) {
         if number % QUERIED == 0 {
             let told = query(people, order.region, &workflow).await;
             if told != expected {
-                let text = format!("asked, {workflow} says that it had {told:?} signals, of {expected}");
+                let text = format!("a query of {workflow} returns {told:?} signals, of {expected}");
                 return people.ledger.broken("every workflow finishes with the right result", text);
             }
         }

@@ -124,7 +124,7 @@ impl Worker {
 
     async fn do_workflow_task(&mut self, task: PollWorkflowTaskQueueResponse) {
         if self.is_careless() {
-            return self.people.ledger.count("worker: workflow task forgotten");
+            return self.people.ledger.count("worker: workflow task dropped");
         }
         let Some(events) = self.history(&task).await else { return };
         let Some(Attributes::WorkflowExecutionStartedEventAttributes(start)) =
@@ -204,7 +204,7 @@ impl Worker {
             events.extend(came);
             return self.pages(task, events, task.next_page_token.clone()).await;
         }
-        self.people.ledger.count("worker: history fetched anew");
+        self.people.ledger.count("worker: history fetched again");
         let mut events = self.fetch(task, Vec::new(), Bytes::new()).await?;
         // Events after the task's start belong to the next task.
         if !came.is_empty() {
@@ -249,7 +249,7 @@ impl Worker {
 
     async fn do_activity(&mut self, task: PollActivityTaskQueueResponse) {
         if self.is_careless() {
-            return self.people.ledger.count("worker: activity forgotten");
+            return self.people.ledger.count("worker: activity dropped");
         }
         let client = self.people.client(self.region, self.region);
         let work = self.random.duration(Range::millis(5, 400));

@@ -73,7 +73,7 @@ impl World {
         let addresses = addresses();
         let prepared = operator::prepare(&self.people, &addresses);
         let Ok(namespace) = timeout(PREPARED_WITHIN, prepared).await else {
-            return self.ledger.broken("clusters meet", format!("not within {PREPARED_WITHIN:?}"));
+            return self.ledger.broken("clusters can be connected", format!("not within {PREPARED_WITHIN:?}"));
         };
         let begin = Instant::now();
         self.disks.iter().for_each(|disk| disk.set_weather(self.plan.weather));
@@ -86,7 +86,7 @@ impl World {
         let healed = Instant::now();
         for (number, client) in clients.into_iter().enumerate() {
             if timeout_at(healed + REST_WITHIN, client).await.is_err() {
-                let text = format!("the client of {} waits", client::workflow_id(number));
+                let text = format!("the client of {} is still waiting", client::workflow_id(number));
                 return self.ledger.broken(REST, format!("{text}, {REST_WITHIN:?} after the last fault"));
             }
         }
@@ -96,7 +96,7 @@ impl World {
             }
             sleep(LOOK_EVERY).await;
         }
-        self.ledger.note("everything is at rest".into());
+        self.ledger.note("the world is quiescent".into());
         self.look_at_stores();
         rest::look(&self.people, &self.plan).await;
     }
@@ -159,7 +159,7 @@ impl World {
 
     /// Ends all faults.
     fn heal(&self) {
-        self.ledger.note("everything is mended".into());
+        self.ledger.note("all faults are repaired".into());
         self.network.heal();
         self.careless.store(0, Ordering::Relaxed);
         for disk in self.disks.iter() {

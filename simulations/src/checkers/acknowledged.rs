@@ -46,7 +46,7 @@ impl Acknowledged {
 
 impl Checker for Acknowledged {
     fn promise(&self) -> &'static str {
-        "what was acknowledged is there, and once"
+        "every acknowledged write is present exactly once"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -94,7 +94,7 @@ impl Checker for Acknowledged {
                 if unnoted > reported.saturating_sub(noted) {
                     let subject = Some(workflow.workflow.clone());
                     let count = requests.len();
-                    let said = format!("reported {reported} and noted {noted}");
+                    let said = format!("{reported} losses were reported and {noted} recorded");
                     let text = format!("{cluster} lacks {count} signals or updates, {requests:?}, and {said}");
                     return Err(Finding { subject, text });
                 }
@@ -219,7 +219,7 @@ impl Told {
                 if request.is_empty() || line.joined.insert(request.clone()) {
                     return Ok(());
                 }
-                return Err(Finding::of(run, format!("{request} joined it twice")));
+                return Err(Finding::of(run, format!("{request} attached to the run twice")));
             }
             Attributes::WorkflowExecutionTerminatedEventAttributes(_) => {
                 self.terminated.insert(run.workflow.clone());
@@ -268,7 +268,7 @@ impl Told {
             Fact::Joined { workflow, request_id, run } => {
                 let run = RunKey { workflow: workflow.clone(), run: *run };
                 let is_there = self.joined.contains(&(run.clone(), request_id.clone()));
-                (run, is_there, format!("join by {request_id}"))
+                (run, is_there, format!("attachment of {request_id}"))
             }
             Fact::WorkflowTaskCompleted { run, scheduled } => {
                 let is_there = is_completed(run, Completion::WorkflowTask(scheduled.0));
@@ -315,7 +315,7 @@ impl Told {
             for (run, (origin, request)) in signals {
                 let found = |text| Err(Finding::of(&RunKey { workflow: workflow.clone(), run: *run }, text));
                 if !origins.insert(origin) {
-                    return found(format!("what survived has {origin:?} of {request} twice"));
+                    return found(format!("the surviving history has {origin:?} of {request} twice"));
                 }
                 // Request ids are deduplicated within a run. A retry that reaches a later run counts as a new request.
                 if !requests.insert((run, request)) {

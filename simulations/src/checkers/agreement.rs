@@ -42,7 +42,11 @@ impl Checker for Agreement {
         let Seen::Reported { cluster, report } = seen else { return Ok(()) };
         match report {
             Report::DigestDiffers { run, from } => {
-                let text = format!("{} makes something else of its events than {}", name(*cluster), from.0);
+                let text = format!(
+                    "{} derives a different state from the run's events than cluster {}",
+                    name(*cluster),
+                    from.0
+                );
                 Err(Finding::of(run, text))
             }
             Report::Refused { run: Some(run), reason, .. }
@@ -51,7 +55,7 @@ impl Checker for Agreement {
                 Ok(())
             }
             Report::Refused { run, reason, from, .. } if !may_pass(reason) => {
-                let text = format!("{} refuses what cluster {} tells: {reason}", name(*cluster), from.0);
+                let text = format!("{} quarantines a task from cluster {}: {reason}", name(*cluster), from.0);
                 Err(run.as_ref().map_or_else(|| Finding::of_all(text.clone()), |run| Finding::of(run, text.clone())))
             }
             _ => Ok(()),
@@ -109,10 +113,10 @@ impl Picture {
             ));
         }
         let parts = [
-            ("the events of a branch that lost differ", self.branches == other.branches),
+            ("the events of a losing branch differ", self.branches == other.branches),
             ("its state differs", self.digest == other.digest),
-            ("operators are told that it differs", self.summary == other.summary),
-            ("whether its id names it differs", is_untold || self.is_current == other.is_current),
+            ("its verification summary differs", self.summary == other.summary),
+            ("whether it is the current run differs", is_untold || self.is_current == other.is_current),
         ];
         parts.into_iter().find(|(_, is_equal)| !is_equal).map(|(part, _)| part.to_owned())
     }
@@ -122,7 +126,7 @@ fn picture(store: &Store, run: &RunKey) -> Result<Picture, Finding> {
     let broken = |text: &str| Finding::of(run, text.into());
     let stored = store.run(run).ok_or_else(|| broken("it is not on every cluster"))?;
     let summary = Summary::of(stored.state.clone()).map_err(|_| broken("it has no summary"))?;
-    let state = MutableState::decode(stored).map_err(|_| broken("it cannot be read"))?;
+    let state = MutableState::decode(stored).map_err(|_| broken("it cannot be decoded"))?;
     check_summary(&summary, &state).map_err(|text| broken(&text))?;
     let branches = state.histories.all().iter().map(|history| {
         let end = history.versions.last().event_id.next();
@@ -149,7 +153,7 @@ fn check_summary(summary: &Summary, state: &MutableState) -> Verdict {
     same("its summary's digest", summary.state, state.digest())?;
     same("its summary's status", summary.status, state.execution.status().into())?;
     let contents = BTreeSet::from_iter(summary.branches.iter().map(|(_, contents)| contents));
-    same("its summary's different branches", contents.len(), state.histories.all().len())
+    same("the number of distinct branches in its summary", contents.len(), state.histories.all().len())
 }
 
 /// Whether a task is quarantined only because a fault delays something that it needs. No such task remains at

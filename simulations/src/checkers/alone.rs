@@ -9,7 +9,7 @@ pub(super) struct Alone;
 
 impl Checker for Alone {
     fn promise(&self) -> &'static str {
-        "an activity without a workflow says how it ended"
+        "a standalone activity has an outcome exactly when it is closed"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -18,7 +18,7 @@ impl Checker for Alone {
             let is_over = !run.is_open();
             let knows = run.describe_activity(Timestamp::ZERO).outcome.is_some();
             if is_over != knows {
-                let text = if is_over { "it is over, and nobody knows how" } else { "it goes on after its end" };
+                let text = if is_over { "it is closed but has no outcome" } else { "it is open but has an outcome" };
                 return Err(Finding::of(&run.run, text.into()));
             }
         }

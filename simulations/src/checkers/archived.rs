@@ -56,7 +56,7 @@ impl Checker for Archived {
                 for state in runs.iter().filter(|state| !state.is_open() && self.concerns(&state.run.workflow)) {
                     let is_there = self.ends.contains(&(state.run.clone(), state.last_write_version()));
                     if !is_there && state.local.outstanding.archive.is_none() {
-                        return Err(Finding::of(&state.run, format!("cluster {cluster} will never archive its end")));
+                        return Err(Finding::of(&state.run, format!("cluster {cluster} will never archive its close")));
                     }
                 }
             }

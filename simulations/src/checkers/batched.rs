@@ -15,7 +15,7 @@ pub(super) struct Batched(BTreeMap<(usize, RunKey), (BranchId, i64)>);
 
 impl Checker for Batched {
     fn promise(&self) -> &'static str {
-        "a batch job goes on where it was"
+        "a batch job never loses progress"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -35,7 +35,7 @@ impl Batched {
         // If both sides of a conflict continued the job, the losing side may have been further ahead.
         match before {
             Some((of, named)) if of == branch && named > progress.named => {
-                let text = format!("it was done with {named} workflows, and is with {} now", progress.named);
+                let text = format!("its progress went back from {named} workflows to {}", progress.named);
                 Err(Finding::of(&run.run, text))
             }
             _ => Ok(()),

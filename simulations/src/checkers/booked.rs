@@ -17,7 +17,7 @@ pub(super) struct Booked {
 
 impl Checker for Booked {
     fn promise(&self) -> &'static str {
-        "what a history says was done was done"
+        "every side effect that a history records did happen"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -71,7 +71,7 @@ impl Booked {
                 }
             }
             if ends && index == state.histories.current_index() && balance != 0 {
-                return Err(Finding::of(run, format!("it is over in {cluster}, and {balance} is not accounted for")));
+                return Err(Finding::of(run, format!("it is closed in {cluster}, and {balance} is not accounted for")));
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ pub(super) struct Branches;
 
 impl Checker for Branches {
     fn promise(&self) -> &'static str {
-        "no branch of a run is the beginning of another"
+        "no branch of a run is a prefix of another"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -19,7 +19,8 @@ impl Checker for Branches {
                 let end = one.versions.last();
                 let goes_on = |other: &usize| *other != index && branches[*other].versions.contains(end);
                 if let Some(other) = (0..branches.len()).find(goes_on) {
-                    let text = format!("cluster {cluster}: branch {index} ends at {end}, where branch {other} goes on");
+                    let text =
+                        format!("cluster {cluster}: branch {index} ends at {end}, where branch {other} continues");
                     return Err(Finding::of(&state.run, text));
                 }
             }

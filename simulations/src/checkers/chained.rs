@@ -41,7 +41,7 @@ struct Heir {
 
 impl Checker for Chained {
     fn promise(&self) -> &'static str {
-        "a run keeps what its chain was started with"
+        "a run inherits the options of its chain"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -68,7 +68,7 @@ impl Chained {
     fn check(&mut self, state: &MutableState) -> Verdict {
         let start = &state.execution.start;
         if let Some(first) = self.starts.get(&start.first_run).filter(|_| self.has_ids) {
-            same("the request of its start", &start.request_id, &first.request_id)?;
+            same("its start request id", &start.request_id, &first.request_id)?;
         }
         if self.starts.contains_key(&state.run.run) {
             return Ok(());
@@ -80,18 +80,21 @@ impl Chained {
         same("its first run", &new.first_execution_run_id, &old.first_execution_run_id)?;
         same("its workflow id", &new.workflow_id, &old.workflow_id)?;
         same("its parent", &new.parent_workflow_execution, &old.parent_workflow_execution)?;
-        same("its place in the parent", &new.parent_initiated_event_id, &old.parent_initiated_event_id)?;
+        same("its initiated event in the parent", &new.parent_initiated_event_id, &old.parent_initiated_event_id)?;
         same("its version in the parent", &new.parent_initiated_event_version, &old.parent_initiated_event_version)?;
         same("its parent's namespace", &new.parent_workflow_namespace, &old.parent_workflow_namespace)?;
         same("its parent's namespace id", &new.parent_workflow_namespace_id, &old.parent_workflow_namespace_id)?;
         same("its root", &new.root_workflow_execution, &old.root_workflow_execution)?;
-        same("its chain's timeout", &new.workflow_execution_timeout, &old.workflow_execution_timeout)?;
+        same("its execution timeout", &new.workflow_execution_timeout, &old.workflow_execution_timeout)?;
         same(
-            "whether its chain ends",
+            "whether it has an execution expiration time",
             new.workflow_execution_expiration_time.is_some(),
             old.workflow_execution_expiration_time.is_some(),
         )?;
-        require(new.initiator() != Initiator::Unspecified && new.identity.is_empty(), "it says why it follows")
+        require(
+            new.initiator() != Initiator::Unspecified && new.identity.is_empty(),
+            "it has an initiator and no identity",
+        )
     }
 
     /// A run that fails or times out is retried if its policy and execution timeout allow it. Otherwise its cron
@@ -123,7 +126,7 @@ impl Chained {
             _ => return Ok(()),
         };
         if let Some((retried, told)) = retried {
-            same("why it is tried again, or not", told, retried.err().unwrap_or(RetryState::InProgress))?;
+            same("its retry state", told, retried.err().unwrap_or(RetryState::InProgress))?;
         }
         let delay = retried.and_then(|(retried, _)| retried.ok());
         let follows = delay.is_some() || is_repeated && !start.cron_schedule.is_empty();
@@ -150,14 +153,16 @@ impl Heir {
         };
         same("its options", options(new), options(old))?;
         let kind = |it: &Started| it.continued_failure.clone().map(|failure| failure.failure_info);
-        same("the failure before it", kind(new), kind(old))?;
+        same("its continued failure", kind(new), kind(old))?;
         let waits = span(new.first_workflow_task_backoff);
         let Some(delay) = self.delay else {
             same("its attempt", (new.initiator(), new.attempt), (Initiator::CronSchedule, 1))?;
-            require(new.inherited_pinned_version.is_none(), "each time begins on the current version")?;
-            return Cron::read(&new.cron_schedule).ok_or("its schedule is none")?.check(self.last, start.time, waits);
+            require(new.inherited_pinned_version.is_none(), "each cron run starts on the current version")?;
+            return Cron::read(&new.cron_schedule)
+                .ok_or("its cron schedule is invalid")?
+                .check(self.last, start.time, waits);
         };
         same("its attempt", (new.initiator(), new.attempt), (Initiator::Retry, old.attempt + 1))?;
-        require(is_about(waits, delay), "it follows a failure as the policy says")
+        require(is_about(waits, delay), "its backoff matches the retry policy")
     }
 }

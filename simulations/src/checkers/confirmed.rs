@@ -14,7 +14,7 @@ pub(super) struct Confirmed;
 
 impl Checker for Confirmed {
     fn promise(&self) -> &'static str {
-        "what another cluster has to confirm is there when it is acknowledged"
+        "the synchronous replica has every write when it is acknowledged"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {

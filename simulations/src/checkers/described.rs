@@ -35,7 +35,7 @@ impl Described {
 
 impl Checker for Described {
     fn promise(&self) -> &'static str {
-        "a run is described as its history tells"
+        "a run's description matches its history"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -83,7 +83,7 @@ pub(super) fn check(
             [start.workflow_execution_timeout, start.workflow_run_timeout, start.workflow_task_timeout],
         ),
     )?;
-    same("what people call it", &config.user_metadata, &replay.events[0].user_metadata)?;
+    same("its user metadata", &config.user_metadata, &replay.events[0].user_metadata)?;
     same("its last reset", time(more.last_reset_time), state.lineage.begin(state.run.run).map(|_| replay.began.0))?;
     require(info.history_length < info.history_size_bytes && 0 < info.state_transition_count, "it has a size")?;
     same("its start", time(info.start_time).zip(time(info.execution_time)), Some(replay.began))?;
@@ -108,13 +108,13 @@ pub(super) fn check(
     require(
         replay.seen == 0
             || info.auto_reset_points.as_ref().is_some_and(|all| all.points.len() <= 20 && !all.points.is_empty()),
-        "it has a point to be reset to",
+        "it has an auto-reset point",
     )?;
     // The description reflects buffered events, but the history does not.
     if !state.local.buffered.is_empty() {
         let waits =
             state.local.buffered.iter().any(|event| event.event_type() == EventType::WorkflowExecutionCancelRequested);
-        return same("whether it is to stop", more.cancel_requested, replay.is_cancelled || waits);
+        return same("whether its cancellation is requested", more.cancel_requested, replay.is_cancelled || waits);
     }
     same(
         "its status",
@@ -124,7 +124,7 @@ pub(super) fn check(
     same("its priority", info.priority.as_ref().map_or(0, |priority| priority.priority_key), replay.priority)?;
     require(
         replay.joined.iter().all(|id| more.request_id_infos.contains_key(*id)),
-        "it names the requests that joined it",
+        "it lists the requests that attached to it",
     )?;
     if replay.close.is_none() {
         return check_pending(told, state, replay, now);
@@ -198,7 +198,7 @@ fn check_pending(
             options.retry_policy.as_ref().map(|policy| policy.maximum_attempts),
         )?;
         same(
-            "whether it is to stop",
+            "whether its cancellation is requested",
             told.state() == State::CancelRequested,
             known.cancel_requested != 0 && stored.started.is_some(),
         )?;
@@ -265,7 +265,7 @@ fn check_attempt(told: &PendingActivityInfo, stored: &Activity) -> Verdict {
             || is_paused == matches!(told.state(), State::Paused | State::PauseRequested),
         "its state shows a pause",
     )?;
-    same("its progress", told.heartbeat_details.as_ref(), beat.and_then(|beat| beat.details.as_ref()))?;
+    same("its heartbeat details", told.heartbeat_details.as_ref(), beat.and_then(|beat| beat.details.as_ref()))?;
     same("its last failure", told.last_failure.as_ref(), stored.last_failure.as_deref())?;
     let times =
         [told.scheduled_time, told.last_started_time, told.last_heartbeat_time, told.last_attempt_complete_time];

@@ -12,7 +12,7 @@ pub(super) struct Dispatched;
 
 impl Checker for Dispatched {
     fn promise(&self) -> &'static str {
-        "workers are offered what a run wants done, and nothing of a zombie"
+        "only pending tasks are dispatched, and none of a zombie"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {

@@ -23,7 +23,7 @@ pub(super) struct GivenAgain {
 
 impl Checker for GivenAgain {
     fn promise(&self) -> &'static str {
-        "the inputs of a losing side reach the winner, in order"
+        "the inputs of a losing side are reapplied to the winner, in order"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -78,7 +78,7 @@ impl Checker for GivenAgain {
         lost.map_or(Ok(()), |(origin, workflow)| {
             Err(Finding {
                 subject: Some(workflow.workflow.clone()),
-                text: format!("no run has the request to cancel of {origin:?}"),
+                text: format!("no run has the cancellation request of {origin:?}"),
             })
         })
     }

@@ -47,8 +47,10 @@ impl Checker for Granted {
             return Ok(());
         }
         let Attempt { run, scheduled, attempt, version, .. } = attempt;
-        let text =
-            format!("attempt {attempt} of {scheduled} under {version} is given to {request_id}, and was to {holder}");
+        let text = format!(
+            "attempt {attempt} of {scheduled} under {version} is given to {request_id}, but was already given \
+                 to {holder}"
+        );
         Err(Finding::of(run, text))
     }
 }

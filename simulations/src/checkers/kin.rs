@@ -44,7 +44,10 @@ impl Checker for Kin {
                 chains.insert(start.first_run);
             }
             if let Some((chains, run)) = children.values().find(|(chains, _)| chains.len() > 1) {
-                return Err(Finding::of(run, format!("{} has it {} times", name(cluster), chains.len())));
+                return Err(Finding::of(
+                    run,
+                    format!("{} has started this child {} times", name(cluster), chains.len()),
+                ));
             }
         }
         Ok(())

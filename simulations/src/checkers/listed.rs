@@ -22,7 +22,7 @@ pub(super) struct Listed(BTreeMap<(usize, RunId), (Box<VisibilityRecord>, Memo, 
 
 impl Checker for Listed {
     fn promise(&self) -> &'static str {
-        "lists show runs as they are"
+        "visibility records match their runs"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -52,7 +52,7 @@ impl Listed {
     }
 
     fn check(&self, cluster: usize, state: &MutableState) -> Verdict {
-        let (record, memo, attributes) = self.0.get(&(cluster, state.run.run)).ok_or("it is not listed")?;
+        let (record, memo, attributes) = self.0.get(&(cluster, state.run.run)).ok_or("it has no visibility record")?;
         let (close, attributes) = (state.execution.close(), &attributes.indexed_fields);
         same("its status", record.status, state.status().into())?;
         same("its close time", record.close_time, close.map(|close| close.time))?;

@@ -317,8 +317,8 @@ pub struct AtRest<'a> {
 
 /// Decodes the state of a stored run.
 fn state_of(store: &Store, run: &RunKey) -> Result<MutableState, Finding> {
-    let stored = store.run(run).ok_or_else(|| Finding::of(run, "it is not there".into()))?;
-    MutableState::decode(stored).map_err(|_| Finding::of(run, "it cannot be read".into()))
+    let stored = store.run(run).ok_or_else(|| Finding::of(run, "it is not in the store".into()))?;
+    MutableState::decode(stored).map_err(|_| Finding::of(run, "it cannot be decoded".into()))
 }
 
 /// Whether workers drive a run. Schedules, batch jobs and the like have their own kinds of history.

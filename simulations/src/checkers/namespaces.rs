@@ -10,7 +10,7 @@ pub(super) struct Namespaces;
 
 impl Checker for Namespaces {
     fn promise(&self) -> &'static str {
-        "what clusters know of a namespace converges"
+        "namespace records converge"
     }
 
     fn see(&mut self, _: &Seen<'_>) -> Result<(), Finding> {
@@ -21,7 +21,7 @@ impl Checker for Namespaces {
         for (cluster, records) in world.records.iter().enumerate().skip(1) {
             if let Some((id, ours)) = world.records[0].iter().find(|(id, ours)| !agrees(ours, records.get(id))) {
                 let theirs = records.get(id);
-                let text = format!("{} knows {ours:?}, and {} {theirs:?}", name(0), name(cluster));
+                let text = format!("{} has {ours:?}, but {} has {theirs:?}", name(0), name(cluster));
                 return Err(Finding::of_all(text));
             }
         }

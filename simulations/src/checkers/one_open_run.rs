@@ -48,9 +48,10 @@ impl Checker for OneOpenRun {
             return Err(Finding::of(&run(second), format!("{} runs are open: {open:?}", open.len())));
         }
         match open.first() {
-            Some(open) if store.current(workflow) != Some(*open) => {
-                Err(Finding::of(&run(open), format!("it is open, and the id names {:?}", store.current(workflow))))
-            }
+            Some(open) if store.current(workflow) != Some(*open) => Err(Finding::of(
+                &run(open),
+                format!("it is open, but the current run is {:?}", store.current(workflow)),
+            )),
             _ => Ok(()),
         }
     }

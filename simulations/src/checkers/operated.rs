@@ -32,7 +32,7 @@ impl Operated {
 
 impl Checker for Operated {
     fn promise(&self) -> &'static str {
-        "an operation ends once, as its handler says"
+        "a Nexus operation ends once, with its handler's outcome"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {

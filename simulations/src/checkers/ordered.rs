@@ -80,9 +80,8 @@ impl Ordered {
             if let (Some(acknowledged), Some((asked, before))) = (acknowledged, latest)
                 && *acknowledged < asked
             {
-                let text = format!(
-                    "{request} was acknowledged before {before} was asked for, and comes after it in {cluster}"
-                );
+                let text =
+                    format!("{request} was acknowledged before {before} was sent, but comes after it in {cluster}");
                 return Err(Finding::of(run, text));
             }
             latest = latest.max(self.asked.get(&key).map(|asked| (*asked, request)));

@@ -35,7 +35,7 @@ impl Over {
     /// Fails if one of the clusters that `by` selects has closed and removed the run.
     fn check(&self, run: &RunKey, by: impl Fn(usize) -> bool, what: &str) -> Result<(), Finding> {
         match self.removed.get(run).into_iter().flatten().find(|(cluster, _)| by(**cluster)) {
-            Some((_, end)) => Err(Finding::of(run, format!("it ended with {end} and was removed, and {what}"))),
+            Some((_, end)) => Err(Finding::of(run, format!("it closed at {end} and was removed, but {what}"))),
             None => Ok(()),
         }
     }
@@ -48,7 +48,7 @@ impl Over {
 
 impl Checker for Over {
     fn promise(&self) -> &'static str {
-        "what is over stays over"
+        "a closed run stays closed"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {

@@ -24,7 +24,7 @@ impl Pinned {
 
 impl Checker for Pinned {
     fn promise(&self) -> &'static str {
-        "a pinned run stays on its version of workers"
+        "a pinned run stays on its worker version"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -38,7 +38,7 @@ impl Checker for Pinned {
             {
                 return Err(Finding::of(
                     &next.run,
-                    format!("the run before was pinned to {pin:?}, and this one is not"),
+                    format!("the previous run was pinned to {pin:?}, but this one is not"),
                 ));
             }
         }
@@ -67,7 +67,7 @@ fn last_pin<'s>(state: &MutableState, store: &'s Store) -> Result<Option<&'s Wor
                 #[allow(deprecated, reason = "build-id rules still use it")]
                 let stamp = &completed.worker_version;
                 if *build.get_or_insert(stamp) != stamp {
-                    return Err(Finding::of(&state.run, format!("it began on {build:?}, and {stamp:?} went on")));
+                    return Err(Finding::of(&state.run, format!("it began on {build:?}, but {stamp:?} continued it")));
                 }
                 let worker = completed.deployment_version.as_ref();
                 if let Some(pin) = forced.or(own).filter(|pin| Some(*pin) != worker) {

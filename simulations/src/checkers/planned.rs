@@ -28,7 +28,7 @@ impl Planned {
 
 impl Checker for Planned {
     fn promise(&self) -> &'static str {
-        "a failover that waits for the active cluster makes no conflict"
+        "a failover that waits for the active cluster causes no conflict"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {

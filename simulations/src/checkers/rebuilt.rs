@@ -16,7 +16,7 @@ pub(super) struct Rebuilt {
 
 impl Checker for Rebuilt {
     fn promise(&self) -> &'static str {
-        "a run's state is what its history makes of it"
+        "a run's state matches its history"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -54,7 +54,7 @@ impl Checker for Rebuilt {
             }
             let Some(rebuilt) = self.states.get(&key) else { return Err(broken("it has no history".into())) };
             if let Some(part) = difference(rebuilt, stored) {
-                return Err(broken(format!("its {part} is not what its history makes of it")));
+                return Err(broken(format!("its {part} differs from the state rebuilt from its history")));
             }
         }
         Ok(())
@@ -76,7 +76,7 @@ fn difference(rebuilt: &MutableState, stored: &MutableState) -> Option<&'static 
     let parts = [
         ("start", rebuilt.execution.start == stored.execution.start),
         ("close", close(rebuilt) == close(stored)),
-        ("request to cancel", rebuilt.execution.cancel_requested == stored.execution.cancel_requested),
+        ("cancellation request", rebuilt.execution.cancel_requested == stored.execution.cancel_requested),
         ("backoff", rebuilt.execution.backoff_pending == stored.execution.backoff_pending),
         ("set of timers", rebuilt.timers.table.keys().eq(stored.timers.table.keys())),
         ("count of signals", rebuilt.signals.count == stored.signals.count),

@@ -27,7 +27,7 @@ impl Removed {
 
 impl Checker for Removed {
     fn promise(&self) -> &'static str {
-        "a removal removes what was meant"
+        "only deleted or expired runs are removed"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -42,7 +42,7 @@ impl Checker for Removed {
                 let ended = state.execution.close().zip(self.retention);
                 let is_due = ended.is_some_and(|(close, retention)| retention <= now.since(close.time));
                 if !is_due && !self.namespaces.contains(&state.run.workflow.namespace) {
-                    return Err(Finding::of(&state.run, "it is removed, and nobody wanted that yet".into()));
+                    return Err(Finding::of(&state.run, "it is removed, but is neither deleted nor expired".into()));
                 }
             }
             _ => {}
@@ -56,6 +56,6 @@ impl Checker for Removed {
             .iter()
             .flat_map(|store| store.runs())
             .find(|run| !self.may_conflict && self.runs.contains(&run.run));
-        left.map_or(Ok(()), |run| Err(Finding::of(run, "it was deleted, and is still there".into())))
+        left.map_or(Ok(()), |run| Err(Finding::of(run, "it was deleted, but is still stored".into())))
     }
 }

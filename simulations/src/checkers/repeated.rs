@@ -9,7 +9,7 @@ pub(super) struct Repeated;
 
 impl Checker for Repeated {
     fn promise(&self) -> &'static str {
-        "a workflow with a schedule is repeated until it is ended"
+        "a cron workflow repeats until it is ended"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {

@@ -21,7 +21,7 @@ use replicator::{
 use super::verdict::{Verdict, require, same};
 use crate::store::Store;
 
-pub(super) const PROMISE: &str = "a history makes sense to an SDK";
+pub(super) const PROMISE: &str = "an SDK can replay every history";
 
 /// The state of a run according to its history. Events are identified by their ids.
 #[derive(Default)]
@@ -174,7 +174,7 @@ impl<'a> Replay<'a> {
                     (self.event(a.scheduled_event_id), started)
                 {
                     let end = (began + duration(task.start_to_close_timeout.as_ref())).min(self.began.0 + LONGEST_TASK);
-                    require(end <= now, "its time is over")?;
+                    require(end <= now, "its timeout has expired")?;
                 }
                 self.news = id;
                 (a.scheduled_event_id, a.started_event_id)
@@ -272,7 +272,7 @@ impl<'a> Replay<'a> {
                 let requested = self.event(activity.cancel_requested).map(|(_, time)| time);
                 let has_waited = activity.earlier_request != 0 && requested.is_some_and(|it| time(event) <= it);
                 if !has_waited || a.latest_cancel_requested_event_id != activity.earlier_request {
-                    same("its request", a.latest_cancel_requested_event_id, activity.cancel_requested)?;
+                    same("its cancellation request", a.latest_cancel_requested_event_id, activity.cancel_requested)?;
                 }
             }
             E::ActivityTaskTimedOutEventAttributes(a) => self.time_out_activity(a, time(event))?,
@@ -316,7 +316,7 @@ impl<'a> Replay<'a> {
                 same("an earlier start", self.operations.insert(a.scheduled_event_id, true), Some(false))?
             }
             E::WorkflowExecutionCancelRequestedEventAttributes(_) => {
-                require(!std::mem::replace(&mut self.is_cancelled, true), "it is the first")?
+                require(!std::mem::replace(&mut self.is_cancelled, true), "it is the first cancellation request")?
             }
             E::WorkflowExecutionUnpausedEventAttributes(_) => {
                 require(std::mem::take(&mut self.is_paused), "the run is paused")?
@@ -350,10 +350,10 @@ impl<'a> Replay<'a> {
         else {
             return Err("its failure is no timeout".into());
         };
-        same("who found that out", end.failure.as_ref().map(|failure| failure.source.as_str()), Some("Server"))?;
+        same("the source of its failure", end.failure.as_ref().map(|failure| failure.source.as_str()), Some("Server"))?;
         match (info.timeout_type(), self.event(end.started_event_id)) {
             (TimeoutType::StartToClose, Some((_, began))) => {
-                require(began + duration(activity.start_to_close_timeout.as_ref()) <= now, "its time is over")
+                require(began + duration(activity.start_to_close_timeout.as_ref()) <= now, "its timeout has expired")
             }
             (TimeoutType::Heartbeat, Some(_)) => require(end.retry_state() != RetryState::Timeout, "time was left"),
             (TimeoutType::ScheduleToStart, None) => {
@@ -382,7 +382,7 @@ impl<'a> Replay<'a> {
                 self.joined.extend(Some(&a.attached_request_id).filter(|id| !id.is_empty()));
             }
             E::WorkflowExecutionPausedEventAttributes(_) => {
-                require(!std::mem::replace(&mut self.is_paused, true), "the run goes on")?
+                require(!std::mem::replace(&mut self.is_paused, true), "the run is not paused already")?
             }
             E::WorkflowExecutionUpdateAcceptedEventAttributes(_) => drop(self.updates.insert(event.event_id)),
             E::WorkflowExecutionUpdateCompletedEventAttributes(a) => {
@@ -394,7 +394,7 @@ impl<'a> Replay<'a> {
             E::WorkflowExecutionTerminatedEventAttributes(_) => self.close = Some((Status::Terminated, now)),
             E::WorkflowExecutionContinuedAsNewEventAttributes(_) => self.close = Some((Status::ContinuedAsNew, now)),
             E::WorkflowExecutionTimedOutEventAttributes(_) => {
-                require(self.expires.iter().flatten().any(|end| *end <= now), "its time is over")?;
+                require(self.expires.iter().flatten().any(|end| *end <= now), "its timeout has expired")?;
                 self.close = Some((Status::TimedOut, now));
             }
             _ => {}
@@ -422,4 +422,4 @@ fn upsert<'a>(all: &mut BTreeMap<&'a String, &'a Payload>, new: impl Iterator<It
 const LONGEST_TASK: Duration = Duration::from_mins(30);
 
 const PENDING: &str = "what it ends is pending";
-const NOT_PENDING: &str = "what it is about is not pending";
+const NOT_PENDING: &str = "what it refers to is not pending";

@@ -26,7 +26,7 @@ pub(super) struct Retried {
 
 impl Checker for Retried {
     fn promise(&self) -> &'static str {
-        "activities time out and are tried again on time"
+        "activities time out and are retried on time"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -53,10 +53,10 @@ fn check(old: &Activity, new: &Activity) -> Verdict {
     if let Some(FailureInfo::TimeoutFailureInfo(_)) = failure.failure_info
         && failure.source == "Server"
     {
-        require(deadlines(old).any(|due| due <= ended), "the time of the attempt is over")?;
+        require(deadlines(old).any(|due| due <= ended), "the attempt's timeout has expired")?;
     }
-    require(old.cancel_requested.is_none(), "only an activity that is wanted is tried again")?;
-    require(old.heartbeat.is_none() || new.heartbeat.is_some(), "a retry keeps the progress")?;
+    require(old.cancel_requested.is_none(), "an activity is not retried after a cancellation request")?;
+    require(old.heartbeat.is_none() || new.heartbeat.is_some(), "a retry keeps the heartbeat details")?;
     let (policy, attempt) = (old.attributes.retry_policy.as_ref(), old.attempt - old.control.passed);
     let delay =
         next_try(policy, attempt, Some(failure), ended, end_of(old)).map_err(|why| format!("a retry after {why:?}"))?;

@@ -14,7 +14,7 @@ pub(super) struct Scheduled;
 
 impl Checker for Scheduled {
     fn promise(&self) -> &'static str {
-        "a schedule acts at each of its times, and once"
+        "a schedule acts exactly once at each of its times"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -25,7 +25,7 @@ impl Checker for Scheduled {
 
 fn check(run: &MutableState) -> Result<(), Finding> {
     let Some(SchedulerState { schedule, state }) = run.kind_state() else {
-        return Err(Finding::of(&run.run, "it remembers nothing".into()));
+        return Err(Finding::of(&run.run, "it has no scheduler state".into()));
     };
     let State { info, looked, starting, waiting, refused, .. } = state;
     let info = info.unwrap_or_default();
@@ -38,5 +38,5 @@ fn check(run: &MutableState) -> Result<(), Finding> {
     if wanted == acted + left_out {
         return Ok(());
     }
-    Err(Finding::of(&run.run, format!("it had {wanted} times, acted {acted} times, and left out {left_out}")))
+    Err(Finding::of(&run.run, format!("it was due {wanted} times, acted {acted} times, and skipped {left_out}")))
 }

@@ -43,7 +43,7 @@ impl Checker for Tasks {
                 state.outstanding().map(|(category, key)| (transaction.shard, category, key)).collect();
             if held != needed {
                 let (extra, missing) = (held.difference(&needed).next(), needed.difference(&held).next());
-                let text = format!("cluster {cluster}: a queue holds {extra:?} for nothing, or misses {missing:?}");
+                let text = format!("cluster {cluster}: a queue has the extra task {extra:?}, or lacks {missing:?}");
                 return Err(Finding::of(&state.run, text));
             }
         }

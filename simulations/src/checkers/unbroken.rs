@@ -22,7 +22,7 @@ pub(super) struct Unbroken {
 
 impl Checker for Unbroken {
     fn promise(&self) -> &'static str {
-        "a history has no hole, its versions never fall, and each is written by its own cluster"
+        "a history has no gap, its versions never decrease, and only a version's owner writes under it"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -67,7 +67,7 @@ impl Unbroken {
                 }
                 end = (event.event_id, event.version);
                 if versions.version_of(EventId(end.0)).is_none_or(|version| version.0 != end.1) {
-                    let text = format!("the branch {versions} does not say that it holds {}@{}", end.0, end.1);
+                    let text = format!("the version history {versions} does not contain {}@{}", end.0, end.1);
                     return Err(Finding::of(&state.run, text));
                 }
             }
@@ -75,7 +75,7 @@ impl Unbroken {
         }
         let last = versions.last();
         if (last.event_id.0, last.version.0) != end {
-            let text = format!("the state says that {last} is last, the history that {}@{} is", end.0, end.1);
+            let text = format!("the last event is {last} in the state, but {}@{} in the history", end.0, end.1);
             return Err(Finding::of(&state.run, text));
         }
         self.ends.insert((cluster, branch.id), end);

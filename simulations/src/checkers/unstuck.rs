@@ -17,7 +17,7 @@ pub(super) struct Unstuck;
 
 impl Checker for Unstuck {
     fn promise(&self) -> &'static str {
-        "a run has a task for all that it waits for"
+        "a run has a task for everything that it waits for"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -71,11 +71,14 @@ fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
     }
     if !state.local.buffered.is_empty() {
         // The history does not yet show what has ended.
-        return require(start.is_some_and(|(_, start)| start.is_some()), "events wait only for a started task");
+        return require(
+            start.is_some_and(|(_, start)| start.is_some()),
+            "events are buffered only during a started task",
+        );
     }
     let calls = replay.children.values().any(|started| *started == 0) || !replay.calls.is_empty();
     require(!calls || tasks.call.is_some(), "it will call other workflows after a restart, too")?;
-    require(!replay.is_paused || tasks.backoff.is_none(), "no timer tries to begin a paused run")?;
+    require(!replay.is_paused || tasks.backoff.is_none(), "a paused run has no backoff timer")?;
     require(replay.timers.values().all(|due| is_by(tasks.user_timer, *due)), "its timers will fire")?;
     for (_, activity) in state.activities.table.iter() {
         require(deadlines(activity).all(|due| is_by(tasks.activity_timeout, due)), "its activities will time out")?;

@@ -22,7 +22,7 @@ pub(super) struct Versioned;
 
 impl Checker for Versioned {
     fn promise(&self) -> &'static str {
-        "a run is on the version of workers that its history names"
+        "a run's worker version matches its history"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -77,7 +77,7 @@ impl Told {
                 Some(E::WorkflowTaskStartedEventAttributes(a)) if a.target_worker_deployment_version_changed => {
                     require(
                         told.behavior == Behavior::Pinned && told.overridden.is_none(),
-                        "only a pinned run hears of a newer version",
+                        "only a pinned run is notified of a newer version",
                     )?;
                 }
                 Some(E::WorkflowTaskCompletedEventAttributes(a)) => {
@@ -132,17 +132,13 @@ impl Told {
 
 fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
     let told = Told::of(replay)?;
-    same("where its tasks go", state.affinity(), told.affinity())?;
+    same("its task affinity", state.affinity(), told.affinity())?;
     let namespace = Namespace::local(state.run.workflow.namespace, "", "".into(), Default::default());
     let info = describe(state, &namespace, replay.began.0).workflow_execution_info.unwrap_or_default();
     let points = info.auto_reset_points.iter().flat_map(|all| &all.points);
     let points =
         points.map(|it| (it.binary_checksum.clone(), it.build_id.clone(), it.first_workflow_task_completed_id));
-    same(
-        "its points to be reset to",
-        &*points.collect::<Vec<_>>(),
-        &told.points[told.points.len().saturating_sub(20)..],
-    )?;
+    same("its auto-reset points", &*points.collect::<Vec<_>>(), &told.points[told.points.len().saturating_sub(20)..])?;
     let shown = info.versioning_info.clone().unwrap_or_default();
     same(
         "its version",
@@ -168,10 +164,10 @@ fn check_marks(told: &Told, info: &WorkflowExecutionInfo) -> Verdict {
     };
     require(
         told.had_version || !told.has_begun || mark("BuildIds").starts_with("unversioned"),
-        "lists show that it has no version",
+        "visibility shows it as unversioned",
     )?;
     let Some(version) = told.chosen().or(told.version.clone()) else {
-        return same("its version in lists", mark("TemporalWorkerDeploymentVersion"), String::new());
+        return same("its version in visibility", mark("TemporalWorkerDeploymentVersion"), String::new());
     };
     let is_pinned = matches!(told.affinity(), Affinity::Pinned(_));
     same(
@@ -179,8 +175,8 @@ fn check_marks(told: &Told, info: &WorkflowExecutionInfo) -> Verdict {
         [&*info.worker_deployment_name, &mark("TemporalWorkerDeployment")],
         [version.deployment(); 2],
     )?;
-    same("its version in lists", mark("TemporalWorkerDeploymentVersion"), version.to_string())?;
-    same("whether lists show it as pinned", mark("TemporalWorkflowVersioningBehavior") == "Pinned", is_pinned)?;
-    same("whether its builds name the pin", mark("BuildIds") == format!("pinned:{version}"), is_pinned)?;
-    same("the versions that lists say it has used", mark("TemporalUsedWorkerDeploymentVersions"), told.used.join(","))
+    same("its version in visibility", mark("TemporalWorkerDeploymentVersion"), version.to_string())?;
+    same("whether visibility shows it as pinned", mark("TemporalWorkflowVersioningBehavior") == "Pinned", is_pinned)?;
+    same("whether its build ids name the pinned version", mark("BuildIds") == format!("pinned:{version}"), is_pinned)?;
+    same("its used versions in visibility", mark("TemporalUsedWorkerDeploymentVersions"), told.used.join(","))
 }

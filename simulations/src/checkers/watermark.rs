@@ -93,7 +93,7 @@ impl Watermark {
         lacking.map_or(Ok(()), |(run, item)| {
             Err(Finding::of(
                 run,
-                format!("task {} reaches to {item}, which is not durable in {}", task.0, name(cluster)),
+                format!("task {} extends to {item}, which is not durable in {}", task.0, name(cluster)),
             ))
         })
     }
@@ -124,7 +124,7 @@ impl Watermark {
 
 impl Checker for Watermark {
     fn promise(&self) -> &'static str {
-        "what is acknowledged to a peer is durable, and what a peer lacks is kept for it"
+        "acknowledged replication tasks are durable, and tasks that a peer lacks are retained"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {

@@ -19,7 +19,7 @@ pub(super) struct Zombies {
 
 impl Checker for Zombies {
     fn promise(&self) -> &'static str {
-        "a zombie is changed by replication alone"
+        "only replication changes a zombie"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
@@ -51,7 +51,10 @@ impl Checker for Zombies {
             };
             let mut of_run = transaction.tasks.iter().filter(|task| task.run == state.run);
             if let Some(task) = of_run.find(is_work).filter(|_| is_zombie) {
-                return Err(Finding::of(&state.run, format!("cluster {cluster} gives it work: {:?}", task.kind)));
+                return Err(Finding::of(
+                    &state.run,
+                    format!("cluster {cluster} creates a task for it: {:?}", task.kind),
+                ));
             }
         }
         Ok(())

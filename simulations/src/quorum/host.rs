@@ -119,7 +119,7 @@ impl Host {
         };
         let identity = Identity { me, life: self.store, is_restored: self.store > 1 };
         let member = Member::new(identity, self.disk.as_deref(), seed, self.clock(now));
-        let mut member = member.expect("it wrote that itself");
+        let mut member = member.expect("the member can read its own state");
         if self.versions.is_some() {
             for (number, record) in self.records.iter().enumerate() {
                 member.handle_record(namespace(number), Some(record.clone()));

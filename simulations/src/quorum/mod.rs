@@ -211,7 +211,7 @@ impl Council {
             Event::LastFault => self.last_fault(),
             Event::StoreDies(host) => {
                 self.coverage.hit("fault: quorum's member loses its store");
-                self.note(host, "breaks", "its store dies");
+                self.note(host, "breaks", "its store fails");
                 (self.hosts[host].is_storeless, self.hosts[host].sick_since) = (true, Some(self.now));
             }
             Event::Judge(silent) => self.judge(silent),
@@ -261,7 +261,10 @@ impl Council {
             self.coverage.hit("path: quorum moved a paired namespace");
             let (told, has) = (self.hosts[from].copies[number].told, self.hosts[to].copies[number].heard[from]);
             if has < told {
-                self.fail(IS_THERE, format!("namespace {number}: {told} writes were acknowledged, and {to} has {has}"));
+                self.fail(
+                    IS_THERE,
+                    format!("namespace {number}: {told} writes were acknowledged, but cluster {to} has {has}"),
+                );
             }
         }
     }
@@ -363,7 +366,7 @@ impl Council {
         }
         let known = self.decided.entry(decisions.index).or_insert_with(|| decisions.clone()).clone();
         if *known != **decisions {
-            self.fail(ONE_LOG, format!("{} draws another conclusion from entry {}", host, decisions.index));
+            self.fail(ONE_LOG, format!("member {} has a different state at log index {}", host, decisions.index));
         }
         if let Some(last) = decisions.journal.back() {
             self.note(host, "decided", &format!("{}: {last:?}", decisions.index));
@@ -396,7 +399,7 @@ impl Council {
         let fastest = self.plan.rates.iter().copied().max().unwrap_or(0);
         let over = self.now + steady(quorum::timing::LEASE, -fastest).0;
         if let Some(host) = self.hosts.iter().find(|host| host.is_leased_at(over)) {
-            self.fail(LEASE_ENDS_FIRST, format!("that of {} lasts longer", host.name));
+            self.fail(LEASE_ENDS_FIRST, format!("the lease of {} lasts longer", host.name));
         }
         let newest = self.decided.last_key_value().map(|(_, decisions)| decisions.clone()).unwrap_or_default();
         for number in 0..self.plan.namespaces {
@@ -410,13 +413,13 @@ impl Council {
             if let [(one, under), (other, too), ..] = answering[..] {
                 self.fail(
                     ONE_ANSWERS,
-                    format!("clusters {one} and {other} both answer for namespace {number}, under {under} and {too}"),
+                    format!("clusters {one} and {other} both serve namespace {number}, under {under} and {too}"),
                 );
             }
             if let [(cluster, version)] = answering[..] {
                 let highest = &mut self.answered[number];
                 if version < *highest {
-                    let text = format!("{cluster} answers for namespace {number} under {version}, after {highest}");
+                    let text = format!("cluster {cluster} serves namespace {number} under {version}, after {highest}");
                     self.fail(ONE_ANSWERS, text);
                 } else {
                     *highest = version;
@@ -621,7 +624,7 @@ impl Council {
         let is_majority_there = decisions.members.keys().filter(|id| votes(**id)).count() < 2 * present;
         if !is_majority_there || !living.is_some_and(Host::is_led) {
             if is_majority_there {
-                self.fail(IS_SERVED, "nobody leads the quorum, though most members live".into());
+                self.fail(IS_SERVED, "the quorum has no leader, though a majority of its members is up".into());
             }
             return;
         }
@@ -640,11 +643,11 @@ impl Council {
             // A namespace that is failing over is served a moment later.
             if LOOKS <= *silent {
                 let why: Vec<String> = self.hosts.iter().map(|host| host.excuse(number, self.now)).collect();
-                self.fail(IS_SERVED, format!("nobody answers for namespace {number}: {governed:?}; {why:?}"));
+                self.fail(IS_SERVED, format!("no cluster serves namespace {number}: {governed:?}; {why:?}"));
             }
         }
         if self.plan.faults.is_empty() && self.moves > self.wished_moves + self.plan.namespaces as u64 {
-            let text = format!("{} moves, of which {} were wanted", self.moves, self.wished_moves);
+            let text = format!("{} failovers, of which {} were requested", self.moves, self.wished_moves);
             self.fail(NOTHING_MOVES, text);
         }
         self.agenda.put(self.now + LOOK, Event::Judge(silent));
@@ -673,14 +676,14 @@ impl Council {
 /// The `raft` message type of a vote response.
 const VOTE: i32 = 6;
 
-const ONE_ANSWERS: &str = "two clusters never answer for a namespace at the same time";
-const LEASE_ENDS_FIRST: &str = "a lease ends before the promises that it is made of";
+const ONE_ANSWERS: &str = "two clusters never serve a namespace at the same time";
+const LEASE_ENDS_FIRST: &str = "a lease expires before the grants that it is based on";
 const NEED_IS_STORED: &str = "a cluster accepts a lease only when it has stored that it needs one";
-const IS_THERE: &str = "what another cluster has to confirm is there when the quorum moves a namespace";
-const ONE_LOG: &str = "members of the quorum that heard the same draw the same conclusion";
-const ONE_LANGUAGE: &str = "members of the quorum understand each other";
-const IS_SERVED: &str = "what the quorum moves is served while most of its members live";
-const NOTHING_MOVES: &str = "nothing moves that should not";
+const IS_THERE: &str = "the synchronous replica has every acknowledged write when the quorum fails a namespace over";
+const ONE_LOG: &str = "members that applied the same log prefix have the same state";
+const ONE_LANGUAGE: &str = "members of the quorum can decode each other's packets";
+const IS_SERVED: &str = "a namespace with automatic failover is served while a majority of the members is up";
+const NOTHING_MOVES: &str = "no namespace fails over without a reason";
 
 const BEGIN: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 /// When operators start sending commands.

@@ -108,7 +108,7 @@ impl Plan {
             Fault::Sick(one, _) => one < clusters,
         };
         match self.faults.iter().position(|(_, fault)| !is_there(fault)) {
-            Some(number) => Err(format!("quorum.faults: fault {number} names a member that is not there")),
+            Some(number) => Err(format!("quorum.faults: fault {number} names a member that does not exist")),
             None => Ok(()),
         }
     }

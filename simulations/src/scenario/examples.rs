@@ -18,7 +18,7 @@ pub(super) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "stale-task",
-        title: "a conflict makes a task stale (2 clusters, the loser has an activity under way)",
+        title: "a conflict makes a task stale (2 clusters, the loser has an activity in progress)",
         about: "A task that names an event of the losing branch has no effect; the winner does its own work once.",
         script: stale_task,
     },

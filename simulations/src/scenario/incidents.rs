@@ -6,20 +6,20 @@ use crate::plan::Kind;
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "buffered-events",
-        title: "a namespace moves while a signal waits behind a started workflow task (2 clusters)",
+        title: "a namespace fails over while a signal is buffered during a started workflow task (2 clusters)",
         about: "cadence#5006: a workflow with buffered events was stuck after a failover.",
         script: buffered_events,
     },
     Scenario {
         name: "ping-pong",
-        title: "a namespace moves away and back within seconds (2 clusters, cut off meanwhile)",
+        title: "a namespace fails over and back within seconds (2 clusters, cut off meanwhile)",
         about: "cadence#807: the history was incomplete in one cluster, and workflows timed out in the other.",
         script: ping_pong,
     },
     Scenario {
         name: "stale-backlog",
-        title: "a namespace moves to a standby that saw many workflows pass (2 clusters)",
-        about: "cadence#4050: copies of old tasks had to drain on the standby before the first workflow went on.",
+        title: "a namespace fails over to a standby that has replicated many workflows (2 clusters)",
+        about: "cadence#4050: copies of old tasks had to drain on the standby before the first workflow made progress.",
         script: stale_backlog,
     },
     Scenario {
@@ -36,7 +36,7 @@ pub(super) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "offline-peer",
-        title: "a peer is offline for long while others go on (3 clusters, one down)",
+        title: "a peer is offline for a long time while the others continue (3 clusters, one down)",
         about: "temporal#4348: a peer that had been offline blocked all replication, new workflows too.",
         script: offline_peer,
     },

@@ -56,7 +56,7 @@ impl Scenario {
         {
             outcome.violation = Some(Violation {
                 at: outcome.elapsed,
-                promise: "the story ends as told",
+                promise: "the scenario has its expected outcome",
                 finding: Finding::of_all(text),
             });
         }

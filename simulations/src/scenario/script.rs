@@ -114,7 +114,7 @@ impl Script {
 
     /// A client of a cluster starts a workflow.
     pub fn starts(&mut self, from: usize, workflow: u32, program: &str) -> &mut Self {
-        let program = Program::parse(program).expect("a program of the story");
+        let program = Program::parse(program).expect("the scenario's program is valid");
         self.asks(from, workflow, Ask::Start(program))
     }
 
@@ -222,7 +222,7 @@ impl Script {
             }
             Must::Rest(time) => {
                 let took = outcome.elapsed;
-                (took > *time).then(|| format!("it came to rest after {took:?}, later than {time:?}"))
+                (took > *time).then(|| format!("it became quiescent after {took:?}, later than {time:?}"))
             }
         }
     }

@@ -93,7 +93,7 @@ impl World {
             return;
         }
         let Some(node_id) = self.owner_of(to, &request.workflow) else {
-            return self.reply(id, to, Box::new(Err(Failure::Unavailable("nobody is there".into()))));
+            return self.reply(id, to, Box::new(Err(Failure::Unavailable("the shard has no owner".into()))));
         };
         let number = RequestId(self.fresh());
         if let Some(node) = self.nodes.get_mut(&node_id) {
@@ -177,7 +177,7 @@ impl World {
             Purpose::PeerHistory(ask) => {
                 let loaded = match (reply, ask.found) {
                     (Some(_), Some(found)) => found,
-                    _ => Loaded::Failed("the peer does not answer".into()),
+                    _ => Loaded::Failed("the peer does not respond".into()),
                 };
                 self.on_loaded(ask.node, ask.load, loaded);
             }

@@ -12,7 +12,7 @@ use replicator::{
 use super::World;
 use crate::{checkers::Finding, random::Random};
 
-pub(super) const PROMISE: &str = "a change of a namespace does what it says";
+pub(super) const PROMISE: &str = "a namespace update has the requested effect";
 
 impl World {
     /// An operator makes a few changes in one cluster.

@@ -292,7 +292,7 @@ impl World {
                 return Some("the version in a shard".into());
             }
             if core.quarantined().any(|kept| kept.run.workflow.namespace == id) || !core.is_seeded(id) {
-                return Some("what it keeps apart, or is to be told anew".into());
+                return Some("quarantined tasks, or a pending resync".into());
             }
             let unheard = core.unheard(id);
             (!unheard.is_empty()).then(|| format!("what {unheard:?} wrote"))

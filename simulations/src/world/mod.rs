@@ -370,7 +370,7 @@ impl World {
         self.at_this_moment = if at == self.now { self.at_this_moment + 1 } else { 0 };
         self.now = at;
         if self.at_this_moment > MOST_AT_A_MOMENT {
-            self.find("the world goes on", Finding::of_all("the same moment never ends".into()));
+            self.find("simulated time advances", Finding::of_all("events keep occurring at the same instant".into()));
             return false;
         }
         match self.sleeper(&event) {
@@ -537,9 +537,9 @@ impl World {
 
 impl Cluster {
     fn new(plan: &Plan, number: usize) -> Self {
-        let mut topology = Topology::new(INCREMENT, name(number).into(), cluster_id(number)).expect("a proper cluster");
+        let mut topology = Topology::new(INCREMENT, name(number).into(), cluster_id(number)).expect("a valid cluster");
         for other in 0..plan.clusters() {
-            topology.add(name(other).into(), cluster_id(other)).expect("a proper cluster");
+            topology.add(name(other).into(), cluster_id(other)).expect("a valid cluster");
             topology.set_shards(cluster_id(other), plan.shards[other]);
         }
         Self {

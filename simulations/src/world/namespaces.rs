@@ -79,8 +79,8 @@ impl World {
     }
 
     pub(super) fn on_published(&mut self, from: usize, to: usize, task: Box<NamespaceTaskAttributes>) {
-        let id = NamespaceId::parse(&task.id).expect("told by a cluster of ours");
-        let number = self.tenant_of(id).expect("a namespace of ours");
+        let id = NamespaceId::parse(&task.id).expect("the task comes from a simulated cluster");
+        let number = self.tenant_of(id).expect("a known namespace");
         if !self.clusters[to].is_up || self.network.is_cut(self.now, from, to) {
             return self.after(RETRY, Event::Publish(from, to, number));
         }
@@ -89,11 +89,11 @@ impl World {
 
     /// Merges a replicated namespace record into a cluster's own.
     pub(super) fn learn(&mut self, cluster: usize, task: &NamespaceTaskAttributes) {
-        let id = NamespaceId::parse(&task.id).expect("told by a cluster of ours");
+        let id = NamespaceId::parse(&task.id).expect("the task comes from a simulated cluster");
         let here = &mut self.clusters[cluster];
         let old = here.records.get(&id);
         let merged = merge(Known { by_id: old, by_name: old }, task, &name(cluster).into());
-        if let Some(new) = merged.expect("told by a cluster of ours") {
+        if let Some(new) = merged.expect("the task comes from a simulated cluster") {
             let (active, version) = (new.active.clone(), new.failover_version);
             let is_passed_on = passed_on(old, &new).is_some();
             here.records.insert(id, new);
@@ -216,9 +216,9 @@ impl World {
 
     fn update(&mut self, cluster: usize, id: NamespaceId, request: &UpdateNamespaceRequest) {
         let (now, here) = (self.local(cluster), &mut self.clusters[cluster]);
-        let record = here.records.get_mut(&id).expect("the caller has looked");
+        let record = here.records.get_mut(&id).expect("the caller has checked that the record exists");
         let federation = Federation::alone(here.topology.clone());
-        *record = update(record, request, now, &federation).expect("a proper request").namespace;
+        *record = update(record, request, now, &federation).expect("a valid request").namespace;
     }
 
     /// An operator fails a namespace over.

@@ -39,10 +39,7 @@ impl World {
         let mut waiting = self.calls.values().filter_map(|call| call.arrived.as_ref()).filter(|_| !self.plan.is_paired);
         let late = waiting
             .find(|call| SOON < self.now.since(call.time) && (!call.waits_for_worker() || self.is_forsaken(call)))?;
-        Some(Finding {
-            subject: Some(late.request.workflow.workflow.clone()),
-            text: "a request is not answered".into(),
-        })
+        Some(Finding { subject: Some(late.request.workflow.workflow.clone()), text: "a request has no reply".into() })
     }
 
     /// Whether a call waits for a worker although no worker has, or will get, a task of its run.
@@ -108,6 +105,6 @@ impl World {
     }
 }
 
-const PROMPT: &str = "nothing is late where nothing breaks";
+const PROMPT: &str = "nothing is late in a world without faults";
 const SOON: Duration = Duration::from_millis(750);
 const EVERY: Duration = Duration::from_millis(250);

@@ -52,7 +52,7 @@ impl World {
     pub(super) fn remains(&self, cluster: usize, number: usize) -> Option<String> {
         let (id, here) = (self.namespaces[number].id, &self.clusters[cluster]);
         if here.records.get(&id).is_some_and(|record| !record.is_removed()) {
-            return Some("has not heard that it was removed".into());
+            return Some("has not received the removal".into());
         }
         let run = here.runs.keys().find(|run| run.workflow.namespace == id)?;
         Some(format!("still has run {}", run.run))
@@ -64,8 +64,8 @@ impl World {
         let is_new = |change: &RunChange| matches!(change, RunChange::Put { .. });
         let mut begun = transaction.runs.iter().filter(|write| write.expected.is_none() && is_new(&write.change));
         if let Some(write) = begun.find(|write| node.removed.contains(&write.run.workflow.namespace)) {
-            let finding = Finding::of(&write.run, "it begins, and its namespace was removed".into());
-            self.find("nothing begins in a removed namespace", finding);
+            let finding = Finding::of(&write.run, "it is created, but its namespace was removed".into());
+            self.find("no run is created in a removed namespace", finding);
         }
     }
 }

@@ -115,7 +115,7 @@ impl World {
         }
         if healed_for > REST_WITHIN {
             let text = format!("{reason}, {REST_WITHIN:?} after the last fault");
-            self.find("everything comes to rest when faults end", Finding { text, ..reason_of(&reason) });
+            self.find("the world becomes quiescent after the faults end", Finding { text, ..reason_of(&reason) });
         }
         self.after(LOOK_EVERY, Event::Look);
     }
@@ -145,7 +145,7 @@ impl World {
                     return Some(format!("{} is not in namespace {number}", name(cluster)));
                 }
                 if known(here) != known(&self.clusters[tenant.active]) {
-                    return Some(format!("{} has not heard of namespace {number}", name(cluster)));
+                    return Some(format!("{} lacks the latest record of namespace {number}", name(cluster)));
                 }
             }
             if let Some((run, standing)) = here.runs.iter().find(|(_, standing)| standing.is_open()) {
@@ -153,14 +153,14 @@ impl World {
                 return Some(format!("{workflow} of {} is open: {phase:?}, run {}", name(cluster), run.run));
             }
             if !here.writing.is_empty() {
-                return Some(format!("{} writes", name(cluster)));
+                return Some(format!("{} has writes in flight", name(cluster)));
             }
         }
         if self.plan.retention.is_some()
             && let Some((run, cluster)) =
                 self.clusters.iter().zip(0..).find_map(|(here, number)| Some((here.runs.keys().next()?, number)))
         {
-            return Some(format!("{} is kept in {}", run.workflow.workflow, name(cluster)));
+            return Some(format!("{} is still retained in {}", run.workflow.workflow, name(cluster)));
         }
         for here in &self.clusters {
             for (run, standing) in &here.runs {
@@ -185,29 +185,33 @@ impl World {
             };
             if let Some(task) = here.store.tasks().map(|(_, task)| task).find(owes) {
                 let what = if task.kind == TaskKind::Transfer(TransferTask::Call) {
-                    "has something to do at another workflow"
+                    "has a pending external request"
                 } else {
-                    "owes what a branch that lost had"
+                    "has pending reapplications"
                 };
                 return Some(format!("{} {what}", task.run.workflow.workflow));
             }
         }
         if let Some(order) = self.orders.iter().position(|order| !order.is_done) {
-            return Some(format!("request {order} is not answered"));
+            return Some(format!("request {order} has no reply"));
         }
         if let Some(cluster) = self.clusters.iter().position(|here| !here.unasked.is_empty()) {
-            return Some(format!("{} has not heard what others know of namespaces", name(cluster)));
+            return Some(format!("{} has not fetched the namespace records of its peers", name(cluster)));
         }
         for node in self.nodes.values() {
             if !node.core.is_ready() {
                 return Some(format!("{}/{} is not ready", name(node.cluster), node.shard));
             }
             if self.plan.is_varied && !node.callers.is_empty() {
-                return Some(format!("{}/{} owes a caller its answer", name(node.cluster), node.shard));
+                return Some(format!("{}/{} has not replied to a caller", name(node.cluster), node.shard));
             }
             if node.core.is_recovering() {
                 let wanted: Vec<_> = node.core.seeding().collect();
-                return Some(format!("{}/{} is catching up, and wants {wanted:?}", name(node.cluster), node.shard));
+                return Some(format!(
+                    "{}/{} is catching up, and needs a resync of {wanted:?}",
+                    name(node.cluster),
+                    node.shard
+                ));
             }
             // If a run was deleted and no cluster is left to replicate the deletion, an operator must discard its
             // tasks.
@@ -221,7 +225,7 @@ impl World {
             };
             if let Some(kept) = node.core.quarantined().find(waits) {
                 let workflow = &kept.run.workflow.workflow;
-                return Some(format!("{workflow} is kept apart in {}: {}", name(node.cluster), kept.reason));
+                return Some(format!("{workflow} is quarantined in {}: {}", name(node.cluster), kept.reason));
             }
             if let Some(lag) = node.core.lags().find(|lag| !lag.is_open || lag.tasks != Some(0)) {
                 return Some(format!("{}/{} lags: {lag:?}", name(node.cluster), node.shard));

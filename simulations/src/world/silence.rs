@@ -74,7 +74,7 @@ impl World {
         if let Some(version) = broken.filter(|_| self.local(node.cluster) < silence.until) {
             let writer = format!("shard {} of {}", node.shard.0, crate::trace::name(node.cluster));
             let finding = Finding::of(&run.run, format!("{writer} writes under {version}"));
-            self.find("a shard that has reported the end of its writes for a namespace makes none", finding);
+            self.find("a shard does not write to a namespace after reporting the end of its writes", finding);
         }
     }
 }

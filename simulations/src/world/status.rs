@@ -17,7 +17,7 @@ impl World {
     pub(super) fn check_notification(&mut self, id: NodeId, cluster: usize, told: &Notification) {
         let Some(state) = self.clusters[cluster].states.get(&told.run).filter(|_| self.is_owner(id)) else { return };
         if (told.next_event_id, told.is_open) != (state.next_event_id(), state.is_open()) {
-            self.find(TRUE, Finding::of(&told.run, format!("callers hear {told:?}")));
+            self.find(TRUE, Finding::of(&told.run, format!("callers are notified of {told:?}")));
         }
     }
 
@@ -63,7 +63,7 @@ impl World {
             }
             let told = standing.exposures.values().fold((0, 0), |sum, told| (sum.0 + told.tasks, sum.1 + told.events));
             (told.0 != tasks || told.1 < events).then(|| {
-                format!("{} has {tasks} tasks with {events} events, and says {standing:?}", name(node.cluster))
+                format!("{} has {tasks} tasks with {events} events, but reports {standing:?}", name(node.cluster))
             })
         })
     }
@@ -78,7 +78,7 @@ impl World {
             let is_wrong =
                 |standing: &Standing| !standing.is_open || standing.heard.is_none() || !standing.seeding.is_empty();
             let standing = node.core.standings().find(|standing| self.is_faultless && is_wrong(standing));
-            (kept.is_some() || standing.is_some()).then(|| format!("a shard at rest has {kept:?} and {standing:?}"))
+            (kept.is_some() || standing.is_some()).then(|| format!("a quiescent shard has {kept:?} and {standing:?}"))
         });
         if let Some(text) = wrong {
             self.find(TRUE, Finding::of_all(text));
@@ -86,4 +86,4 @@ impl World {
     }
 }
 
-const TRUE: &str = "what a shard says of itself is true";
+const TRUE: &str = "a shard reports its status accurately";

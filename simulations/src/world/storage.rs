@@ -96,8 +96,8 @@ impl World {
         self.trace.note(now, place, "durable", subject.as_ref(), format_args!("{id} {outcome:?}"));
         match outcome {
             CommitOutcome::ConditionFailed => {
-                let text = format!("shard {} of {} does not", transaction.shard.0, name(cluster));
-                self.find("who owns a shard knows what it stored", Finding::of_all(text));
+                let text = format!("a write condition of shard {} of {} failed", transaction.shard.0, name(cluster));
+                self.find("the owner of a shard knows its stored state", Finding::of_all(text));
             }
             CommitOutcome::ShardOwnershipLost => self.coverage.hit("path: commit ownership lost"),
             _ => {}
@@ -114,7 +114,7 @@ impl World {
                 continue;
             }
             let stored = here.store.run(&write.run).expect("it was just written");
-            let state = MutableState::decode(stored).expect("the shard wrote what can be read");
+            let state = MutableState::decode(stored).expect("the shard wrote a decodable state");
             let standing = Standing::of(&state);
             let written = transaction.history.iter().map(|batch| here.store.written(batch));
             paths::count_timeouts(&mut self.coverage, transaction, written, &state);

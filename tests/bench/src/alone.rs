@@ -66,7 +66,7 @@ struct Costs {
 impl Figures {
     /// Check that Meridian uses at most a tenth of the CPU time of Temporal's dev server.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.ratio >= 10.0, "it costs more than a tenth of what Temporal's dev server takes");
+        ensure!(self.ratio >= 10.0, "Meridian uses more than a tenth of the CPU time of Temporal's dev server");
         Ok(())
     }
 }
@@ -113,7 +113,7 @@ async fn run(address: &str, queue: &str, activities: usize, options: &Options) -
     let mut latencies = Vec::with_capacity(activities);
     loop {
         tokio::select! {
-            Some(ended) = workers.join_next() => bail!("a worker gave up: {}", ended?),
+            Some(ended) = workers.join_next() => bail!("a worker failed: {}", ended?),
             driven = drivers.join_next() => match driven {
                 Some(driven) => latencies.extend(driven??),
                 None => break,

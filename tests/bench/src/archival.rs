@@ -74,7 +74,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Value> {
     let mut client = connect(server.address(0)).await?;
     for ((id, run), read) in runs.iter().step_by(runs.len() / 10).zip(1..=10) {
         let result = load::result(&mut client, &place, id, run.clone()).await?;
-        ensure!(result == result_for(input_of(id)), "the archive has another result of {id}");
+        ensure!(result == result_for(input_of(id)), "the archive has a different result for {id}");
         figures["read_back"] = read.into();
     }
     // Deleting this many files takes minutes. The server's keeper script does it after this process exits.

@@ -40,7 +40,7 @@ pub(crate) struct Figures {
 impl Figures {
     /// Check that the overhead of authorization is within the limit.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.ratio <= MOST, "authorization takes {:.2} times the processor time, and not {MOST}", self.ratio);
+        ensure!(self.ratio <= MOST, "authorization takes {:.2} times the CPU time; the limit is {MOST}", self.ratio);
         Ok(())
     }
 }

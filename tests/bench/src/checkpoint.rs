@@ -31,6 +31,6 @@ pub(crate) async fn all(folder: &Path) -> anyhow::Result<f64> {
 async fn one(database: &str) -> anyhow::Result<()> {
     let mut connection = SqliteConnection::connect_with(&SqliteConnectOptions::new().filename(database)).await?;
     let outcome = sqlx::query("PRAGMA wal_checkpoint(RESTART)").fetch_one(&mut connection).await?;
-    ensure!(!outcome.try_get::<bool, _>("busy")?, "the server is still busy with it");
+    ensure!(!outcome.try_get::<bool, _>("busy")?, "the database is busy");
     Ok(connection.close().await?)
 }

@@ -78,7 +78,10 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
             let place = Place { namespace: "shop".to_owned(), queue };
             let load = Load { place, workflows: options.workflows, concurrency: options.concurrency };
             let outcome = load.run(quorum.a.address(0)).await?;
-            ensure!(block_in_place(is_confirmed) == (durability == "remote"), "the cluster went on alone");
+            ensure!(
+                block_in_place(is_confirmed) == (durability == "remote"),
+                "the cluster fell back to asynchronous replication"
+            );
             #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
             speeds.push(Speed {
                 workflows_per_second: options.workflows as f64 / outcome.elapsed.as_secs_f64(),

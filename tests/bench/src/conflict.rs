@@ -161,7 +161,7 @@ async fn until(admin: &mut AdminServiceClient<Channel>, id: &str, event: i64, ve
     loop {
         match branch(admin, id).await {
             Ok(found) if found == (event, version) => return Ok(()),
-            seen if started.elapsed() > PATIENCE => anyhow::bail!("{id} is {seen:?} and not {event}@{version}"),
+            seen if started.elapsed() > PATIENCE => anyhow::bail!("{id} is at {seen:?}, expected {event}@{version}"),
             _ => tokio::time::sleep(PAUSE).await,
         }
     }

@@ -68,7 +68,7 @@ impl Crowd {
         }
         while self.answered.load(Ordering::Relaxed) < until {
             if let Some(ended) = self.workers.try_join_next() {
-                bail!("a worker gave up: {}", ended?);
+                bail!("a worker failed: {}", ended?);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

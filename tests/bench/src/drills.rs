@@ -57,8 +57,8 @@ impl Figures {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.passed == self.drills, "{} of {} drills passed", self.passed, self.drills);
         ensure!(self.incomplete == 0, "{} drills lack evidence", self.incomplete);
-        ensure!(self.abort_left_all_at_home, "the drill that was aborted left a namespace elsewhere");
-        ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or doubled");
+        ensure!(self.abort_left_all_at_home, "the aborted drill did not fail back every namespace");
+        ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or duplicated");
         ensure!(self.histories_that_differ == 0, "histories differ between the clusters");
         ensure!(self.fatal_errors.is_empty(), "errors reached clients");
         Ok(())
@@ -167,7 +167,7 @@ fn abort_one(address: &str, drill: &[String], names: &[String]) -> anyhow::Resul
         ours.map(|it| it["active"].clone()).collect::<Vec<_>>()
     };
     let mut running = Command::new(tests::provision::meridian()).args(drill).spawn()?;
-    wait::until("the namespaces to be away", || {
+    wait::until("the namespaces to fail over", || {
         let active = active();
         if active.iter().all(|it| it == "b") { Ok(()) } else { Err(format!("{active:?}")) }
     });

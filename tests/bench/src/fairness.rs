@@ -52,7 +52,7 @@ pub(crate) struct Figures {
 
 impl Figures {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.disturbed_p99_ms <= 2.0 * self.undisturbed_p99_ms, "the loud key holds up the others");
+        ensure!(self.disturbed_p99_ms <= 2.0 * self.undisturbed_p99_ms, "the noisy key delays the others");
         ensure!(self.polls_for_urgent_tasks <= 2 * URGENT, "urgent tasks wait behind the backlog");
         Ok(())
     }
@@ -109,7 +109,7 @@ impl Queue {
         let mut times = Vec::new();
         while let Some(call) = calls.join_next().await {
             times.extend(call??);
-            workers.try_join_next().transpose()?.transpose().context("a worker gave up")?;
+            workers.try_join_next().transpose()?.transpose().context("a worker failed")?;
         }
         times.sort();
         Ok(milliseconds(percentile(&times, 99)))

@@ -92,7 +92,7 @@ impl Spread {
 impl Figures {
     /// Check that nothing was lost and that latencies are within their limits.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or doubled");
+        ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or duplicated");
         ensure!(self.histories_differing == 0, "histories differ");
         ensure!(self.fatal_errors.is_empty(), "errors reached clients");
         ensure!(self.paused.p99_ms < 250.0, "writes paused too long");
@@ -124,7 +124,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     for round in 0..options.moves {
         let (to, name) = if round % 2 == 0 { (1, "b") } else { (0, "a") };
         load.look_from_now_on();
-        let moved = hand_over(name, addresses[round % 2].clone()).await.with_context(|| format!("move {round}"))?;
+        let moved = hand_over(name, addresses[round % 2].clone()).await.with_context(|| format!("failover {round}"))?;
         paused.push(moved.paused);
         let switched = switched_at(&addresses[to]).await?;
         let first = load.first_task(moved.version).await;

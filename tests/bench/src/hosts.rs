@@ -116,7 +116,7 @@ impl Window {
 impl Figures {
     /// Check that nothing was lost and that no error reached a client.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or doubled");
+        ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or duplicated");
         ensure!(self.histories_wrong == 0, "histories are wrong");
         ensure!(self.errors_after_retry.is_empty(), "errors reached clients");
         Ok(())

@@ -135,7 +135,7 @@ async fn make_noise(
 async fn until_known(b: &Server, workflow: &str) {
     let request = json!({"namespace": NOISY, "execution": {"workflowId": workflow}});
     tests::wait::until_async("the workflow on b", async || {
-        let standby = Raw::connect(b.address(0)).await.expect("b answers").without_redirection();
+        let standby = Raw::connect(b.address(0)).await.expect("b responds").without_redirection();
         standby.call("DescribeWorkflowExecution", request.clone()).await
     })
     .await;
@@ -160,7 +160,7 @@ async fn damage(cluster: &Server, workflow: &str) -> anyhow::Result<()> {
 async fn metric(cluster: &Server, name: &str) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(cluster.folder().join("cluster.yaml"))?;
     let address = text.split("listenAddress: \"").nth(1).and_then(|rest| rest.split('"').next());
-    let address = address.ok_or_else(|| anyhow::anyhow!("no address of metrics"))?;
+    let address = address.ok_or_else(|| anyhow::anyhow!("no metrics address"))?;
     let mut stream = tokio::net::TcpStream::connect(address).await?;
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
     let mut found = String::new();

@@ -67,7 +67,7 @@ impl Load {
         let mut latencies = Vec::with_capacity(self.workflows);
         loop {
             tokio::select! {
-                Some(ended) = workers.join_next() => bail!("a worker gave up: {}", ended?),
+                Some(ended) = workers.join_next() => bail!("a worker failed: {}", ended?),
                 driven = drivers.join_next() => match driven {
                     Some(driven) => latencies.extend(driven??),
                     None => break,
@@ -142,7 +142,7 @@ pub(crate) async fn result(client: &mut Client, place: &Place, id: &str, run_id:
             Some(Attributes::WorkflowExecutionCompletedEventAttributes(completed)) => {
                 return Ok(completed.result.unwrap_or_default());
             }
-            Some(other) => bail!("it ended with {other:?}"),
+            Some(other) => bail!("the workflow ended with {other:?}"),
             None => request.next_page_token = response.next_page_token,
         }
     }

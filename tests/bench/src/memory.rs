@@ -65,7 +65,7 @@ impl Figures {
     /// Check that peak memory is within the limit.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let most = self.peak_mb.max(self.peak_restarted_mb);
-        ensure!(most <= MOST_MB, "{most:.0} MB resident are more than {MOST_MB}");
+        ensure!(most <= MOST_MB, "{most:.0} MB resident exceeds the limit of {MOST_MB}");
         Ok(())
     }
 }

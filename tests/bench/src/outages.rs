@@ -80,9 +80,12 @@ impl Figures {
         let rounds = [&self.killed_ms, &self.stopped_ms, &self.store_lost_ms, &self.store_slow_ms];
         let slowest = rounds.into_iter().flatten().copied().fold(0.0, f64::max);
         ensure!(slowest <= self.bound_ms, "a round took {slowest:.0} ms");
-        ensure!(self.undue_moves == 0, "the namespace moved without need");
-        ensure!(self.signals_doubled == 0 && self.signals_lost == 0, "signals were lost or doubled");
-        ensure!(self.durability == "local" || self.workflows_stranded == 0, "a confirmed start was missing");
+        ensure!(self.undue_moves == 0, "the namespace failed over unnecessarily");
+        ensure!(self.signals_doubled == 0 && self.signals_lost == 0, "signals were lost or duplicated");
+        ensure!(
+            self.durability == "local" || self.workflows_stranded == 0,
+            "a synchronously replicated start was missing"
+        );
         ensure!(self.fatal_errors.is_empty(), "errors reached clients");
         Ok(())
     }
@@ -167,7 +170,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
             tokio::time::sleep(CALM).await;
             ensure!(
                 block_in_place(|| state(&quorum))?.0 == "a",
-                "round {round}: the namespace has left before the fault"
+                "round {round}: the namespace failed over before the fault"
             );
             load.look_from_now_on();
             let struck = SystemTime::now();
@@ -257,7 +260,7 @@ fn bring_home(quorum: &Quorum) -> anyhow::Result<()> {
         let outcome = quorum.at_b(&["failover", "shop", "--to", "a"]);
         match outcome.success {
             true => return until_active(quorum, "a").map(drop),
-            false if until < Instant::now() => anyhow::bail!("it does not go home: {}", outcome.err),
+            false if until < Instant::now() => anyhow::bail!("the failback failed: {}", outcome.err),
             false => std::thread::sleep(Duration::from_millis(200)),
         }
     }

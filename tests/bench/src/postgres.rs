@@ -100,7 +100,7 @@ async fn load(
     let standby = Raw::connect(b.address(0)).await?.without_redirection();
     let query = format!("TaskQueue = '{queue}' AND ExecutionStatus = 'Completed'");
     let expected = workflows.to_string();
-    wait::until_async("the standby to have everything", async || {
+    wait::until_async("the standby to catch up", async || {
         let request = json!({"namespace": NAMESPACE, "query": query});
         let counted = standby.call("CountWorkflowExecutions", request).await.map_err(|refusal| refusal.to_string())?;
         if counted["count"] == expected { Ok(()) } else { Err(counted.to_string()) }

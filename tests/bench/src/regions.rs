@@ -102,7 +102,7 @@ impl Seen {
 impl Figures {
     /// Check that nothing was lost and that no error reached a client.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or doubled");
+        ensure!(self.signals_lost == 0 && self.signals_doubled == 0, "signals were lost or duplicated");
         ensure!(self.histories_differing == 0, "histories differ");
         ensure!(self.errors_after_retry.is_empty(), "errors reached clients");
         Ok(())
@@ -131,7 +131,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     for to in ["b", "a"].repeat(4) {
         load.look_from_now_on();
         let moving = regions.hand_over(to);
-        let moved = tokio::task::spawn_blocking(|| moving.join().expect("it moves")).await?;
+        let moved = tokio::task::spawn_blocking(|| moving.join().expect("the failover succeeds")).await?;
         tokio::time::sleep(every).await;
         undisturbed.add(&moved, gap(&load));
     }
@@ -145,7 +145,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
                 let moving = regions.hand_over(to);
                 tokio::time::sleep(Duration::from_millis(after.next().copied().unwrap_or_default())).await;
                 regions.clusters[cluster].hosts[host].1.kill();
-                let moved = tokio::task::spawn_blocking(|| moving.join().expect("it moves")).await?;
+                let moved = tokio::task::spawn_blocking(|| moving.join().expect("the failover succeeds")).await?;
                 tokio::time::sleep(every).await;
                 let side = if (cluster == 0) == (to == "b") { "old" } else { "new" };
                 killed.entry(format!("{service} of the {side} side")).or_default().add(&moved, gap(&load));

@@ -92,7 +92,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         let name = format!("day-{day}");
         begin_all(&a, &place, &name, options.runs).await?;
         end_all(&a, &place, &name, options.runs).await?;
-        ensure!(a.stop().success(), "the server did not stop in order");
+        ensure!(a.stop().success(), "the server did not shut down cleanly");
         a.restart_after(day);
         while count(&kept, "SELECT count(*) FROM run").await?[0] > 0 {
             tokio::time::sleep(LOOK_EVERY).await;

@@ -138,7 +138,7 @@ impl Figures {
     /// Check that the cost is flat along every axis.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let steep: Vec<_> = self.spreads.iter().filter(|(_, _, spread)| *spread > FLAT).collect();
-        anyhow::ensure!(steep.is_empty(), "more than {FLAT} times as much at one size as at another: {steep:?}");
+        anyhow::ensure!(steep.is_empty(), "cost varies by more than a factor of {FLAT} between sizes: {steep:?}");
         Ok(())
     }
 }
@@ -278,7 +278,7 @@ async fn standby(options: &Options, figures: &mut Figures) -> anyhow::Result<()>
 /// Wait until `to` has received all events that `from` has of a run.
 async fn told(from: &Server, to: &Server, id: &str) -> anyhow::Result<()> {
     let expected = last_event(from, id).await?;
-    tests::wait::until_async("the standby to have everything", async || {
+    tests::wait::until_async("the standby to catch up", async || {
         let last = last_event(to, id).await.map_err(|error| error.to_string())?;
         if last == expected { Ok(()) } else { Err(format!("{last} of {expected} events")) }
     })

@@ -64,7 +64,10 @@ impl Figures {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let wanted = number(self.meridian.schedules) / 100.0;
         ensure!(self.meridian.actions_per_second > 0.95 * wanted, "schedules do not keep up");
-        ensure!(self.action_ratio > 1.0 && self.batch_ratio > 1.0, "it costs more than on Temporal's dev server");
+        ensure!(
+            self.action_ratio > 1.0 && self.batch_ratio > 1.0,
+            "Meridian uses more CPU time than Temporal's dev server"
+        );
         Ok(())
     }
 }

@@ -53,8 +53,8 @@ impl Figures {
     /// Check that no action was lost, and that only forced failovers duplicated any, each with a report.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(self.handed_over.lost + self.forced.lost == 0, "actions were lost");
-        ensure!(self.handed_over.doubled == 0, "a graceful failover doubled actions");
-        ensure!(self.forced.unreported == 0, "runs lost without a report");
+        ensure!(self.handed_over.doubled == 0, "a graceful failover duplicated actions");
+        ensure!(self.forced.unreported == 0, "losing runs are missing from the conflict report");
         Ok(())
     }
 }
@@ -90,7 +90,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
             let to = if round % 2 == 0 { "b" } else { "a" };
             let command = ["failover", "default", "--to", to, "--address", &addresses[1 - round % 2]];
             let outcome = block_in_place(|| cli::meridian(&[&command, flags].concat()));
-            ensure!(outcome.success, "move {round}: {}", outcome.err);
+            ensure!(outcome.success, "failover {round}: {}", outcome.err);
         }
         tokio::time::sleep(CALM).await;
         let mut actions = Actions { moves: options.moves, ..Actions::default() };
@@ -102,8 +102,8 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         }
         figures.push(actions);
     }
-    let forced = figures.pop().context("two kinds of moves")?;
-    Ok(Figures { handed_over: figures.pop().context("two kinds of moves")?, forced })
+    let forced = figures.pop().context("two kinds of failovers")?;
+    Ok(Figures { handed_over: figures.pop().context("two kinds of failovers")?, forced })
 }
 
 /// Check that both clusters have a run for each second from the first to the last action.
@@ -114,7 +114,7 @@ async fn count(addresses: &[String; 2], schedule: &str, actions: &mut Actions) -
         let reported = if cluster == 0 { BTreeSet::new() } else { reported(&client).await? };
         let time = |id: &String| id.strip_prefix(schedule)?.strip_prefix('-')?.parse::<Timestamp>().ok();
         let times: BTreeSet<i64> = runs.keys().filter_map(time).map(|time| time.seconds).collect();
-        let (first, last) = times.first().zip(times.last()).context("it has not acted")?;
+        let (first, last) = times.first().zip(times.last()).context("the schedule has not acted")?;
         let wanted = usize::try_from(last - first + 1)?;
         actions.lost += wanted - times.len();
         // Both clusters have the same runs, so count these only once.

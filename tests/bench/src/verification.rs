@@ -54,7 +54,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     while let Some(ended) = starts.join_next().await {
         ended??;
     }
-    let alike = tests::wait::until_async("both to hold the same", async || {
+    let alike = tests::wait::until_async("the clusters to converge", async || {
         let answer = verify(&a, 10);
         if answer["same"] == true { Ok(answer) } else { Err(answer.to_string()) }
     })

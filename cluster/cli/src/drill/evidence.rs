@@ -109,14 +109,14 @@ impl Evidence {
 
     /// Render the evidence as a self-contained HTML page.
     pub(super) fn page(&self) -> String {
-        Page { drill: self }.render().expect("the template writes plain data")
+        Page { drill: self }.render().expect("the template renders plain data")
     }
 }
 
 impl State {
     fn word(self) -> &'static str {
         match self {
-            Self::Running => "is under way",
+            Self::Running => "is in progress",
             Self::Passed => "passed",
             Self::Failed => "failed",
             Self::Aborted => "was aborted",
@@ -160,7 +160,7 @@ impl fmt::Display for Evidence {
             writeln!(f, "Finding: {finding}")?;
         }
         let ended = self.ended.as_deref().unwrap_or("not yet");
-        writeln!(f, "Began {}, ended {ended}. By {}, allowed by {}.", self.began, self.by, self.approved_by)?;
+        writeln!(f, "Started {}, ended {ended}. Run by {}, approved by {}.", self.began, self.by, self.approved_by)?;
         if !self.reason.as_str().is_empty() {
             writeln!(f, "Reason: {}", self.reason)?;
         }
@@ -170,8 +170,8 @@ impl fmt::Display for Evidence {
             "HOME",
             "PAUSED",
             "FIRST TASK",
-            "PAUSED BACK",
-            "FIRST TASK BACK",
+            "FAILBACK PAUSED",
+            "FAILBACK FIRST TASK",
             "SIGNALS",
             "LOST",
             "DOUBLED",

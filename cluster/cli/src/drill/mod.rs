@@ -86,7 +86,7 @@ impl One {
         let kept = answer.map_err(|status| self.address.failed("show the drill", &status))?.into_inner().drill;
         let kept = kept.unwrap_or_default();
         let evidence = serde_json::from_slice(&kept.evidence)
-            .map_err(|error| Failed(format!("another release wrote drill {}: {error}", self.id)))?;
+            .map_err(|error| Failed(format!("drill {} was recorded by a different release: {error}", self.id)))?;
         Ok((kept, evidence))
     }
 
@@ -98,16 +98,16 @@ impl One {
         loop {
             let (kept, evidence) = self.kept().await?;
             if kept.state() != KeptState::Running {
-                write_note(&format!("meridian: drill {} is over", self.id));
+                write_note(&format!("meridian: drill {} has ended", self.id));
                 return Ok(());
             }
             let told = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
             if system::wall_clock().since(told) > run::SILENCE {
-                write_note("meridian: whoever carried the drill out is gone; this command takes its place");
+                write_note("meridian: the process that ran the drill is gone; this command cleans up instead");
                 return run::clean_up(&self.address, evidence).await;
             }
             if until < tokio::time::Instant::now() {
-                return Err(Failed(format!("drill {} is still being aborted; `meridian drill show` tells", self.id)));
+                return Err(Failed(format!("drill {} is still being aborted; check `meridian drill show`", self.id)));
             }
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
@@ -170,7 +170,7 @@ struct Line {
 impl fmt::Display for Drills {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.drills.is_empty() {
-            return writeln!(f, "There was no drill. `meridian drill run` begins one.");
+            return writeln!(f, "No drills recorded. Start one with `meridian drill run`.");
         }
         let mut table = Table::new(&["DRILL", "BEGAN", "RESULT", "NAMESPACES", "FINDING"]);
         for drill in &self.drills {

@@ -93,7 +93,7 @@ impl Run {
             if let Some(wait) =
                 self.window.as_ref().map(|window| window.opens_in(wall_clock())).filter(|wait| !wait.is_zero())
             {
-                write_note(&format!("meridian: the next drill begins in {}", seconds(wait)));
+                write_note(&format!("meridian: the next drill starts in {}", seconds(wait)));
                 tokio::select! {
                     () = sleep(wait) => continue,
                     () = signals.stop_requested() => break,
@@ -137,12 +137,14 @@ impl Run {
         let mut trials = Vec::new();
         for (place, namespace) in self.namespaces.iter().enumerate() {
             let known = sites.describe(namespace).await;
-            let known = known.map_err(|status| self.address.failed("begin the drill", &status))?;
+            let known = known.map_err(|status| self.address.failed("start the drill", &status))?;
             let replication = known.replication_config.unwrap_or_default();
             let home = replication.active_cluster_name;
             if !replication.clusters.iter().any(|cluster| cluster.cluster_name == self.to) || home == self.to {
-                let text =
-                    format!("namespace {namespace} is active in {home}; a drill needs it to be in {}, too", self.to);
+                let text = format!(
+                    "namespace {namespace} is active in {home}; a drill needs {} to be a standby cluster",
+                    self.to
+                );
                 return Err(Failed(text));
             }
             let wave = place / per_wave + 1;
@@ -163,8 +165,8 @@ impl Run {
             namespaces: trials,
         };
         let course = Course { id, plan: self, sites: &sites, evidence: Mutex::new(evidence) };
-        course.tell(began).await.map_err(|status| self.address.failed("begin the drill", &status))?;
-        write_note(&format!("meridian: drill {} has begun; `meridian drill abort {0}` ends it", course.id));
+        course.tell(began).await.map_err(|status| self.address.failed("start the drill", &status))?;
+        write_note(&format!("meridian: drill {} started; abort it with `meridian drill abort {0}`", course.id));
         let ended = tokio::select! {
             finding = course.carry_out_waves() => finding.map(|finding| (State::Failed, finding)),
             () = course.until_aborted(began) => Some((State::Aborted, "an operator aborted it".to_owned())),
@@ -243,7 +245,7 @@ impl Course<'_> {
         });
         if let Err(status) = self.tell(began).await {
             write_note(&format!(
-                "meridian: no cluster keeps the evidence, which is printed here: {}",
+                "meridian: cannot store the evidence in any cluster, so it is only printed here: {}",
                 status.message()
             ));
         }
@@ -266,7 +268,7 @@ impl Course<'_> {
             namespaces: evidence.namespaces.iter().map(|trial| trial.namespace.as_str().to_owned()).collect(),
             finding: evidence.finding.as_ref().map(|finding| finding.as_str().to_owned()).unwrap_or_default(),
             is_to_abort: false,
-            evidence: serde_json::to_vec(evidence).expect("evidence is plain data").into(),
+            evidence: serde_json::to_vec(evidence).expect("evidence is serializable").into(),
         });
         let told = self.sites.anywhere(TELL_PATIENCE, async |channel| {
             let request = TellDrillRequest { drill: Some(drill.clone()) };

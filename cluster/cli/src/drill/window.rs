@@ -29,7 +29,7 @@ impl Window {
             let length = (closes - opens).rem_euclid(DAY);
             Some(Self { days: allowed, opens, length: if length == 0 { DAY } else { length } })
         };
-        read().ok_or_else(|| "a window is written like 02:00-04:00 or Sat,Sun/22:00-02:00, in UTC".to_owned())
+        read().ok_or_else(|| "expected a UTC window such as 02:00-04:00 or Sat,Sun/22:00-02:00".to_owned())
     }
 
     /// Time until the window opens; zero if it is open.

@@ -19,7 +19,7 @@ type Client = FailoverServiceClient<Connection>;
 impl Failover {
     /// Start the handover and wait for its outcome.
     pub(super) async fn hand_over(&self, channel: Connection, from: String, to: &str) -> Result<Moved, Failed> {
-        let doing = format!("hand namespace {} over to {to}", self.namespace);
+        let doing = format!("fail over namespace {} to {to}", self.namespace);
         let mut client = Client::new(channel);
         let request = HandOverRequest {
             namespace: self.namespace.clone(),
@@ -32,7 +32,7 @@ impl Failover {
             let failed = self.address.failed(&doing, &status);
             match status.code() {
                 Code::Unavailable | Code::Unimplemented => {
-                    Failed(format!("{failed}; --force moves it without asking {from}"))
+                    Failed(format!("{failed}; use --force to fail over without coordinating with {from}"))
                 }
                 _ => failed,
             }
@@ -57,10 +57,10 @@ impl Failover {
 
     /// Abort a handover in progress, so that the namespace stays in its active cluster.
     pub(super) async fn call_off(&self, channel: Connection) -> Result<(), Failed> {
-        let doing = format!("abort the handover of namespace {}", self.namespace);
+        let doing = format!("abort the failover of namespace {}", self.namespace);
         match abort(&mut Client::new(channel), &self.namespace).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Failed(format!("cannot {doing}: it has moved, or is just moving"))),
+            Ok(false) => Err(Failed(format!("cannot {doing}: the switch has already happened, or is in progress"))),
             Err(status) => Err(self.address.failed(&doing, &status)),
         }
     }
@@ -75,7 +75,7 @@ impl Failover {
     ) -> Result<HandoverEnded, Failed> {
         let lost = |why: &str| {
             let name = &self.namespace;
-            Failed(format!("it is not known what became of the handover of {name} ({why}); `meridian status` tells"))
+            Failed(format!("the outcome of the failover of {name} is unknown ({why}); check `meridian status`"))
         };
         let mut patience = FIRST_NOTE;
         let mut said = String::new();
@@ -86,14 +86,14 @@ impl Failover {
                 message = stages.message() => match message {
                     Ok(Some(HandoverProgress { stage: Some(Stage::Ended(ended)) })) => return Ok(ended),
                     Ok(Some(HandoverProgress { stage: next })) => stage = next,
-                    Ok(None) => return Err(lost("the server stopped telling")),
+                    Ok(None) => return Err(lost("the server closed the progress stream")),
                     Err(status) => return Err(lost(status.message())),
                 },
                 () = signals.stop_requested() => {
                     write_note("meridian: aborting");
                     match abort(&mut client, &self.namespace).await {
                         Ok(true) => {}
-                        Ok(false) => write_note("meridian: too late, the namespace is moving"),
+                        Ok(false) => write_note("meridian: too late to abort, the namespace is switching"),
                         Err(status) => write_note(&format!("meridian: cannot abort: {}", status.message())),
                     }
                 }
@@ -133,15 +133,15 @@ pub fn progress(stage: &Stage, to: &str) -> String {
     };
     match stage {
         Stage::CatchingUp(waiting) if !waiting.reason.is_empty() => {
-            format!("waiting: {}; everything is served", waiting.reason)
+            format!("waiting: {}; all requests are served", waiting.reason)
         }
         Stage::CatchingUp(behind) => {
-            format!("waiting for {to} to come near in {}; everything is served", shards(behind))
+            format!("waiting for {to} to catch up in {}; all requests are served", shards(behind))
         }
-        Stage::Draining(left) => format!("writes wait; {to} does not have everything yet of {}", shards(left)),
-        Stage::Switching(_) => format!("waiting for {to} to say that it is active"),
-        Stage::Releasing(_) => "giving the namespace back".to_owned(),
-        Stage::Ended(_) => "it is over".to_owned(),
+        Stage::Draining(left) => format!("writes are paused; waiting for {} to replicate fully to {to}", shards(left)),
+        Stage::Switching(_) => format!("waiting for {to} to confirm that it is active"),
+        Stage::Releasing(_) => "returning the namespace to its original cluster".to_owned(),
+        Stage::Ended(_) => "the failover has ended".to_owned(),
     }
 }
 

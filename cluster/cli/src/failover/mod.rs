@@ -94,10 +94,13 @@ impl Failover {
         let channel = self.address.connect().await?;
         let Some(to) = self.to.as_deref() else {
             self.call_off(channel).await?;
-            write_note(&format!("meridian: namespace {} stays where it is", self.namespace));
+            write_note(&format!(
+                "meridian: failover aborted; namespace {} stays in its active cluster",
+                self.namespace
+            ));
             return Ok(ExitCode::SUCCESS);
         };
-        let doing = format!("move namespace {} to {to}", self.namespace);
+        let doing = format!("fail over namespace {} to {to}", self.namespace);
         let mut client = WorkflowServiceClient::new(channel.clone());
         let request = DescribeNamespaceRequest { namespace: self.namespace.clone(), ..Default::default() };
         let before = client.describe_namespace(request).await;
@@ -135,15 +138,15 @@ impl Failover {
     fn check<'a>(&self, to: &str, namespace: &'a DescribeNamespaceResponse) -> Result<&'a str, Failed> {
         let name = &self.namespace;
         if !namespace.is_global_namespace {
-            return Err(Failed(format!("namespace {name} is local to its cluster and cannot be moved")));
+            return Err(Failed(format!("namespace {name} is a local namespace and cannot fail over")));
         }
         let Some(replication) = &namespace.replication_config else {
-            return Err(Failed(format!("the server does not say in which clusters namespace {name} is")));
+            return Err(Failed(format!("the server did not report the clusters of namespace {name}")));
         };
         let clusters: Vec<_> = replication.clusters.iter().map(|cluster| cluster.cluster_name.as_str()).collect();
         if !clusters.contains(&to) {
             let clusters = clusters.join(", ");
-            return Err(Failed(format!("namespace {name} is not in cluster {to}; it is in: {clusters}")));
+            return Err(Failed(format!("namespace {name} is not replicated to {to}; its clusters are: {clusters}")));
         }
         Ok(&replication.active_cluster_name)
     }
@@ -161,21 +164,23 @@ impl Failover {
         if plan.is_err()
             && let Some(why) = self.collision(channel, to).await
         {
-            return Err(Failed(format!("cannot move namespace {name} to {to}: {why}")));
+            return Err(Failed(format!("cannot fail over namespace {name} to {to}: {why}")));
         }
         write_note(&match &plan {
-            Ok(plan) => format!("meridian: if {from} never came back, {}", plan.loss()),
+            Ok(plan) => format!("meridian: data loss (RPO) if {from} never recovers: {}", plan.loss()),
             Err(status) => {
                 let why = status.message();
-                format!("meridian: what {to} would lack if {from} never came back is not known: {why}")
+                format!("meridian: data loss (RPO) in {to} if {from} never recovers is unknown: {why}")
             }
         });
         if !self.yes {
             if output == Output::Json {
-                return Err(Failed(format!("nobody is asked with --output json: say --yes to move namespace {name}")));
+                return Err(Failed(format!(
+                    "cannot prompt with --output json: use --yes to fail over namespace {name}"
+                )));
             }
-            if !ask(&format!("Move namespace {name} to {to} all the same?")) {
-                return Err(Failed(format!("namespace {name} stays in {from} (--yes does not ask)")));
+            if !ask(&format!("Force a failover of namespace {name} to {to}?")) {
+                return Err(Failed(format!("namespace {name} stays in {from} (use --yes to skip the prompt)")));
             }
         }
         Ok(plan.ok().filter(|plan| plan.outage.is_none()).map(|plan| plan.would_lose))
@@ -209,12 +214,13 @@ impl fmt::Display for Moved {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { namespace, from, to, old_version, new_version, forced, writes_paused_seconds, .. } = self;
         if from == to {
-            return write!(f, "Namespace {namespace} is active in {to} already, at failover version {new_version}.");
+            return write!(f, "Namespace {namespace} is already active in {to}, at failover version {new_version}.");
         }
         let how = if *forced { ", forced" } else { "" };
         write!(
             f,
-            "Namespace {namespace} moved from {from} to {to}: failover version {old_version} -> {new_version}{how}."
+            "Namespace {namespace} failed over from {from} to {to}: failover version {old_version} -> \
+                 {new_version}{how}."
         )?;
         match writes_paused_seconds.and_then(|paused| Duration::try_from_secs_f64(paused).ok()) {
             Some(paused) => write!(f, " Writes paused for {}.", seconds(paused)),

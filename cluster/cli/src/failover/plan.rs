@@ -116,17 +116,20 @@ impl Plan {
         let Some(outage) = &self.outage else { return format!("{to} would lack {would_lose}") };
         let heard = match outage.last_heard_seconds {
             Some(ago) => {
-                format!("last heard {from} {} ago", seconds(Duration::try_from_secs_f64(ago).unwrap_or_default()))
+                format!(
+                    "last had contact with {from} {} ago",
+                    seconds(Duration::try_from_secs_f64(ago).unwrap_or_default())
+                )
             }
-            None => format!("has not heard {from} since it was started"),
+            None => format!("has had no contact with {from} since it started"),
         };
         let newest = match &outage.newest_write {
-            Some(written) => format!(", and the newest write that it was told of is from {written}"),
+            Some(written) => format!(", and the newest write it received is from {written}"),
             None => String::new(),
         };
         format!(
-            "what {to} would lack is not known, since {from} does not answer. {to} {heard}{newest}. It lacks what {from} wrote \
-             later, and what {from} had not told by then"
+            "unknown, because {from} does not respond. {to} {heard}{newest}. It lacks what {from} wrote later, \
+                 and what {from} had not replicated by then"
         )
     }
 }
@@ -164,15 +167,18 @@ impl fmt::Display for Exposure {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { namespace, from, to, failover_version, blockers, .. } = self;
-        writeln!(f, "Namespace {namespace} from {from} to {to}, at failover version {failover_version}.\n")?;
+        writeln!(
+            f,
+            "Failover of namespace {namespace} from {from} to {to}, at failover version {failover_version}.\n"
+        )?;
         match blockers.as_slice() {
-            [] => writeln!(f, "Graceful: safe. Nothing stands in the way, and nothing would be lost.")?,
+            [] => writeln!(f, "Graceful failover: safe. No blockers, and no data loss (RPO 0).")?,
             blockers => {
-                writeln!(f, "Graceful: not now.")?;
+                writeln!(f, "Graceful failover: blocked.")?;
                 blockers.iter().try_for_each(|blocker| writeln!(f, "  - {blocker}"))?;
             }
         }
-        writeln!(f, "Forced, without {from}: {}.", self.loss())?;
+        writeln!(f, "Data loss (RPO) of a forced failover without {from}: {}.", self.loss())?;
         if self.shards.is_empty() {
             return Ok(());
         }

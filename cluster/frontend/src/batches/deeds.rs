@@ -32,7 +32,7 @@ impl Frontend {
         let request_id = format!("{} {} {}", job.job_id, target.workflow_id, target.run_id);
         let reason = job.reason.clone();
         let (method, request) =
-            match job.operation.as_ref().ok_or_else(|| Error::invalid("a batch job does something"))? {
+            match job.operation.as_ref().ok_or_else(|| Error::invalid("the batch job has no operation"))? {
                 Operation::TerminationOperation(wanted) => {
                     let request = api::TerminateWorkflowExecutionRequest {
                         namespace: name(),
@@ -185,7 +185,7 @@ impl Frontend {
 
     /// Calls a method as a client of this cluster would, but without authorization.
     async fn call(&self, namespace: &Arc<Namespace>, method: &str, request: Bytes) -> Result<Bytes, Error> {
-        let rpc = WORKFLOW.find(method).ok_or_else(|| Error::Internal(format!("{method} is not built")))?;
+        let rpc = WORKFLOW.find(method).ok_or_else(|| Error::Internal(format!("{method} is not implemented")))?;
         let (headers, origin) = (MetadataMap::new(), Origin::default());
         let deadline = Some(self.now() + PATIENCE);
         let caller = Caller { rpc, request, headers, origin, deadline, is_inside: false };
@@ -212,7 +212,7 @@ impl Frontend {
             };
             let answer = self.call(namespace, "GetWorkflowExecutionHistory", request.encode_to_vec().into()).await?;
             let page = api::GetWorkflowExecutionHistoryResponse::decode(answer)
-                .map_err(|error| Error::Internal(format!("a history cannot be read: {error}")))?;
+                .map_err(|error| Error::Internal(format!("cannot decode the history: {error}")))?;
             let events = page.history.unwrap_or_default().events;
             let decided = events.iter().filter(|event| event.event_type() == EventType::WorkflowTaskCompleted);
             let decided = decided.map(|event: &HistoryEvent| event.event_id);
@@ -224,7 +224,7 @@ impl Frontend {
             let is_found = found.is_some() && matches!(options.target, Some(Target::FirstWorkflowTask(())));
             if token.is_empty() || is_found {
                 return found
-                    .ok_or_else(|| Error::invalid("no workflow task has completed, so there is no place to reset to"));
+                    .ok_or_else(|| Error::invalid("no workflow task has completed, so there is no reset point"));
             }
         }
     }

@@ -93,7 +93,7 @@ impl Frontend {
                 }
                 Err(error) => {
                     let status = tonic::Status::from(error);
-                    tracing::debug!(%status, job = %key.workflow, "a batch job is tried again");
+                    tracing::debug!(%status, job = %key.workflow, "retrying a batch job");
                     sleep(PAUSE).await;
                 }
             }
@@ -195,7 +195,7 @@ impl Frontend {
         for _ in 0..TRIES {
             let outcome = self.do_one(namespace, request, target).await;
             if let Err(Error::Refused(Failure::NotActive { .. })) = outcome {
-                return Err(outcome.expect_err("it was looked at"));
+                return Err(outcome.expect_err("just matched as an error"));
             }
             match outcome.map_err(tonic::Status::from).map_err(|status| status.code()) {
                 Ok(()) | Err(Code::NotFound) => return Ok(Outcome::Complete),

@@ -51,7 +51,8 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -
     }
     if needs_full && !assignments(ids).any(is_full) {
         return Err(refusal(
-            "no assignment rule would take all new runs: set force if they are for workers without a version",
+            "no fully ramped assignment rule would remain: set force if new runs should go to unversioned \
+                 workers",
         ));
     }
     Ok(())
@@ -60,7 +61,7 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -
 /// Rejects inconsistent rules and version sets.
 pub(crate) fn check(ids: &BuildIds) -> Result<(), Error> {
     if MOST_RULES < ids.assignments.len().max(ids.redirects.len()) {
-        return Err(refusal(format!("a task queue may have {MOST_RULES} rules of each kind")));
+        return Err(refusal(format!("a task queue may have at most {MOST_RULES} rules of each kind")));
     }
     let targets = assignments(ids).map(|rule| rule.target_build_id.as_str());
     let mut named = redirects(ids).flat_map(<[&str; 2]>::from).chain(targets);
@@ -72,7 +73,9 @@ pub(crate) fn check(ids: &BuildIds) -> Result<(), Error> {
             return Err(refusal(format!("build {source:?} cannot both have a ramp and be redirected")));
         }
         if LONGEST_CHAIN < chain(ids, source).count() {
-            return Err(refusal(format!("redirects from {source:?} would be a circle, or more than {LONGEST_CHAIN}")));
+            return Err(refusal(format!(
+                "redirects from {source:?} would form a cycle, or a chain longer than {LONGEST_CHAIN}"
+            )));
         }
     }
     Ok(())

@@ -54,16 +54,16 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation) -> Result<(), Err
 
 fn find(ids: &BuildIds, build: &str) -> Result<usize, Error> {
     validation::build_id(build)?;
-    set_of(ids, build).ok_or_else(|| Error::not_found(format!("no version set has the build {build:?}")))
+    set_of(ids, build).ok_or_else(|| Error::not_found(format!("build {build:?} is not in any version set")))
 }
 
 fn check_new(ids: &BuildIds, build: &str) -> Result<(), Error> {
     validation::build_id(build)?;
     if set_of(ids, build).is_some() {
-        return Err(Error::invalid(format!("a version set has the build {build:?} already")));
+        return Err(Error::invalid(format!("build {build:?} is already in a version set")));
     }
     if MOST_BUILDS <= ids.sets.iter().map(|set| set.build_ids.len()).sum() {
-        return Err(refusal(format!("the version sets of a task queue may have {MOST_BUILDS} builds")));
+        return Err(refusal(format!("the version sets of a task queue may have at most {MOST_BUILDS} builds")));
     }
     Ok(())
 }

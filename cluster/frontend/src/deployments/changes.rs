@@ -61,7 +61,7 @@ pub(crate) fn build<'r>(record: &'r mut Record, version: &Version) -> Result<&'r
 /// Rejects an addition if `count` has reached the limit.
 fn check_room(count: usize, what: &str) -> Result<(), Error> {
     let cause = ResourceExhaustedCause::WorkerDeploymentLimits.into();
-    let full = || Failure::ResourceExhausted { message: format!("there may be {MOST} {what} at most"), cause }.into();
+    let full = || Failure::ResourceExhausted { message: format!("there may be at most {MOST} {what}"), cause }.into();
     if count < MOST { Ok(()) } else { Err(full()) }
 }
 

@@ -1,7 +1,7 @@
 //! The API's model of worker deployments: the changes that callers may make to a namespace's record, and the views that
 //! they get of it. Nothing here is asynchronous. The record itself is in [`replicator::routing`].
 
-#![allow(deprecated, reason = "tools still read versions as texts")]
+#![allow(deprecated, reason = "tools still read versions as strings")]
 
 pub(crate) mod build_rules;
 pub(crate) mod build_sets;

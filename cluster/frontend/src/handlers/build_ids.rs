@@ -50,12 +50,12 @@ pub(crate) async fn update_rules(
         if of(TaskQueueType::Workflow).await?.pollers.is_empty()
             && of(TaskQueueType::Activity).await?.pollers.is_empty()
         {
-            return Err(refusal("no worker of target_build_id has polled lately: set force to commit it anyway"));
+            return Err(refusal("no worker of target_build_id has polled recently: set force to commit it anyway"));
         }
     }
     let update = move |ids: &mut BuildIds| {
         if request.conflict_token != token(ids) {
-            return Err(refusal("conflict_token is not that of the present rules: read them again"));
+            return Err(refusal("conflict_token does not match the current rules: read them again"));
         }
         build_rules::change(ids, operation.clone(), now)
     };

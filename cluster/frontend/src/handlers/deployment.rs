@@ -1,6 +1,6 @@
 //! Changes worker deployments.
 
-#![allow(deprecated, reason = "tools still name versions by texts")]
+#![allow(deprecated, reason = "tools still name versions by strings")]
 
 use std::sync::mpsc;
 
@@ -44,7 +44,7 @@ pub(super) async fn change<T: Send + 'static>(
         Ok(())
     };
     frontend.namespaces.reroute(call.id(), Box::new(decide)).await?;
-    said.try_iter().last().ok_or_else(|| Error::Internal("a change was not decided".into()))
+    said.try_iter().last().ok_or_else(|| Error::Internal("the change was never evaluated".into()))
 }
 
 fn author(frontend: &Frontend, call: Call<'_>, identity: String, token: Bytes) -> Result<Author, Error> {
@@ -285,7 +285,7 @@ fn chosen(name: &str, build: &str, text: &str) -> Result<Option<Version>, Error>
         ("", "" | UNVERSIONED) => Ok(None),
         ("", text) => match named(None, text)? {
             version if version.deployment() == name => Ok(Some(version)),
-            _ => Err(Error::invalid("version is not one of deployment_name")),
+            _ => Err(Error::invalid("version does not belong to deployment_name")),
         },
         (build, _) => validation::build_id(build).map(|()| Some(Version::new(name, build))),
     }
@@ -350,4 +350,4 @@ impl Promotion {
 }
 
 /// The server starts no workers.
-pub(crate) const NO_COMPUTE: &str = "compute_config names a provider, and this server has none";
+pub(crate) const NO_COMPUTE: &str = "compute_config names a provider, but this server supports none";

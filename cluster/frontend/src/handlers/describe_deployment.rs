@@ -1,6 +1,6 @@
 //! Describes and lists worker deployments and their versions.
 
-#![allow(deprecated, reason = "tools still name versions by texts")]
+#![allow(deprecated, reason = "tools still name versions by strings")]
 
 use std::time::Duration;
 

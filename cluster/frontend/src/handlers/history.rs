@@ -282,7 +282,7 @@ fn invalid_token() -> Error {
 }
 
 fn decode(batch: &Bytes) -> Result<History, Error> {
-    History::decode(batch.clone()).map_err(|cause| Error::Internal(format!("a stored batch is no history: {cause}")))
+    History::decode(batch.clone()).map_err(|cause| Error::Internal(format!("cannot decode a stored batch: {cause}")))
 }
 
 /// Maximum duration of a long poll.

@@ -31,7 +31,8 @@ pub(crate) async fn execute(
         io::Call::UpdateWithStart(Box::new(start), Box::new(at_once)),
     ];
     let mut updated = update::ask(frontend, call, &workflow, None, calls).await?;
-    let started = updated.start.take().ok_or_else(|| Error::Internal("a start without an answer".into()))?;
+    let started =
+        updated.start.take().ok_or_else(|| Error::Internal("update-with-start returned no start response".into()))?;
     let updated = update::answer(frontend, call, &workflow, named, updated).await;
     let mut updated = updated.map_err(|error| match error {
         Error::Refused(failure) => Error::Refused(Failure::OfUpdate(Box::new(failure))),

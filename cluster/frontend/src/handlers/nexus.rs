@@ -90,7 +90,7 @@ pub(crate) async fn poll(
     let task_queue = task_queue.unwrap_or_default().name;
     let poller = Poller { identity, deployment, version, max_tasks_per_second: None, normal: None, share: None };
     let queue = QueueKey::new(call.id(), QueueKind::Nexus, task_queue.as_str());
-    let astray = || Err(Error::Internal("other work came through a Nexus queue".into()));
+    let astray = || Err(Error::Internal("a Nexus queue returned a task of another kind".into()));
     let task = match poll::wait(frontend, call, queue, poller, &request.worker_instance_key, until).await? {
         Work::Nowhere => return Ok(Raw::default()),
         Work::There(answer) => return Ok(Raw(answer)),

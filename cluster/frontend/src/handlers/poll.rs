@@ -158,7 +158,7 @@ async fn wait_there(frontend: &Frontend, call: Call<'_>, cluster: &ClusterName) 
             Ok(answer) if has_task(&answer) => return answer,
             // The remote poll ended slightly before this one, or that cluster is shutting down.
             Ok(_) => {}
-            Err(status) => tracing::debug!(%cluster, %status, "a poll did not wait in the active cluster"),
+            Err(status) => tracing::debug!(%cluster, %status, "a poll forwarded to the active cluster failed"),
         }
         sleep(PAUSE).await;
     }

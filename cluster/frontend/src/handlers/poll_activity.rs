@@ -52,7 +52,7 @@ pub(crate) async fn poll(
             Work::Nowhere => return Ok(Raw::default()),
             Work::There(answer) => return Ok(Raw(answer)),
             Work::Here(Match::Query(_)) => {
-                return Err(Error::Internal("a query came through an activity queue".into()));
+                return Err(Error::Internal("an activity queue returned a query".into()));
             }
             Work::Here(Match::Task(task)) => {
                 let started = match poll::is_there(frontend, &task) {

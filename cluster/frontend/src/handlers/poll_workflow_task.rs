@@ -207,7 +207,7 @@ async fn ask(frontend: &Frontend, task: QueryTask) -> Result<Raw, Error> {
     let response = match task.question() {
         Question::Run(query, direct) => question(frontend, query, direct, task.queue().kind).await?,
         Question::Written { response, .. } => response.clone(),
-        Question::Nexus(..) => return Err(Error::Internal("a Nexus task came through a workflow queue".into())),
+        Question::Nexus(..) => return Err(Error::Internal("a workflow queue returned a Nexus task".into())),
     };
     task.taken();
     // The token comes first, because a forwarding cluster detects a task by it (see `poll::has_task`).

@@ -152,7 +152,7 @@ async fn forget_sticky(frontend: &Frontend, direct: &DirectQuery) {
         let run = &direct.view.run;
         let outcome = frontend.tell(run.workflow.clone(), Some(run.run), io::Call::ResetSticky).await;
         if let Err(error) = outcome {
-            tracing::debug!(?error, "the sticky queue of a silent worker was not forgotten");
+            tracing::debug!(?error, "failed to reset the sticky queue of an unresponsive worker");
         }
     }
 }
@@ -167,7 +167,7 @@ fn told(answer: QueryAnswer) -> Result<QueryWorkflowResponse, Error> {
             let failure = answer.failure.map(Box::new);
             Err(Failure::QueryFailed { message: answer.error_message, failure }.into())
         }
-        QueryResultType::Unspecified => Err(Error::invalid("the worker's answer to the query is of no known type")),
+        QueryResultType::Unspecified => Err(Error::invalid("the worker's query result has an unknown type")),
     }
 }
 
@@ -250,7 +250,7 @@ mod tests {
             ..Default::default()
         };
         check(failed, Err((Code::InvalidArgument, "no such query")));
-        let unknown = "the worker's answer to the query is of no known type";
+        let unknown = "the worker's query result has an unknown type";
         check(Default::default(), Err((Code::InvalidArgument, unknown)));
     }
 }

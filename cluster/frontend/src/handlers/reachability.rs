@@ -74,7 +74,7 @@ pub(crate) async fn of_builds(
         return Err(Error::invalid(format!("build_ids must have 1 to {MOST_BUILDS} entries")));
     }
     if request.task_queues.is_empty() && request.build_ids.iter().any(String::is_empty) {
-        return Err(Error::invalid("task_queues must be set to ask about workers without a version"));
+        return Err(Error::invalid("task_queues must be set to query the reachability of unversioned workers"));
     }
     let (routing, mut answer) =
         (frontend.namespaces.routing(call.id()), api::GetWorkerTaskReachabilityResponse::default());

@@ -124,7 +124,7 @@ pub(crate) async fn patch(
     let Some(patch) = &request.patch else { return Err(Error::invalid("Patch is not set on request.")) };
     for notes in [&patch.pause, &patch.unpause] {
         if notes.len() > LONGEST_NOTES {
-            return Err(Error::invalid(format!("the notes of a pause have more than {LONGEST_NOTES} bytes")));
+            return Err(Error::invalid(format!("pause or unpause notes exceed {LONGEST_NOTES} bytes")));
         }
     }
     let (id, acts) = (request.schedule_id.clone(), acts_now(patch));

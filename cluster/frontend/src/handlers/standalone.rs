@@ -108,7 +108,8 @@ pub(super) async fn read_when<D: Described>(
     is_wanted: impl Fn(&D) -> bool,
 ) -> Result<Option<D>, Error> {
     let described: D = read(frontend, workflow.clone(), run).await?;
-    let run = RunId::parse(described.run_id()).map_err(|_| Error::Internal("a run without an id".into()))?;
+    let run =
+        RunId::parse(described.run_id()).map_err(|_| Error::Internal("the description has no valid run id".into()))?;
     wait(frontend, call, RunKey { workflow, run }, described, is_wanted).await
 }
 

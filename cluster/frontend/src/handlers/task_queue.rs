@@ -1,6 +1,6 @@
 //! Task queues: their pollers and backlogs, and the sticky queues of runs.
 
-#![allow(deprecated, reason = "tools still ask in the older ways")]
+#![allow(deprecated, reason = "tools still use the deprecated fields")]
 
 use std::collections::BTreeMap;
 

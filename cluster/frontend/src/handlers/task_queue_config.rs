@@ -43,7 +43,9 @@ pub(crate) async fn update(
             weights.remove(key);
         }
         if MOST_WEIGHTS < weights.len() {
-            return Err(Error::invalid(format!("a task queue may have {MOST_WEIGHTS} fairness weight overrides")));
+            return Err(Error::invalid(format!(
+                "a task queue may have at most {MOST_WEIGHTS} fairness weight overrides"
+            )));
         }
         Ok(api::UpdateTaskQueueConfigResponse { config: queue.config.clone() })
     };
@@ -61,7 +63,9 @@ fn check(call: Call<'_>, kind: TaskQueueType, request: &api::UpdateTaskQueueConf
         let problem = match update.rate_limit {
             _ if call.sizes.id < update.reason.len() => "has a reason that is too long",
             Some(_) if kind == TaskQueueType::Workflow => "is not allowed for workflow task queues",
-            Some(limit) if !(0.0..=f32::MAX).contains(&limit.requests_per_second) => "must be a number, 0 or more",
+            Some(limit) if !(0.0..=f32::MAX).contains(&limit.requests_per_second) => {
+                "must be a finite, non-negative number"
+            }
             _ => continue,
         };
         return Err(Error::invalid(format!("{field} {problem}")));

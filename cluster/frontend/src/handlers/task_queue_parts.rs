@@ -65,8 +65,13 @@ pub(super) async fn of_others(
         let headers = headers.clone();
         async move {
             let answer = host.pass(method, request.clone(), headers, Some(PATIENCE)).await;
-            let missing =
-                |why: String| tracing::warn!(host = host.member().address, why, "a part of a queue is missing");
+            let missing = |why: String| {
+                tracing::warn!(
+                    host = host.member().address,
+                    why,
+                    "failed to describe a host's partitions of a task queue"
+                )
+            };
             let answer: Bytes = answer.map_err(|trouble| missing(format!("{trouble:?}"))).ok()?;
             DescribeTaskQueueResponse::decode(answer).map_err(|error| missing(error.to_string())).ok()
         }
@@ -75,7 +80,7 @@ pub(super) async fn of_others(
 }
 
 /// Merges two hosts' descriptions of a queue.
-#[allow(deprecated, reason = "tools still ask in both ways")]
+#[allow(deprecated, reason = "tools still use both modes")]
 pub(super) fn merged(one: DescribeTaskQueueResponse, other: DescribeTaskQueueResponse) -> DescribeTaskQueueResponse {
     let mut versions_info = one.versions_info;
     for (version, info) in other.versions_info {

@@ -197,7 +197,7 @@ fn outcome(attributes: Option<Attributes>) -> Result<Outcome, Error> {
         Some(Attributes::WorkflowExecutionUpdateCompletedEventAttributes(completed)) => {
             Ok(completed.outcome.unwrap_or_default())
         }
-        other => Err(Error::Internal(format!("the event of an update's outcome is {other:?}"))),
+        other => Err(Error::Internal(format!("unexpected event for an update's outcome: {other:?}"))),
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) async fn heartbeat(
 
 fn check(heartbeat: &WorkerHeartbeat) -> Result<(), Error> {
     if LARGEST < heartbeat.encoded_len() {
-        return Err(Error::invalid(format!("worker_heartbeat has more than {LARGEST} bytes")));
+        return Err(Error::invalid(format!("worker_heartbeat exceeds {LARGEST} bytes")));
     }
     Ok(())
 }
@@ -55,11 +55,11 @@ pub(crate) async fn shutdown(
         if let Some(cluster) = frontend.elsewhere(call.caller, call.namespace)
             && let Err(status) = frontend.forward(call.caller, &cluster, call.id()).await
         {
-            tracing::debug!(%cluster, %status, "the active cluster was not told that a worker goes");
+            tracing::debug!(%cluster, %status, "failed to notify the active cluster of a worker's shutdown");
         }
         for host in frontend.hosts.iter().flat_map(|hosts| hosts.others(Service::Matching)) {
             if let Err(error) = frontend.pass(&host, call.caller).await {
-                tracing::debug!(host = host.member().address, ?error, "a host was not told that a worker goes");
+                tracing::debug!(host = host.member().address, ?error, "failed to notify a host of a worker's shutdown");
             }
         }
     }
@@ -85,7 +85,7 @@ pub(crate) async fn describe(
     Ok(api::DescribeWorkerResponse { worker_info: Some(whole(&found)) })
 }
 
-#[allow(deprecated, reason = "tools still read the whole reports")]
+#[allow(deprecated, reason = "tools still read the full heartbeats")]
 pub(crate) async fn list(
     frontend: &Frontend,
     call: Call<'_>,

@@ -24,10 +24,12 @@ pub(crate) async fn create(
 ) -> Result<api::CreateWorkflowRuleResponse, Error> {
     require(frontend, call)?;
     if LARGEST < request.encoded_len() {
-        return Err(Error::invalid(format!("spec and description have more than {LARGEST} bytes")));
+        return Err(Error::invalid(format!("spec and description exceed {LARGEST} bytes")));
     }
     if request.force_scan {
-        return Err(Error::invalid("force_scan is not supported: a rule holds for the next attempt of every activity"));
+        return Err(Error::invalid(
+            "force_scan is not supported: a rule applies to the next attempt of every activity",
+        ));
     }
     let spec = request.spec.ok_or_else(|| Error::invalid("spec is not set"))?;
     let (id, test, now) = (spec.id.clone(), Some(test_of(call, &spec)?), frontend.now());
@@ -46,8 +48,10 @@ pub(crate) async fn create(
         let entry = record.rules.entry(id.clone()).or_default();
         match entry.rule {
             Some(_) if !new.request_id.is_empty() && entry.request_id == new.request_id => {}
-            Some(_) => return Err(Error::invalid("a workflow rule with this spec.id exists already")),
-            None if MOST <= count => return Err(Error::invalid(format!("a namespace may have {MOST} workflow rules"))),
+            Some(_) => return Err(Error::invalid("a workflow rule with this spec.id already exists")),
+            None if MOST <= count => {
+                return Err(Error::invalid(format!("a namespace may have at most {MOST} workflow rules")));
+            }
             None => *entry = Rule { changed: later(entry.changed, now), ..new.clone() },
         }
         Ok(api::CreateWorkflowRuleResponse { rule: entry.rule.clone(), ..Default::default() })

@@ -65,7 +65,7 @@ pub(crate) fn build_id(id: &str) -> Check {
 fn part_of_version(field: &str, text: &str) -> Check {
     match text.len() {
         0 => Err(Error::invalid(format!("{field} cannot be empty"))),
-        1001.. => Err(Error::invalid(format!("{field} has more than 1000 bytes"))),
+        1001.. => Err(Error::invalid(format!("{field} exceeds 1000 bytes"))),
         _ if text.starts_with("__") => Err(Error::invalid(format!("{field} cannot start with '__'"))),
         _ => Ok(()),
     }

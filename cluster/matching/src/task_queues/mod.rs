@@ -255,7 +255,7 @@ impl TaskQueues {
     pub fn give_back(&mut self, now: Timestamp, handed: &HandedTask, after: Duration) {
         self.return_permit(now, &handed.queue);
         let Some(task) = self.tasks.get_mut(&handed.name).filter(|task| task.serial == handed.serial) else { return };
-        assert!(matches!(task.place, Place::Handed | Place::Renewed), "only what was handed out can be given back");
+        assert!(matches!(task.place, Place::Handed | Place::Renewed), "only a dispatched task can be requeued");
         if after.is_zero() {
             self.place(now, handed.name.clone());
         } else {
@@ -319,7 +319,7 @@ impl TaskQueues {
         let (pollers, tasks) = (queue.evict(), queue.take_backlog());
         let queries = queue.take_queries();
         for id in pollers {
-            self.polls.remove(&id).expect("it waited");
+            self.polls.remove(&id).expect("a waiting query is registered");
             self.forget_poll(key);
             self.outputs.push_back(Output::Answer(id, Matched::Nothing));
         }
@@ -327,7 +327,7 @@ impl TaskQueues {
             self.place(now, name);
         }
         for id in queries {
-            self.queries.remove(&id).expect("it waited");
+            self.queries.remove(&id).expect("a waiting query is registered");
             self.outputs.push_back(Output::NoPoller(id));
         }
     }
@@ -371,12 +371,12 @@ impl TaskQueues {
             let queue = self.queue(&key);
             let (pollers, queries) = (queue.evict(), Vec::from_iter(queue.take_queries()));
             for id in pollers {
-                self.polls.remove(&id).expect("it waited");
+                self.polls.remove(&id).expect("a waiting query is registered");
                 self.forget_poll(&key);
                 self.outputs.push_back(Output::Answer(id, Matched::Moved));
             }
             for id in queries {
-                self.queries.remove(&id).expect("it waited");
+                self.queries.remove(&id).expect("a waiting query is registered");
                 self.outputs.push_back(Output::Moved(id));
             }
             self.weigh(&key);
@@ -593,7 +593,7 @@ impl TaskQueues {
             && let Some((host, count)) = self.wants.take(now, key, spare)
         {
             for id in queue.send_away(now, count) {
-                self.polls.remove(&id).expect("what waits is known");
+                self.polls.remove(&id).expect("a waiting poll is registered");
                 forget_poll(&mut self.polls_of, key);
                 self.outputs.push_back(Output::Answer(id, Matched::Wanted(host)));
             }
@@ -629,8 +629,8 @@ impl TaskQueues {
                 }
                 Step::Query(id, query) => (id, Matched::Query(query, key.clone())),
                 Step::Task(id, since, name, serial) => {
-                    let task = self.tasks.get_mut(&name).expect("what waits is known");
-                    assert_eq!(task.serial, serial, "only the last offer of a task waits");
+                    let task = self.tasks.get_mut(&name).expect("a waiting poll is registered");
+                    assert_eq!(task.serial, serial, "only the latest offer of a task is in the backlog");
                     task.place = Place::Handed;
                     let handed = HandedTask {
                         name,
@@ -646,7 +646,7 @@ impl TaskQueues {
                     (id, Matched::Task(handed))
                 }
             };
-            self.polls.remove(&id).expect("what waits is known");
+            self.polls.remove(&id).expect("a waiting poll is registered");
             forget_poll(&mut self.polls_of, key);
             self.outputs.push_back(Output::Answer(id, matched));
         }
@@ -680,7 +680,7 @@ impl TaskQueues {
     }
 
     fn queue(&mut self, key: &QueueKey) -> &mut Queue {
-        self.queues.get_mut(key).expect("a queue is loaded while something of it waits")
+        self.queues.get_mut(key).expect("a queue stays loaded while anything waits in it")
     }
 
     fn next(&mut self) -> u64 {
@@ -690,7 +690,7 @@ impl TaskQueues {
 }
 
 fn forget_poll(polls_of: &mut BTreeMap<(NamespaceId, QueueKind), usize>, key: &QueueKey) {
-    let count = polls_of.get_mut(&method(key)).expect("a poll that waits is counted");
+    let count = polls_of.get_mut(&method(key)).expect("a waiting poll is counted");
     *count -= 1;
     if *count == 0 {
         polls_of.remove(&method(key));

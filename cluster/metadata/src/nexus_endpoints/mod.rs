@@ -103,7 +103,9 @@ impl NexusEndpoints {
                 wire::Endpoint { version: version.saturating_add(1), spec: spec.clone(), created, changed },
             );
             if spec.is_some() && LARGEST < next.encoded_len() {
-                return Err(Status::failed_precondition(format!("all endpoints together may have {LARGEST} bytes")));
+                return Err(Status::failed_precondition(format!(
+                    "all endpoints together may have at most {LARGEST} bytes"
+                )));
             }
             Ok(())
         });

@@ -20,7 +20,7 @@ pub(super) fn checked(spec: Option<EndpointSpec>, namespaces: &Namespaces) -> Re
         return invalid("spec.name needs 2 to 200 letters, digits and hyphens: a letter first, and no hyphen last");
     }
     if 20_000 < spec.description.as_ref().map_or(0, Message::encoded_len) {
-        return invalid("spec.description may have 20000 bytes");
+        return invalid("spec.description may have at most 20000 bytes");
     }
     match spec.target.as_ref().and_then(|target| target.variant.as_ref()) {
         None => invalid("spec.target is not set"),
@@ -56,7 +56,7 @@ fn is_url(url: &str) -> bool {
 pub(super) fn id(given: &str) -> Result<String, Status> {
     Uuid::parse_str(given)
         .map(|id| id.to_string())
-        .map_err(|_| Status::invalid_argument("id is not set, or is no UUID"))
+        .map_err(|_| Status::invalid_argument("id is not set, or is not a UUID"))
 }
 
 /// The id and version of an endpoint that is to be deleted.
@@ -77,8 +77,9 @@ pub(super) fn page(table: &Table, request: &ListNexusEndpointsRequest) -> Result
     };
     let first = match &request.next_page_token[..] {
         [] => String::new(),
-        token => id(&String::from_utf8_lossy(token))
-            .map_err(|_| Status::invalid_argument("next_page_token is none of ours"))?,
+        token => {
+            id(&String::from_utf8_lossy(token)).map_err(|_| Status::invalid_argument("next_page_token is invalid"))?
+        }
     };
     let mut rest = table.from(&first);
     let endpoints = rest.by_ref().take(size).collect();

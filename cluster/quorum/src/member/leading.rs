@@ -68,10 +68,10 @@ impl Member {
         let decisions = self.decisions();
         match &order.what {
             What::SetPolicy { policy, .. } => policy.check(decisions),
-            What::Join(peer) if decisions.members.contains_key(&peer.id) => Err("it is a member already".into()),
-            What::Leave(id) if *self.voters() == [id.0] => Err("nobody else has a vote".into()),
+            What::Join(peer) if decisions.members.contains_key(&peer.id) => Err("it is already a member".into()),
+            What::Leave(id) if *self.voters() == [id.0] => Err("it is the only voter".into()),
             What::Leave(id) => {
-                let leaver = decisions.members.get(id).ok_or("it is no member")?;
+                let leaver = decisions.members.get(id).ok_or("it is not a member")?;
                 let rest: Vec<_> = decisions.members.values().filter(|peer| peer.id != *id).collect();
                 let mut automatic = decisions.namespaces.values().filter(|one| one.policy.mode != Mode::Manual);
                 let needs = automatic.find(|one| {
@@ -80,15 +80,17 @@ impl Member {
                     is_named && !stays || one.policy.mode == Mode::Automatic && rest.len() < 3
                 });
                 match needs {
-                    Some(one) => Err(format!("the policy of namespace {} needs it: change that first", one.name)),
+                    Some(one) => {
+                        Err(format!("the policy of namespace {} needs this member: change the policy first", one.name))
+                    }
                     None => Ok(()),
                 }
             }
             What::Move(wanted) => {
                 let governed = decisions.namespaces.get(&wanted.namespace);
-                let governed = governed.ok_or("the quorum does not decide about the namespace")?;
+                let governed = governed.ok_or("the quorum does not govern the namespace")?;
                 match self.moment().absence(governed, &wanted.to) {
-                    _ if governed.holder == wanted.to => Err(format!("it is in cluster {} already", wanted.to)),
+                    _ if governed.holder == wanted.to => Err(format!("it is already active in cluster {}", wanted.to)),
                     Some(absence) => Err(format!("cluster {}: {absence}", wanted.to)),
                     None => match governed.partner.as_ref().filter(|partner| !is_yielded && **partner != wanted.to) {
                         Some(partner) => Err(lacks(partner, &wanted.to)),

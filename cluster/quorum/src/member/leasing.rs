@@ -145,7 +145,7 @@ impl Member {
         for ticket in late {
             let led = self.leader().is_some();
             let text = match led {
-                true => "the quorum did not decide in time; look whether it did later",
+                true => "the quorum did not decide in time; check whether it decided later",
                 false => "the quorum has no majority now, so nothing can be decided",
             };
             self.settle(ticket, Err(text.to_owned()));

@@ -96,7 +96,8 @@ pub(crate) async fn start(parts: Parts) -> Result<Quorum, Unavailable> {
     };
     let steady = parts.steady.clone();
     let member = Member::new(identity, bytes.as_deref(), parts.seed, Steady(steady()));
-    let member = member.map_err(|malformed| Unavailable(format!("the quorum's member: {malformed}")))?;
+    let member =
+        member.map_err(|malformed| Unavailable(format!("cannot decode the quorum member's state: {malformed}")))?;
     let (events, inbox) = mpsc::unbounded_channel();
     let tenure = Arc::new(member.tenure());
     let (said, heard) = watch::channel(tenure.clone());
@@ -167,13 +168,13 @@ impl Driver {
             Event::Packets(packets) => {
                 for packet in packets {
                     if let Err(malformed) = self.member.handle_packet(Steady((self.parts.steady)()), &packet) {
-                        warn!(%malformed, from = packet.from, "a packet of the quorum is ignored");
+                        warn!(%malformed, from = packet.from, "ignoring a malformed quorum packet");
                     }
                 }
             }
             Event::Wish { who, why, what, is_yielded, answer } => {
                 if self.member.group() == 0 {
-                    let _ = answer.send(Err("there is no quorum; `meridian quorum add` makes one".to_owned()));
+                    let _ = answer.send(Err("there is no quorum; create one with `meridian quorum add`".to_owned()));
                     return true;
                 }
                 let ticket = self.member.wish(who, why, what, is_yielded);
@@ -196,7 +197,7 @@ impl Driver {
                 self.member.handle_written();
             }
             Event::Written(None) => {
-                error!("another process has the quorum's member of this cluster; this one stops it");
+                error!("another process owns this cluster's quorum member; stopping the member in this process");
                 return false;
             }
         }
@@ -252,7 +253,7 @@ impl Driver {
             let written = loop {
                 match write(&*store, expected, &bytes).await {
                     Ok(written) => break written,
-                    Err(cause) => warn!(%cause, "the quorum's member cannot write"),
+                    Err(cause) => warn!(%cause, "cannot persist the quorum member's state; retrying"),
                 }
                 sleep(AGAIN).await;
             };

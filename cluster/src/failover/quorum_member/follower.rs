@@ -70,7 +70,7 @@ pub(crate) async fn pair(
                 warn!(
                     namespace = namespace.name,
                     status = status.message(),
-                    "who confirms writes cannot be written yet"
+                    "cannot record the synchronous replica; retrying"
                 );
                 sleep(AGAIN).await;
             }
@@ -88,7 +88,7 @@ async fn take_over(namespaces: &Namespaces, name: &str, governed: Governed) -> b
     match namespaces.change_if(name.to_owned(), decide).await {
         Ok(_) => true,
         Err(status) => {
-            warn!(namespace = name, status = status.message(), "a decision of the quorum cannot be written yet");
+            warn!(namespace = name, status = status.message(), "cannot record a quorum decision yet");
             status.code() == tonic::Code::NotFound
         }
     }

@@ -70,8 +70,8 @@ async fn standings(shards: &AllShards, namespaces: Vec<NamespaceId>) -> BTreeMap
         let lacking = shards.lacking(namespace).await;
         let obstacle = match (kept, lacking.untold.len()) {
             (0, 0) => None,
-            (0, shards) => Some(format!("it is still to be told of earlier runs in {shards} shards")),
-            (kept, _) => Some(format!("it keeps {kept} tasks of the namespace in quarantine")),
+            (0, shards) => Some(format!("it still needs a resync in {shards} shards")),
+            (kept, _) => Some(format!("it has {kept} quarantined tasks of the namespace")),
         };
         let (partner, near) = confirmation(shards, namespace).await;
         standings.insert(namespace, Standing { obstacle, partner, near });

@@ -84,7 +84,8 @@ impl Quorum {
             if is_waiting(namespace) && namespaces.get_by_id(namespace.id).is_none_or(|now| is_waiting(&now)) {
                 let (name, cluster) = (&namespace.name, &quorum.cluster);
                 let text = format!(
-                    "cluster {cluster} was restored from a backup, and asks the others about namespace {name}, try again"
+                    "cluster {cluster} was restored from a backup and is recovering namespace {name} from \
+                         peers, try again"
                 );
                 return Err(NoLease { text, active: None });
             }
@@ -101,21 +102,24 @@ impl Quorum {
                 Denied::Elsewhere(active) => {
                     NoLease { text: format!("namespace {name} is active in cluster {active}"), active: Some(active) }
                 }
-                Denied::Moving => NoLease { text: format!("namespace {name} is moving, try again"), active: None },
+                Denied::Moving => {
+                    NoLease { text: format!("namespace {name} is failing over, try again"), active: None }
+                }
                 Denied::CutOff => NoLease {
                     text: format!(
-                        "cluster {cluster} does not reach a majority of the quorum that decides about namespace {name}, \
-                         try again"
+                        "cluster {cluster} cannot reach a majority of the quorum that governs namespace {name}, \
+                             try again"
                     ),
                     active: None,
                 },
                 Denied::Alone => NoLease {
-                    text: format!("no other cluster confirms writes of namespace {name}, as its policy wants, try again"),
+                    text: format!("namespace {name} has no synchronous replica, which its policy requires, try again"),
                     active: None,
                 },
                 Denied::Restored => NoLease {
                     text: format!(
-                        "cluster {cluster} was restored from a backup, and waits for the quorum to take it back, try again"
+                        "cluster {cluster} was restored from a backup and awaits readmission to the quorum, try \
+                             again"
                     ),
                     active: None,
                 },
@@ -157,7 +161,7 @@ impl Quorum {
     ) -> Result<FailoverVersion, Status> {
         let governed = self.tenure.borrow().decisions.namespaces.get(&namespace.id).cloned();
         let Some(governed) = governed else {
-            return Err(Status::failed_precondition("the quorum does not decide about the namespace"));
+            return Err(Status::failed_precondition("the quorum does not govern the namespace"));
         };
         if governed.holder == *to {
             return Ok(governed.version);
@@ -174,7 +178,7 @@ impl Quorum {
         self.wish(who, why, What::Move(wanted), is_yielded).await?;
         let decisions = self.tenure.borrow().decisions.clone();
         let now = decisions.namespaces.get(&namespace.id).filter(|governed| governed.holder == *to);
-        now.map(|governed| governed.version).ok_or_else(|| Status::aborted("there was another failover meanwhile"))
+        now.map(|governed| governed.version).ok_or_else(|| Status::aborted("another failover happened in the meantime"))
     }
 
     /// Waits until the namespace's active cluster has accepted this failover version, or the namespace has a higher
@@ -201,7 +205,7 @@ impl Quorum {
             let next = federation.topology.next_version(&here, FailoverVersion(old.failover_version.0 + 1));
             let version = next.expect("it is a known cluster");
             change::decided(old, &here, version, now, federation)
-                .ok_or_else(|| Refusal::InvalidArgument("there was another failover meanwhile".into()))
+                .ok_or_else(|| Refusal::InvalidArgument("another failover happened in the meantime".into()))
         };
         let taken = namespaces.change(namespace.name.clone(), take).await?;
         let _ = self.events.send(Event::Force(taken.id, taken.failover_version));
@@ -233,7 +237,7 @@ impl Quorum {
     }
 
     async fn ask<T>(&self, event: Event, answer: oneshot::Receiver<T>) -> Result<T, Status> {
-        let gone = || Status::unavailable("the quorum's member of this cluster has stopped; see the log");
+        let gone = || Status::unavailable("this cluster's quorum member has stopped; see the log");
         self.events.send(event).map_err(|_| gone())?;
         answer.await.map_err(|_| gone())
     }

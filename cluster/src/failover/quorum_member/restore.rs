@@ -64,7 +64,7 @@ impl Restore {
         }
         let Some(governed) = tenure.decisions.namespaces.get(&namespace.id) else { return Ok(Ruling::Ungoverned) };
         if namespace.failover_version < governed.version {
-            return Err("a decision of the quorum is not written yet".into());
+            return Err("a quorum decision has not been recorded yet".into());
         }
         // A cluster that is not a member learns of no further decisions.
         let is_member = tenure.decisions.named(&self.quorum.cluster).is_some();
@@ -83,7 +83,7 @@ impl Restore {
         for peer in peers {
             match self.ask(peer).await? {
                 Membership::Member => return Err(NOT_TAKEN_BACK.into()),
-                Membership::Unknown => return Err(format!("cluster {} cannot say who is in the quorum", peer.name)),
+                Membership::Unknown => return Err(format!("cluster {} does not know the quorum's members", peer.name)),
                 Membership::NoMember => is_dismissed = true,
                 Membership::Unspecified => {}
             }
@@ -91,7 +91,9 @@ impl Restore {
         match (tenure.is_lost, is_dismissed) {
             (false, _) => Ok(()),
             (true, false) => Err(NOT_TAKEN_BACK.into()),
-            (true, true) => self.quorum.events.send(Event::Dismissed).map_err(|_| "the member has stopped".into()),
+            (true, true) => {
+                self.quorum.events.send(Event::Dismissed).map_err(|_| "the quorum member has stopped".into())
+            }
         }
     }
 
@@ -105,7 +107,9 @@ impl Restore {
             Ok(answer) => answer.membership(),
             // The peer is Temporal, release 0.1, or a multi-host cluster.
             Err(status) if status.code() == Code::Unimplemented => Membership::Unspecified,
-            Err(status) => return Err(format!("cluster {} says nothing of a quorum: {}", peer.name, status.message())),
+            Err(status) => {
+                return Err(format!("cannot ask cluster {} about the quorum: {}", peer.name, status.message()));
+            }
         };
         if matches!(answer, Membership::Unspecified | Membership::NoMember) {
             answers().insert(peer.name.clone(), answer);
@@ -123,7 +127,7 @@ impl Restore {
     ) -> Result<(), String> {
         let here = &self.quorum.cluster;
         if governed.holder != *here && governed.tenancy != Tenancy::Free {
-            return Err(format!("the quorum has it in cluster {}", governed.holder));
+            return Err(format!("according to the quorum, it is active in cluster {}", governed.holder));
         }
         let version = self.metadata.clusters().view().federation.topology.leap(here, namespace.failover_version);
         let version = version.expect("a cluster knows itself");
@@ -132,10 +136,10 @@ impl Restore {
         let accepted = self.quorum.wish(here.as_str(), "it was restored from a backup", accept, false).await;
         accepted.map_err(|status| status.message().to_owned())?;
         while namespace.failover_version < version {
-            namespace = self.metadata.namespaces().changed(&namespace).await.ok_or("it is gone")?;
+            namespace = self.metadata.namespaces().changed(&namespace).await.ok_or("the namespace no longer exists")?;
         }
         Ok(())
     }
 }
 
-const NOT_TAKEN_BACK: &str = "the quorum has not taken this cluster back";
+const NOT_TAKEN_BACK: &str = "the quorum has not readmitted this cluster yet";

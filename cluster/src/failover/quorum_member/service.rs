@@ -45,7 +45,9 @@ impl Service {
     }
 
     fn metadata(&self) -> Result<&Metadata, Status> {
-        self.metadata.as_ref().ok_or_else(|| Status::failed_precondition("this is a witness: ask a cluster"))
+        self.metadata
+            .as_ref()
+            .ok_or_else(|| Status::failed_precondition("this is a witness: send the request to a cluster"))
     }
 
     /// Probes the addresses of unresponsive members. A member whose store was restored has a new id, and is readmitted.
@@ -60,7 +62,7 @@ impl Service {
                     let why = "its store was restored from a backup";
                     let joined = self.quorum.wish("the quorum", why, What::Join(peer), false).await;
                     if let Err(status) = joined {
-                        tracing::warn!(member = %silent.name, status = status.message(), "a member is not taken back yet");
+                        tracing::warn!(member = %silent.name, status = status.message(), "cannot readmit a member yet");
                     }
                 }
             }
@@ -72,7 +74,7 @@ impl Service {
 impl MemberService for Service {
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
         if self.is_one_of_several {
-            return Err(Status::unimplemented("a cluster of several processes cannot be a member of a quorum yet"));
+            return Err(Status::unimplemented("a multi-host cluster cannot be a quorum member yet"));
         }
         let look = self.look().await?;
         let tenure = self.quorum.tenure.borrow().clone();
@@ -112,7 +114,7 @@ impl QuorumService for Service {
         let author = Author::of(&request);
         let AddMemberRequest { cluster, address } = request.into_inner();
         if self.is_one_of_several {
-            return Err(Status::unimplemented("a cluster of several processes cannot be a member of a quorum yet"));
+            return Err(Status::unimplemented("a multi-host cluster cannot be a quorum member yet"));
         }
         let (greeted, address) = match (cluster.as_str(), address.as_str()) {
             ("", "") => return Err(Status::invalid_argument("cluster or address is missing")),
@@ -123,13 +125,13 @@ impl QuorumService for Service {
                 let peer = peer.ok_or_else(|| Status::not_found(format!("cluster {name} is not connected here")))?;
                 (self.ways.greet(name, &peer.address).await, peer.address.clone())
             }
-            _ => return Err(Status::invalid_argument("cluster and address exclude each other")),
+            _ => return Err(Status::invalid_argument("cluster and address are mutually exclusive")),
         };
         let there = greeted.map_err(|status| {
             Status::new(status.code(), format!("{address} cannot become a member: {}", status.message()))
         })?;
         let peer =
-            there.member.as_ref().ok_or_else(|| Status::unavailable(format!("{address} does not say who it is")))?;
+            there.member.as_ref().ok_or_else(|| Status::unavailable(format!("{address} did not identify itself")))?;
         let peer = Peer::try_from(peer).map_err(|malformed| Status::unavailable(malformed.to_string()))?;
         let look = self.look().await?;
         if there.group != 0 && there.group != look.group {
@@ -160,7 +162,7 @@ impl QuorumService for Service {
         let author = Author::of(&request);
         let name = request.into_inner().name;
         let member = self.quorum.tenure.borrow().decisions.named(&name.as_str().into()).map(|peer| peer.id);
-        let member = member.ok_or_else(|| Status::not_found(format!("{name} is no member of the quorum")))?;
+        let member = member.ok_or_else(|| Status::not_found(format!("{name} is not a member of the quorum")))?;
         self.quorum.wish(author.as_str(), "", What::Leave(member), false).await?;
         Ok(Response::new(RemoveMemberResponse {}))
     }
@@ -173,7 +175,7 @@ impl QuorumService for Service {
         let mut policy =
             Policy::try_from(&policy).map_err(|malformed| Status::invalid_argument(malformed.to_string()))?;
         if !namespace.is_global {
-            let text = format!("namespace {} is local to its cluster and cannot be moved", namespace.name);
+            let text = format!("namespace {} is local to its cluster and cannot be failed over", namespace.name);
             return Err(Status::failed_precondition(text));
         }
         let mut notice = String::new();
@@ -213,7 +215,7 @@ impl QuorumService for Service {
         let namespace = metadata.namespaces().resolve(&request.into_inner().namespace)?;
         let here = metadata.clusters().view().current().clone();
         if !self.quorum.moves(namespace.id) {
-            let text = format!("the quorum does not decide about namespace {}: use failover --force", namespace.name);
+            let text = format!("the quorum does not govern namespace {}: use failover --force", namespace.name);
             return Err(Status::failed_precondition(text));
         }
         if !namespace.is_on(&here) {
@@ -225,7 +227,7 @@ impl QuorumService for Service {
         while Instant::now() < until {
             if self.look().await?.leader.is_some() {
                 let text = format!(
-                    "the quorum has a majority, so it can move namespace {}: use failover --force",
+                    "the quorum has a majority, so it can fail over namespace {}: use failover --force",
                     namespace.name
                 );
                 return Err(Status::failed_precondition(text));

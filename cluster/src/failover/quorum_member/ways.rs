@@ -64,7 +64,7 @@ impl Ways {
     pub(crate) async fn ask(&self, name: &str, address: &str, request: GreetRequest) -> Result<GreetResponse, Status> {
         let mut client = MemberServiceClient::new(self.channel(name, address));
         let answer = timeout(PATIENCE, client.greet(request)).await;
-        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))).map(tonic::Response::into_inner)
+        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(tonic::Response::into_inner)
     }
 
     /// Like `greet`, for a witness whose name is not known yet. If the witness requires a secret, its rejection says
@@ -78,7 +78,7 @@ impl Ways {
         let Some(name) = name.and_then(|name| String::from_utf8(name.into()).ok()) else { return Err(refusal) };
         // A witness must not obtain a cluster's secret by claiming that cluster's name.
         if self.clusters.as_ref().is_some_and(|all| all.view().records.contains_key(&name.as_str().into())) {
-            return Err(Status::failed_precondition(format!("the witness has the name of cluster {name}")));
+            return Err(Status::failed_precondition(format!("the witness has the same name as cluster {name}")));
         }
         self.greet(&name, address).await
     }
@@ -107,8 +107,10 @@ impl Ways {
                 (ways.spawn)(Box::pin(async move {
                     match timeout(PATIENCE, client.tell(TellRequest { packets })).await {
                         Ok(Ok(_)) => {}
-                        Ok(Err(status)) => debug!(member = %name, status = status.message(), "packets got lost"),
-                        Err(_) => debug!(member = %name, "packets got lost: no answer"),
+                        Ok(Err(status)) => {
+                            debug!(member = %name, status = status.message(), "cannot send quorum packets")
+                        }
+                        Err(_) => debug!(member = %name, "timed out sending quorum packets"),
                     }
                     drop(permit);
                 }));

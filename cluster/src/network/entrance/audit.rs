@@ -80,7 +80,7 @@ impl Audit for AuditLog {
             allowed: deed.refusal.is_none(),
             reason: deed.refusal.as_deref(),
         };
-        let mut line = serde_json::to_vec(&line).expect("texts become JSON");
+        let mut line = serde_json::to_vec(&line).expect("strings are serializable");
         line.push(b'\n');
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let outcome = open.follow(&self.path, deed.time).and_then(|()| open.file.write_all(&line));
@@ -88,7 +88,7 @@ impl Audit for AuditLog {
             Ok(()) => open.is_failing = false,
             Err(error) if !open.is_failing => {
                 open.is_failing = true;
-                error!(file = %self.path.display(), %error, "the audit log cannot be written, and lacks calls");
+                error!(file = %self.path.display(), %error, "cannot write the audit log; records are being lost");
             }
             Err(_) => {}
         }

@@ -54,8 +54,10 @@ pub(crate) fn keep(files: &BTreeMap<String, PathBuf>, ports: &Ports) -> Result<C
                     continue;
                 }
                 match &answer {
-                    Ok(_) => info!(cluster, "new secrets of the cluster are used"),
-                    Err(problem) => warn!(cluster, problem, "new secrets cannot be used, and the old ones are kept"),
+                    Ok(_) => info!(cluster, "reloaded the cluster's secrets"),
+                    Err(problem) => {
+                        warn!(cluster, problem, "cannot reload the cluster's secrets; keeping the old ones")
+                    }
                 }
                 known.insert(cluster.clone(), answer);
             }

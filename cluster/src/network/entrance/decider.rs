@@ -32,10 +32,7 @@ impl Decider for Asked {
             let asked = web::Question { headers: Vec::new(), body: question.body() };
             let answer = ask(&self.config.url, Some(asked), self.config.patience).await;
             let decision = answer.and_then(|answer| Decision::read(&answer)).inspect_err(|problem| {
-                warn!(
-                    url = web::shown(&self.config.url),
-                    problem, "the service that decides who may do what cannot be asked"
-                );
+                warn!(url = web::shown(&self.config.url), problem, "the call to the external authorizer failed");
             })?;
             self.known.remember(question, decision.clone(), (self.clock)().0);
             Ok(decision)

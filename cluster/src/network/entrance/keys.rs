@@ -38,7 +38,7 @@ impl Asker {
             match self.guard.on_answer(source, answer, self.now()) {
                 Ok(()) => {
                     if self.failing.remove(&source).is_some() {
-                        info!(source = shown(&address), "keys that sign tokens are read again");
+                        info!(source = shown(&address), "fetching token signing keys succeeds again");
                     }
                 }
                 Err(problem) => {
@@ -46,7 +46,7 @@ impl Asker {
                     if self.failing.get(&source) != Some(&problem) {
                         warn!(
                             source = shown(&address),
-                            problem, "no keys that sign tokens; if the source is away, known ones count for a day"
+                            problem, "cannot load token signing keys; while the source is down, cached keys last a day"
                         );
                         self.failing.insert(source, problem);
                     }

@@ -84,7 +84,7 @@ impl NexusService {
                 .ok_or_else(|| handler_error(400, "invalid request timeout header"))?,
         };
         let body = timeout(PATIENCE, Limited::new(body, LARGEST_BODY).collect()).await;
-        let body = body.map_err(|_| handler_error(408, "the body does not come in time"))?;
+        let body = body.map_err(|_| handler_error(408, "timed out reading the body"))?;
         let body = body.map_err(|error| handler_error(400, format!("the body cannot be read: {error}")))?.to_bytes();
         let asker = Asker::Stranger(MetadataMap::from_headers(head.headers.clone()), head.extensions.clone(), patience);
         let Route::Handler(handler, path) = route else {
@@ -106,7 +106,7 @@ impl NexusService {
         let spec = spec.ok_or_else(|| handler_error(404, "nexus endpoint not found"))?;
         match spec.target.and_then(|target| target.variant) {
             Some(Target::Worker(workers)) => Ok((spec.name, workers)),
-            _ => Err(handler_error(400, "the endpoint does not lead to workers").into()),
+            _ => Err(handler_error(400, "the endpoint does not target workers").into()),
         }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) async fn deliver(receiver: &Receiver, notice: &Notice, now: Timestamp
         }
         Receiver::Command(words) => {
             let outcome = timeout(PATIENCE, run(words, &notice.body)).await;
-            outcome.unwrap_or_else(|_| Err(format!("does not end within {} s", PATIENCE.as_secs())))
+            outcome.unwrap_or_else(|_| Err(format!("did not exit within {} s", PATIENCE.as_secs())))
         }
     }
 }
@@ -52,7 +52,9 @@ pub(crate) async fn deliver(receiver: &Receiver, notice: &Notice, now: Timestamp
 fn sign(secret: &str, id: &str, time: &str, body: &[u8]) -> Result<String, String> {
     let secret = secret.trim();
     let key = match secret.strip_prefix("whsec_") {
-        Some(encoded) => STANDARD.decode(encoded).map_err(|error| format!("the secret is no base64: {error}"))?,
+        Some(encoded) => {
+            STANDARD.decode(encoded).map_err(|error| format!("the secret is not valid base64: {error}"))?
+        }
         None => secret.as_bytes().to_vec(),
     };
     let mut signed = format!("{id}.{time}.").into_bytes();
@@ -63,7 +65,7 @@ fn sign(secret: &str, id: &str, time: &str, body: &[u8]) -> Result<String, Strin
 
 /// Runs a command with a notification on its standard input. Exit code 0 means that it was delivered.
 async fn run(words: &[String], body: &[u8]) -> Result<(), String> {
-    let (program, arguments) = words.split_first().ok_or("names no program")?;
+    let (program, arguments) = words.split_first().ok_or("the command is empty")?;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| format!("cannot be started: {error}"))?;
@@ -76,7 +78,7 @@ async fn run(words: &[String], body: &[u8]) -> Result<(), String> {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("ends with {}: {}", output.status, said.trim().lines().next_back().unwrap_or_default()))
+    Err(format!("failed with {}: {}", output.status, said.trim().lines().next_back().unwrap_or_default()))
 }
 
 /// How long a receiver may take.

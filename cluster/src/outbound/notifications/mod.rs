@@ -129,7 +129,7 @@ impl Teller {
         let kept = loop {
             match load(&*self.parts.store).await {
                 Ok(kept) => break kept,
-                Err(cause) => warn!(%cause, "what is to be told cannot be read"),
+                Err(cause) => warn!(%cause, "cannot read the notification outbox; retrying"),
             }
             sleep(AGAIN).await;
         };
@@ -314,13 +314,13 @@ impl Teller {
             match problem {
                 None => {
                     if self.resting.remove(name).is_some() {
-                        info!(receiver = delivery::shown(name), "messages are taken again");
+                        info!(receiver = delivery::shown(name), "notification delivery has recovered");
                     }
                 }
                 Some(problem) => {
                     let pause = self.resting.get(name).map_or(SHORTEST, |(_, pause)| (*pause * 2).min(LONGEST));
                     if pause == SHORTEST {
-                        warn!(receiver = delivery::shown(name), problem, "a message is not taken; it is told again");
+                        warn!(receiver = delivery::shown(name), problem, "cannot deliver a notification; retrying");
                     }
                     self.resting.insert(name.clone(), (Instant::now() + pause, pause));
                 }
@@ -331,7 +331,7 @@ impl Teller {
             rounds.iter().for_each(|(name, taken, _)| outbox::taken(outbox, name, taken));
             for lost in outbox::tidy(outbox, &names, now) {
                 let receivers: Vec<_> = lost.receivers.iter().map(|name| delivery::shown(name)).collect();
-                warn!(id = lost.id, ?receivers, "a message was not taken for a day, and is dropped");
+                warn!(id = lost.id, ?receivers, "dropping a notification that was undeliverable for a day");
             }
         })
         .await;
@@ -350,7 +350,7 @@ impl Teller {
         let written = loop {
             match self.parts.store.put_document(DOCUMENT, version, bytes.clone()).await {
                 Ok(written) => break written,
-                Err(cause) => warn!(%cause, "what is to be told cannot be written"),
+                Err(cause) => warn!(%cause, "cannot write the notification outbox; retrying"),
             }
             sleep(AGAIN).await;
         };
@@ -387,7 +387,8 @@ fn last_move(namespace: &Namespace, topology: &Topology) -> Option<Timestamp> {
 
 async fn load(store: &dyn Store) -> Result<(Option<i64>, Outbox), Unavailable> {
     let Some((version, bytes)) = store.document(DOCUMENT).await? else { return Ok((None, Outbox::default())) };
-    let outbox = Outbox::decode(bytes).map_err(|error| Unavailable(format!("what is to be told: {error}")))?;
+    let outbox = Outbox::decode(bytes)
+        .map_err(|error| Unavailable(format!("cannot decode the notification outbox: {error}")))?;
     Ok((Some(version), outbox))
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn add(outbox: &mut Outbox, message: &Message, at: Timestamp, receive
     if !notice(outbox, &message.id) {
         return false;
     }
-    let body = serde_json::to_vec(message).expect("texts become JSON").into();
+    let body = serde_json::to_vec(message).expect("strings are serializable").into();
     outbox.notices.push(Notice { id: message.id.clone(), at: Some(at.into()), body, receivers: receivers.to_vec() });
     let surplus = outbox.notices.len().saturating_sub(MOST);
     outbox.notices.drain(..surplus);

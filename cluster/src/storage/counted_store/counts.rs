@@ -57,23 +57,23 @@ impl Counts {
     pub(crate) fn new(metrics: &Metrics) -> Self {
         let family = |prefix: &str, what: &str| Family {
             requests: counter(metrics.registry(), &format!("{prefix}persistence_requests"), what, &LABELS),
-            errors: counter(metrics.registry(), &format!("{prefix}persistence_errors"), "Those that failed", &LABELS),
+            errors: counter(metrics.registry(), &format!("{prefix}persistence_errors"), "Failed requests", &LABELS),
             errors_with_type: counter(
                 metrics.registry(),
                 &format!("{prefix}persistence_error_with_type"),
-                "Those that did not do what was asked, by reason",
+                "Unsuccessful requests, by error type",
                 &["operation", "namespace", "service_name", "error_type"],
             ),
             latency: times(
                 metrics.registry(),
                 &format!("{prefix}persistence_latency"),
-                "How long they took, in seconds",
+                "Request latency, in seconds",
                 &LABELS,
             ),
         };
         Self {
-            runs: family("", "What the database was asked"),
-            lists: family("visibility_", "Lists and counts that the database was asked for"),
+            runs: family("", "Database requests"),
+            lists: family("visibility_", "Visibility list and count requests"),
             namespaces: Arc::default(),
         }
     }

@@ -34,7 +34,7 @@ pub(super) const ONLY: [u8; 1] = [0];
 
 /// The kind that holds the tasks of a queue.
 pub(super) fn queue(category: Category) -> Kind {
-    32 + Kind::try_from(table::task::number(category)).expect("there are few")
+    32 + Kind::try_from(table::task::number(category)).expect("there are few item kinds")
 }
 
 /// The partition key of a shard.
@@ -77,7 +77,7 @@ pub(super) fn read_run(key: &[u8]) -> Result<(WorkflowKey, Option<RunId>), Unava
 
 /// The key of an item of the run with key `run`.
 pub(super) fn item(run: &[u8], item: &ItemKey) -> Key {
-    [run, &[u8::try_from(table::item::number(item.kind)).expect("there are few")], &item.key].concat()
+    [run, &[u8::try_from(table::item::number(item.kind)).expect("there are few item kinds")], &item.key].concat()
 }
 
 /// The length of the run key that prefixes an item key.

@@ -386,5 +386,7 @@ fn name(key: &[u8]) -> String {
 }
 
 fn no_lists() -> VisibilityError {
-    VisibilityError::Unavailable(Unavailable("Cassandra has no lists: it needs a visibilityStore".into()))
+    VisibilityError::Unavailable(Unavailable(
+        "Cassandra does not support visibility queries: configure a visibilityStore".into(),
+    ))
 }

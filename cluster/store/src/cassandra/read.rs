@@ -54,7 +54,7 @@ impl Tables {
                 page::loaded(page::forward(&mut tree, &branch, wanted).await)
             }
             Load::AcquireShard { .. } | Load::PeerHistory { .. } => {
-                Err(Unavailable("that is no read of a store".into()))
+                Err(Unavailable("this request is not a store read".into()))
             }
         }
     }

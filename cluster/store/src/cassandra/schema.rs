@@ -65,7 +65,7 @@ pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Fail
     });
     for statement in first.into_iter().chain(tables) {
         let done = session.query_unpaged(statement, ()).await;
-        let hint = if replicas.is_none() { "; --replicas makes a keyspace that is missing" } else { "" };
+        let hint = if replicas.is_none() { "; use --replicas to create a missing keyspace" } else { "" };
         done.map_err(|error| Failed(format!("{options} cannot be prepared: {error}{hint}")))?;
     }
     Ok(VERSION)

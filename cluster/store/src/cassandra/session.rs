@@ -50,7 +50,7 @@ pub(super) async fn connect_to_one_datacenter(options: &Options) -> Result<Sessi
     let cluster = session.get_cluster_state();
     let mut all: BTreeSet<_> = cluster.get_nodes_info().iter().filter_map(|node| node.datacenter.clone()).collect();
     if all.len() > 1 {
-        return Err(Failed(format!("{options} has the datacenters {all:?}: name one in datacenter")));
+        return Err(Failed(format!("{options} spans the datacenters {all:?}: set datacenter to one of them")));
     }
     connect(&Options { datacenter: all.pop_first(), ..options.clone() }).await
 }

@@ -33,7 +33,7 @@ pub(super) fn stage(changes: &mut Changes, stamp: i64) -> Vec<Changes> {
         }
         room = room.saturating_sub(value.len());
         let (run, item) = item.split_at(keys::run_length(item));
-        batches.last_mut().expect("one was begun").put(STAGED, key(run, item, stamp), 0, value);
+        batches.last_mut().expect("a batch was started").put(STAGED, key(run, item, stamp), 0, value);
         changes.cleared.push((STAGED, key(run, item, 0)..key(run, item, stamp)));
     }
     batches

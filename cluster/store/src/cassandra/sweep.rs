@@ -47,10 +47,10 @@ pub(super) async fn run(tables: Weak<Tables>) {
         match tables.claim_sweep(&mut seen).await {
             Ok(false) => {}
             Ok(true) => match tables.sweep().await {
-                Ok(trees) => tracing::info!(trees, "history without a run was swept"),
-                Err(cause) => tracing::warn!(%cause, "history without a run stays until the next sweep"),
+                Ok(trees) => tracing::info!(trees, "swept orphaned history"),
+                Err(cause) => tracing::warn!(%cause, "sweep failed; orphaned history remains until the next sweep"),
             },
-            Err(cause) => tracing::debug!(%cause, "no sweep begins"),
+            Err(cause) => tracing::debug!(%cause, "could not start a sweep"),
         }
         drop(tables);
         sleep(EVERY).await;

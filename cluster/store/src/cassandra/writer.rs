@@ -62,7 +62,7 @@ impl Writer {
                         batch.into_iter().zip(outcomes).for_each(|(member, outcome)| member.answer(outcome))
                     }
                     Err(trouble) => {
-                        tracing::warn!(error = trouble.text, shard = self.shard.0, "a write was not carried out");
+                        tracing::warn!(error = trouble.text, shard = self.shard.0, "a write failed");
                         self.known = Known::default();
                         batch.into_iter().for_each(|member| member.refuse(&trouble));
                     }
@@ -85,7 +85,7 @@ impl Writer {
                 return Ok((range, state.value));
             }
         }
-        Err(Unavailable("other processes are taking the shard".into()))
+        Err(Unavailable("other processes are competing for the shard".into()))
     }
 
     fn let_go(&mut self) {
@@ -141,7 +141,7 @@ impl Writer {
             }
         }
         if let Err(cause) = self.cut(&plan.cuts, next.stamp()).await {
-            tracing::warn!(%cause, "history of deleted runs stays until it is swept");
+            tracing::warn!(%cause, "history of deleted runs remains until the next sweep");
         }
         Ok(outcomes)
     }

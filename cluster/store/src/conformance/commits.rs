@@ -81,14 +81,14 @@ pub async fn a_range_fences_older_ones(fixture: &dyn Fixture) {
     let owner = Owner { range, ..owner };
     owner.commits(start(&run("v", 2))).await;
     let (other, state) = acquire(&*owner.store, ShardId(SHARD.0 + 1)).await;
-    assert_eq!((other, state), (RangeId(1), Bytes::new()), "shards are apart");
+    assert_eq!((other, state), (RangeId(1), Bytes::new()), "shards are independent");
 }
 
 /// After a leap, the range id is above every one ever issued, even those that the store has lost, and even if other
 /// hosts acquire the shard concurrently.
 pub async fn a_range_may_leap_and_a_restart_is_no_other_life(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
-    let life = owner.store.life().await.expect("it says");
+    let life = owner.store.life().await.expect("a store incarnation");
     let store = &owner.store;
     let take = |leaps| async move {
         match store.load(SHARD, Load::AcquireShard { leaps }).await {
@@ -119,7 +119,7 @@ pub async fn what_was_answered_is_there_after_a_restart(fixture: &dyn Fixture) {
     owner.commits(transaction).await;
     owner.store.close().await;
     let late = owner.store.commit(Transaction { range: owner.range, ..start(&second) }).await;
-    assert!(late.is_err(), "a closed store takes nothing");
+    assert!(late.is_err(), "a closed store rejects writes");
     if !fixture.survives() {
         return;
     }
@@ -230,7 +230,7 @@ pub async fn a_pointer_goes_with_its_run(fixture: &dyn Fixture) {
     owner.commits(start(&first)).await;
     assert_eq!(owner.current(&workflow("w")).await.map(|found| found.run), Some(first.clone()));
     owner.commits(Transaction { current: Some(point(&workflow("w"), Some(&first), None)), ..nothing() }).await;
-    assert_eq!(owner.current(&workflow("w")).await, None, "a pointer can go alone, too");
+    assert_eq!(owner.current(&workflow("w")).await, None, "a pointer can be deleted without its run");
     assert!(owner.run(&first).await.is_some());
 }
 

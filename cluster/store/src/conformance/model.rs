@@ -41,7 +41,7 @@ impl Owner {
 
     /// Commit, and return the outcome.
     pub async fn commit(&self, transaction: Transaction) -> CommitOutcome {
-        self.store.commit(Transaction { range: self.range, ..transaction }).await.expect("nothing stands in the way")
+        self.store.commit(Transaction { range: self.range, ..transaction }).await.expect("the store is available")
     }
 
     /// Commit, and assert that the transaction succeeds.

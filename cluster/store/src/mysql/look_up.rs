@@ -80,8 +80,8 @@ pub(crate) async fn entries(
             false => Some(sixteen(row, 2)?),
         };
         let place = (sixteen(row, 0)?, bytes(row, 1)?.to_vec(), run);
-        let (workflow, run) = places.get(&place).expect("a name that was asked for");
-        let known = view.workflows.get_mut(workflow).expect("made above");
+        let (workflow, run) = places.get(&place).expect("a requested key");
+        let known = view.workflows.get_mut(workflow).expect("inserted above");
         let stored = match column::<Option<i64>>(row, 5)? {
             Some(record) => {
                 Some(StoredRun { record: RecordVersion(record), listed: listed(row, 6)?, is_indexed: column(row, 8)? })

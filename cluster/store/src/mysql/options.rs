@@ -27,7 +27,7 @@ impl Options {
             return Err(Failed("the URL of the store does not begin with mysql://".into()));
         }
         let connect = MySqlConnectOptions::from_str(url)
-            .map_err(|_| Failed("the URL of the store is none of the form mysql://USER@HOST:PORT/DATABASE".into()))?;
+            .map_err(|_| Failed("the URL of the store is not of the form mysql://USER@HOST:PORT/DATABASE".into()))?;
         if connect.get_database().is_none_or(str::is_empty) {
             return Err(Failed("the URL of the store names no database".into()));
         }
@@ -111,7 +111,7 @@ mod tests {
         check("mysql://me@localhost/m?socket=/run/mysqld/mysqld.sock", "database m at /run/mysqld/mysqld.sock");
         check("sqlite://a.db", "the URL of the store does not begin with mysql://");
         check("mysql://me:secret@db", "the URL of the store names no database");
-        check("mysql://me:secret@db:x/m", "the URL of the store is none of the form mysql://USER@HOST:PORT/DATABASE");
+        check("mysql://me:secret@db:x/m", "the URL of the store is not of the form mysql://USER@HOST:PORT/DATABASE");
     }
 
     #[test]

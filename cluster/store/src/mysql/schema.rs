@@ -197,7 +197,8 @@ async fn alone(options: &Options) -> Result<MySqlConnection, Failed> {
 pub(crate) fn known(options: &Options, found: Found) -> Result<i64, Failed> {
     match found {
         Found::Ours(0) => Err(Failed(format!(
-            "{options} is prepared in part, because somebody was interrupted: run meridian schema setup --store URL again"
+            "{options} has an incomplete schema, because setup was interrupted: run meridian schema setup \
+                 --store URL again"
         ))),
         found => schema::known(options, found, VERSION),
     }
@@ -213,7 +214,9 @@ async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Faile
     let lock = sqlx::query(AssertSqlSafe(format!("SELECT CAST(GET_LOCK('meridian schema {database}', 60) AS SIGNED)")));
     let locked = lock.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
     if locked != Some(1) {
-        return Err(Failed(format!("{options} cannot be prepared: somebody else prepares it for a minute already")));
+        return Err(Failed(format!(
+            "{options} cannot be prepared: another process has held the schema lock for a minute"
+        )));
     }
     let from = from(look(&mut connection, options).await?)?;
     let steps: Vec<&str> = (0..).zip(STEPS).skip_while(|(version, _)| *version < from).map(|(_, step)| step).collect();

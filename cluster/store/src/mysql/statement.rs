@@ -128,7 +128,7 @@ fn chunks(part: Part, values: &[Value]) -> Vec<Vec<&Value>> {
             (rows, bytes) = (0, 0);
         }
         (rows, bytes) = (rows + 1, bytes + length);
-        chunks.last_mut().expect("one was begun").extend(row);
+        chunks.last_mut().expect("a chunk was started").extend(row);
     }
     chunks
 }

@@ -12,7 +12,7 @@ pub(crate) fn translate(text: &str, values: Values) -> (String, Vec<Value>) {
     said.push_str(parts.next().unwrap_or_default());
     for part in parts {
         let digits = part.find(|sign: char| !sign.is_ascii_digit()).unwrap_or(part.len());
-        let number: usize = part[..digits].parse().expect("a mark has a number");
+        let number: usize = part[..digits].parse().expect("a placeholder has a number");
         bound.push(values[number - 1].clone());
         said.push('?');
         said.push_str(&part[digits..]);
@@ -31,7 +31,7 @@ fn rows(text: &str) -> String {
             let end = end + text[end..].find(')').expect("a row ends");
             let columns: Vec<&str> = text[begin + 1..middle].split(", ").collect();
             let marks: Vec<&str> = text[middle + between.len() - 1..end].split(", ").collect();
-            assert_eq!(columns.len(), marks.len(), "rows of one length are compared");
+            assert_eq!(columns.len(), marks.len(), "compared row values have the same length");
             let apart = apart(&columns, &marks, sign);
             text.replace_range(begin..=end, &apart);
         }

@@ -18,7 +18,7 @@ use crate::{
 pub(crate) async fn connect(options: &MySqlConnectOptions) -> Result<MySqlConnection, String> {
     match timeout(CONNECT_TIMEOUT, options.connect()).await {
         Ok(connected) => connected.map_err(|error| text(&error)),
-        Err(_) => Err(format!("no connection stands after {} s", CONNECT_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("connection timed out after {} s", CONNECT_TIMEOUT.as_secs())),
     }
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn uncommitted(error: &sqlx::Error) -> Trouble {
 
 /// The error for a server that did not respond in time.
 pub(crate) fn silent(kind: TroubleKind) -> Trouble {
-    Trouble { text: "the database does not answer in time".into(), kind, reconnect: true }
+    Trouble { text: "the database request timed out".into(), kind, reconnect: true }
 }
 
 /// Await an operation before the commit, with a timeout. A connection with an outstanding response cannot be reused.
@@ -62,12 +62,12 @@ pub(crate) async fn before<T>(
 /// The error for a failed call.
 pub(crate) fn unavailable(error: &sqlx::Error) -> Unavailable {
     let text = match said(error).map(MySqlDatabaseError::number) {
-        Some(1021 | 1041 | 1114) => format!("the database has no room: {}", text(error)),
+        Some(1021 | 1041 | 1114) => format!("the database is out of space or memory: {}", text(error)),
         Some(1040 | 1053 | 1205 | 1213 | 1317 | 1927 | 1969 | 3024) => {
             format!("the database is stopping or too busy: {}", text(error))
         }
         Some(1290 | 1792 | 1836) => format!("the database cannot be written to: {}", text(error)),
-        _ => format!("the database does not answer: {}", text(error)),
+        _ => format!("the database request failed: {}", text(error)),
     };
     Unavailable(text)
 }

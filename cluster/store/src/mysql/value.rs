@@ -38,7 +38,7 @@ impl Columns for MySqlRow {
 
     fn text(&self, at: usize) -> Result<Option<&str>, Malformed> {
         let bytes = self.blob(at)?;
-        bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| malformed(at, "is no text"))).transpose()
+        bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| malformed(at, "is not valid UTF-8"))).transpose()
     }
 
     fn blob(&self, at: usize) -> Result<Option<&[u8]>, Malformed> {

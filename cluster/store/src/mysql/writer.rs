@@ -135,7 +135,7 @@ impl Writer {
             return Ok(());
         }
         if needed > DRAWN {
-            let text = format!("a group of writes is about {needed} rows");
+            let text = format!("a group of writes needs too many rows: {needed}");
             return Err(Trouble { text, kind: TroubleKind::World, reconnect: false });
         }
         let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
@@ -221,7 +221,7 @@ async fn connect<'c>(
         Some(session) => session,
         None => {
             let refused = |text| Trouble { text, kind: TroubleKind::World, reconnect: true };
-            let failed = |text| refused(format!("the database does not answer: {text}"));
+            let failed = |text| refused(format!("the database request failed: {text}"));
             let mut connection = trouble::connect(&options.connecting()).await.map_err(failed)?;
             before(options.patience(), session::prepare(&mut connection, session::settings(options))).await?;
             let found = before(options.patience(), primary::find(&mut connection)).await?;
@@ -237,8 +237,8 @@ async fn connect<'c>(
 const FORGETFUL: &str =
     "SELECT CAST(@@innodb_flush_log_at_trx_commit <> 1 OR (@@log_bin AND @@sync_binlog <> 1) AS SIGNED)";
 
-const FORGETS: &str = "its server may forget what it has committed; set innodb_flush_log_at_trx_commit = 1, and \
-                       sync_binlog = 1 where there is a binary log";
+const FORGETS: &str = "its server may lose committed transactions; set innodb_flush_log_at_trx_commit = 1, and sync_binlog = 1 if the \
+     binary log is enabled";
 
 const ACQUIRE: &str = "INSERT INTO shard VALUES (?, ?, '') ON DUPLICATE KEY UPDATE `range` = `range` + VALUES(`range`)";
 const TAKEN: &str = "SELECT `range`, state FROM shard WHERE id = ?";

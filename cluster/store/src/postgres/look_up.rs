@@ -68,7 +68,7 @@ pub(crate) async fn entries(
     for row in &sqlx::query_with(ENTRIES, arguments).fetch_all(connection).await? {
         let at = column::<i64>(row, 0)?;
         let (workflow, run) = usize::try_from(at).ok().and_then(|at| wanted.get(at)).expect("an index that was bound");
-        let known = view.workflows.get_mut(workflow).expect("made above");
+        let known = view.workflows.get_mut(workflow).expect("inserted above");
         let stored = match column::<Option<i64>>(row, 3)? {
             Some(record) => {
                 Some(StoredRun { record: RecordVersion(record), listed: listed(row, 4)?, is_indexed: column(row, 6)? })

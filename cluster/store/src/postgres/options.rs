@@ -23,9 +23,8 @@ impl Options {
         if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
             return Err(Failed("the URL of the store does not begin with postgres://".into()));
         }
-        let connect = PgConnectOptions::from_str(url).map_err(|_| {
-            Failed("the URL of the store is none of the form postgres://USER@HOST:PORT/DATABASE".into())
-        })?;
+        let connect = PgConnectOptions::from_str(url)
+            .map_err(|_| Failed("the URL of the store is not of the form postgres://USER@HOST:PORT/DATABASE".into()))?;
         if connect.get_database().is_none_or(str::is_empty) {
             return Err(Failed("the URL of the store names no database".into()));
         }
@@ -116,11 +115,11 @@ mod tests {
         check("postgres://me:secret@db", "the URL of the store names no database");
         check(
             "postgres://me:secret@db:x/m",
-            "the URL of the store is none of the form postgres://USER@HOST:PORT/DATABASE",
+            "the URL of the store is not of the form postgres://USER@HOST:PORT/DATABASE",
         );
         check(
             "postgres://db/m?sslmode=maybe",
-            "the URL of the store is none of the form postgres://USER@HOST:PORT/DATABASE",
+            "the URL of the store is not of the form postgres://USER@HOST:PORT/DATABASE",
         );
     }
 

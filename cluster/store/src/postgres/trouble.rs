@@ -18,7 +18,7 @@ use crate::{
 pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, String> {
     match timeout(CONNECT_TIMEOUT, options.connect()).await {
         Ok(connected) => connected.map_err(|error| text(&error)),
-        Err(_) => Err(format!("no connection stands after {} s", CONNECT_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("connection timed out after {} s", CONNECT_TIMEOUT.as_secs())),
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn is_refusal(error: &sqlx::Error) -> bool {
 
 /// The error for a server that did not respond in time.
 pub(crate) fn silent(kind: TroubleKind) -> Trouble {
-    Trouble { text: "the database does not answer in time".into(), kind, reconnect: true }
+    Trouble { text: "the database request timed out".into(), kind, reconnect: true }
 }
 
 /// Await a response, with a timeout. A connection with an outstanding response cannot be reused.
@@ -71,17 +71,17 @@ pub(crate) async fn patiently<T>(
 ) -> Result<T, Unavailable> {
     match timeout(patience, work).await {
         Ok(done) => done.map_err(|error| unavailable(&error)),
-        Err(_) => Err(Unavailable("the database does not answer in time".into())),
+        Err(_) => Err(Unavailable("the database request timed out".into())),
     }
 }
 
 /// The error for a failed call.
 pub(crate) fn unavailable(error: &sqlx::Error) -> Unavailable {
     let text = match class(error).as_deref() {
-        Some("53") => format!("the database has no room: {}", text(error)),
+        Some("53") => format!("the database is out of resources: {}", text(error)),
         Some("57") => format!("the database is stopping or too busy: {}", text(error)),
         Some("25") => format!("the database cannot be written to: {}", text(error)),
-        _ => format!("the database does not answer: {}", text(error)),
+        _ => format!("the database request failed: {}", text(error)),
     };
     Unavailable(text)
 }

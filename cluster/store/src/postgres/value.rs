@@ -40,7 +40,7 @@ pub(crate) fn bind_column<'v>(into: &mut PgArguments, kind: Kind, values: impl I
                 .map(|value| match value {
                     Value::Integer(number) => Some(*number),
                     Value::Null => None,
-                    Value::Text(_) | Value::Blob(_) => unreachable!("the column is one of numbers"),
+                    Value::Text(_) | Value::Blob(_) => unreachable!("the column holds integers"),
                 })
                 .collect::<Vec<Option<i64>>>(),
         ),
@@ -50,7 +50,7 @@ pub(crate) fn bind_column<'v>(into: &mut PgArguments, kind: Kind, values: impl I
                     Value::Text(text) => Some(text.as_bytes()),
                     Value::Blob(bytes) => Some(bytes.as_ref()),
                     Value::Null => None,
-                    Value::Integer(_) => unreachable!("the column is one of bytes"),
+                    Value::Integer(_) => unreachable!("the column holds bytes"),
                 })
                 .collect::<Vec<Option<&[u8]>>>(),
         ),
@@ -65,7 +65,7 @@ impl Columns for PgRow {
 
     fn text(&self, at: usize) -> Result<Option<&str>, Malformed> {
         let bytes = self.blob(at)?;
-        bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| malformed(at, "is no text"))).transpose()
+        bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| malformed(at, "is not valid UTF-8"))).transpose()
     }
 
     fn blob(&self, at: usize) -> Result<Option<&[u8]>, Malformed> {

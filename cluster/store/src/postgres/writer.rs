@@ -135,7 +135,7 @@ impl Writer {
             return Ok(());
         }
         if needed > DRAWN {
-            let text = format!("a group of writes is about {needed} rows");
+            let text = format!("a group of writes needs too many rows: {needed}");
             return Err(Trouble { text, kind: TroubleKind::World, reconnect: false });
         }
         let (patience, connection) = self.connection().await?;
@@ -190,7 +190,7 @@ impl Hand for Writer {
             // Another host acquired a shard: read the range ids again.
             self.view = View::default();
         }
-        let text = "shards of the group change hands again and again".into();
+        let text = "shards of the group keep changing owner".into();
         Err(Trouble { text, kind: TroubleKind::World, reconnect: false })
     }
 
@@ -228,7 +228,7 @@ async fn connect<'c>(
         Some(session) => session,
         None => {
             let refused = |text| Trouble { text, kind: TroubleKind::World, reconnect: true };
-            let failed = |text| refused(format!("the database does not answer: {text}"));
+            let failed = |text| refused(format!("the database request failed: {text}"));
             let mut connection = trouble::connect(&options.connecting()).await.map_err(failed)?;
             let settings = session::writing(options);
             reading(options.patience(), session::prepare(&mut connection, settings)).await?;

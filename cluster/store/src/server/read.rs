@@ -211,7 +211,8 @@ pub(crate) async fn tasks<D: Database>(
     values.add(number(limit));
     let tasks = database.ask(TASKS, values, |row| {
         let (key, body) = table::task::read(row)?;
-        stored_task::decode(category, key, body).ok_or_else(|| table::malformed(2, "no task of this release"))
+        stored_task::decode(category, key, body)
+            .ok_or_else(|| table::malformed(2, "is not a task known to this release"))
     });
     tasks.await
 }

@@ -19,13 +19,13 @@ pub enum Found {
 pub(crate) fn known(options: &impl fmt::Display, found: Found, version: i64) -> Result<i64, Failed> {
     match found {
         Found::Ours(found) if found > version => Err(Failed(format!(
-            "{options} has schema version {found} and this program knows versions up to {version}: it was prepared by \
-             a newer release, use that one or a newer"
+            "{options} has schema version {found} and this binary supports versions up to {version}: it was \
+                 prepared by a newer release, use that release or a later one"
         ))),
         Found::Ours(found) if found == version => Ok(found),
         Found::Ours(found) => Err(Failed(format!(
-            "{options} has schema version {found} and this program needs version {version}: run meridian schema update \
-             --store URL"
+            "{options} has schema version {found} and this binary needs version {version}: run meridian schema \
+                 update --store URL"
         ))),
         Found::Empty => Err(Failed(format!("{options} has no tables yet: run meridian schema setup --store URL"))),
         Found::Foreign => Err(Failed(format!("{options} holds tables of another program"))),

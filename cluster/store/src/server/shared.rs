@@ -340,7 +340,7 @@ pub(crate) async fn life<D: Database>(database: &D, primary: &Primary) -> Result
     let life = (before + i64::from(primary::is_copy(&marks, noted))).max(primary.first_life());
     if life != before {
         set_counter(&mut connection, Counter::Life, life).await?;
-        tracing::warn!(life, "the database is another one than before, with the same tables: it is taken for a backup");
+        tracing::warn!(life, "the database is a copy of the one last opened: treating it as restored from a backup");
     }
     for (counter, value) in marks.iter().filter_map(|mark| Some((mark.counter, mark.value?))) {
         // Another starting process may be waiting for this row and must find it afterwards, so it is never deleted.

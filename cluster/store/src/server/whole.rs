@@ -92,7 +92,7 @@ impl<D: Database> Database for Snapshot<D> {
         _: Statement,
         _: impl Fn(&Self::Row) -> Result<T, Malformed> + Send,
     ) -> Result<Vec<T>, Unavailable> {
-        Err(Unavailable("a snapshot has no lists".into()))
+        Err(Unavailable("a snapshot does not support visibility queries".into()))
     }
 
     async fn begin(&self) -> Result<D::Connection, Trouble> {

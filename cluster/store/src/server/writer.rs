@@ -72,7 +72,7 @@ pub(crate) async fn connect<C>(hand: &mut impl Hand, options: &Options<C>) -> Re
     loop {
         match hand.beat().await {
             Err(trouble) if trouble.text == IN_USE && Instant::now() < until => {
-                tracing::info!("{options} is in use by another process; waiting, for that one may be gone");
+                tracing::info!("{options} is in use by another process; waiting in case that process is gone");
             }
             done => return done,
         }
@@ -130,7 +130,7 @@ async fn write(hand: &mut impl Hand, group: Vec<Member>) {
                 if trouble.kind == TroubleKind::Rows && group.len() > 1 {
                     parts.extend(group.into_iter().map(|member| vec![member]));
                 } else {
-                    tracing::warn!(error = trouble.text, members = group.len(), "a write was not carried out");
+                    tracing::warn!(error = trouble.text, members = group.len(), "a write failed");
                     group.into_iter().for_each(|member| member.refuse(&trouble));
                 }
             }
@@ -165,8 +165,8 @@ pub(crate) fn acquired(group: &[Member], taken: &BTreeMap<ShardId, (RangeId, byt
     let mut left = wanted(group);
     let outcomes = group.iter().map(|member| {
         let shard = member_shard(member);
-        let (range, state) = taken.get(&shard).expect("every shard is answered");
-        let left = left.get_mut(&shard).expect("it was wanted");
+        let (range, state) = taken.get(&shard).expect("every shard was acquired");
+        let left = left.get_mut(&shard).expect("the shard was requested");
         *left -= rise(member);
         Outcome::Acquired((RangeId(range.0 - *left), state.clone()))
     });

@@ -108,8 +108,10 @@ pub async fn open_tuned(location: &Location, tuning: &Tuning, spawner: &Spawner)
         }
         Location::Memory => {
             let options = quiet(SqliteConnectOptions::new().in_memory(true));
-            let mut connection =
-                options.connect().await.map_err(|error| Failed(format!("memory cannot be opened: {error}")))?;
+            let mut connection = options
+                .connect()
+                .await
+                .map_err(|error| Failed(format!("the in-memory database cannot be opened: {error}")))?;
             schema::migrate(&mut connection, schema::Found::Empty, Path::new("memory")).await?;
             (connection, None, None)
         }
@@ -117,7 +119,7 @@ pub async fn open_tuned(location: &Location, tuning: &Tuning, spawner: &Spawner)
     let life = match location {
         Location::File(path) => place::life(&mut connection, &Place::of(path)?)
             .await
-            .map_err(|trouble| Failed(format!("the database cannot say which life it lives: {}", trouble.text)))?,
+            .map_err(|trouble| Failed(format!("the store incarnation cannot be determined: {}", trouble.text)))?,
         Location::Memory => Life::FIRST,
     };
     let numbers = numbers(&mut connection)
@@ -236,7 +238,7 @@ async fn connect(path: &Path, tuning: &Tuning) -> Result<(SqliteConnection, Sqli
 /// The file is missing, is not ours, is in use, or cannot be written.
 pub async fn restored(path: &Path) -> Result<i64, Failed> {
     if !path.exists() {
-        return Err(Failed(format!("{} is not there", path.display())));
+        return Err(Failed(format!("{} does not exist", path.display())));
     }
     let _lock = lock(path)?;
     let (mut connection, _) = connect(path, &Tuning::default()).await?;

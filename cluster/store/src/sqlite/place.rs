@@ -27,7 +27,7 @@ pub(crate) struct Place {
 impl Place {
     /// Read the identity of a file.
     pub(crate) fn of(path: &Path) -> Result<Self, Failed> {
-        let failed = |error: std::io::Error| Failed(format!("{} cannot be looked at: {error}", path.display()));
+        let failed = |error: std::io::Error| Failed(format!("{} cannot be inspected: {error}", path.display()));
         let file = std::fs::metadata(path).map_err(failed)?;
         let made = file.created().ok().and_then(|made| made.duration_since(std::time::UNIX_EPOCH).ok());
         Ok(Self { device: file.dev(), file: file.ino(), made: made.unwrap_or_default().as_nanos() })
@@ -77,7 +77,10 @@ pub(crate) async fn life(connection: &mut SqliteConnection, place: &Place) -> Re
         };
         if !is_the_same {
             life += 1;
-            tracing::warn!(life, "the database is another file than before: it is taken for a backup");
+            tracing::warn!(
+                life,
+                "the database is a different file than the one last opened: treating it as restored from a backup"
+            );
         }
         let mut script = Script::default();
         put_counter(&mut script, Counter::Life, life);

@@ -130,7 +130,7 @@ const LAST_READS: Duration = Duration::from_secs(5);
 
 /// The error for a failed read.
 pub(crate) fn unavailable(error: sqlx::Error) -> Unavailable {
-    Unavailable(format!("the database does not answer: {error}"))
+    Unavailable(format!("the database request failed: {error}"))
 }
 
 macro_rules! run {
@@ -325,7 +325,7 @@ pub(crate) async fn tasks(
     let read = reader.all(TASKS, values, |_, row| {
         let (key, body) = table::task::read(&row)?;
         let task = stored_task::decode(category, key, body);
-        tasks.push(task.ok_or_else(|| table::malformed(2, "no task of this release"))?);
+        tasks.push(task.ok_or_else(|| table::malformed(2, "is not a task known to this release"))?);
         Ok(())
     });
     read.await.map_err(unavailable)?;

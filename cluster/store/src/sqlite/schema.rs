@@ -106,8 +106,8 @@ pub(crate) async fn inspect(connection: &mut SqliteConnection, path: &Path) -> R
     match (application, version, tables) {
         (0, 0, 0) => Ok(Found::Empty),
         (APPLICATION, version, _) if version > VERSION => Err(Failed(format!(
-            "{path} has schema version {version} and this program knows versions up to {VERSION}: \
-             it was written by a newer release, use that one or a newer"
+            "{path} has schema version {version} and this binary supports versions up to {VERSION}: it was \
+                 written by a newer release, use that release or a later one"
         ))),
         (APPLICATION, version, _) if version >= 1 => Ok(Found::Ours(version)),
         _ => Err(Failed(format!("{path} is a database of another program (its application id is {application})"))),

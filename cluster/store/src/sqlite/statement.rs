@@ -188,7 +188,7 @@ impl Runner {
                 Ok(Some(Either::Left(_))) => done += 1,
                 Ok(Some(Either::Right(_))) => {}
                 Ok(None) => {
-                    assert_eq!(done, statements, "every statement was carried out");
+                    assert_eq!(done, statements, "every statement was executed");
                     return Ok(());
                 }
                 Err(error) => return Err(Stopped { error, committing: commits && done + 1 >= statements }),

@@ -90,7 +90,7 @@ impl Writer {
                     if trouble.kind == TroubleKind::Rows && group.len() > 1 {
                         parts.extend(group.into_iter().map(|member| vec![member]));
                     } else {
-                        tracing::warn!(error = trouble.text, members = group.len(), "a write was not carried out");
+                        tracing::warn!(error = trouble.text, members = group.len(), "a write failed");
                         group.into_iter().for_each(|member| member.refuse(&trouble));
                     }
                 }
@@ -161,7 +161,7 @@ impl Writer {
         for (at, (workflow, run)) in wanted.iter().enumerate() {
             let key = table::name::Key { workflow: workflow.clone(), run: *run };
             table::Key::bind(&key, values.add(at as i64));
-            let known = self.view.workflows.get_mut(workflow).expect("made by the caller");
+            let known = self.view.workflows.get_mut(workflow).expect("inserted by the caller");
             match run {
                 None => known.pointer = Some(None),
                 Some(run) => {
@@ -184,7 +184,7 @@ impl Writer {
             let at = column::<i64>(&row, 0)?;
             let (workflow, run) =
                 usize::try_from(at).ok().and_then(|at| wanted.get(at)).expect("an index that was bound");
-            let known = self.view.workflows.get_mut(workflow).expect("made by the caller");
+            let known = self.view.workflows.get_mut(workflow).expect("inserted by the caller");
             let stored = match column::<Option<i64>>(&row, 3)? {
                 Some(record) => Some(StoredRun {
                     record: RecordVersion(record),
@@ -258,8 +258,10 @@ async fn complete(connection: &mut SqliteConnection) {
     let emptied = connection.fetch_one("PRAGMA wal_checkpoint(TRUNCATE)").await;
     match emptied.and_then(|row| column::<i64>(&row, 0)) {
         Ok(0) => {}
-        Ok(_) => tracing::warn!("another program reads the database: what was written last is in the log beside it"),
-        Err(error) => tracing::warn!(%error, "what was written last is in the log beside the database"),
+        Ok(_) => tracing::warn!("another program is reading the database: the latest writes remain in its WAL file"),
+        Err(error) => {
+            tracing::warn!(%error, "the final checkpoint failed: the latest writes remain in the database's WAL file")
+        }
     }
 }
 
@@ -299,7 +301,7 @@ fn trouble(error: &sqlx::Error, committing: bool) -> Trouble {
     let text = match code.map(|code| code & 0xff) {
         Some(5 | 6) => "the database is locked by another program".to_owned(),
         Some(13) => "the disk that holds the database is full".to_owned(),
-        _ => format!("the database does not answer: {error}"),
+        _ => format!("the database request failed: {error}"),
     };
     Trouble { text, kind, reconnect: code.is_none() || kind == TroubleKind::Unknown }
 }

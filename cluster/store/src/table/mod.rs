@@ -150,7 +150,7 @@ pub(crate) trait Column: Sized {
 
     /// Read the value from a row. Null is an error unless this type can represent it.
     fn required(row: &impl Columns, at: usize) -> Result<Self, Malformed> {
-        Self::take(row, at)?.ok_or_else(|| malformed(at, "is empty"))
+        Self::take(row, at)?.ok_or_else(|| malformed(at, "is null"))
     }
 }
 
@@ -211,8 +211,8 @@ pub(crate) fn bytes(row: &impl Columns, at: usize) -> Result<Bytes, Malformed> {
 
 /// Read a column as a 16-byte id.
 pub(crate) fn sixteen(row: &impl Columns, at: usize) -> Result<[u8; 16], Malformed> {
-    let bytes = row.blob(at)?.ok_or_else(|| malformed(at, "is empty"))?;
-    bytes.try_into().map_err(|_| malformed(at, "an id has sixteen bytes"))
+    let bytes = row.blob(at)?.ok_or_else(|| malformed(at, "is null"))?;
+    bytes.try_into().map_err(|_| malformed(at, "is not a 16-byte id"))
 }
 
 /// The error for a column with an invalid value.

@@ -73,7 +73,9 @@ pub fn decode(token: &[u8], query: &Query) -> Result<Option<After>, String> {
     if token.is_empty() {
         return Ok(None);
     }
-    read(token, query).map(Some).ok_or_else(|| "invalid page token: it belongs to no list with this query".to_owned())
+    read(token, query)
+        .map(Some)
+        .ok_or_else(|| "invalid page token: it does not belong to a list with this query".to_owned())
 }
 
 fn read(token: &[u8], query: &Query) -> Option<After> {

@@ -59,7 +59,7 @@ impl SearchIndex {
         let indexes = self.accepted(answer)?;
         let only = indexes.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
         let version = only.and_then(|index| index["mappings"]["_meta"]["meridian"].as_i64());
-        version.map(Some).ok_or_else(|| self.trouble("it has the mapping of another program"))
+        version.map(Some).ok_or_else(|| self.trouble("it has the mapping of another application"))
     }
 
     /// Creates the index with this many copies of each document, unless it exists.
@@ -92,7 +92,7 @@ impl SearchIndex {
             match self.version().await? {
                 Some(VERSION) => self.is_checked.store(true, Relaxed),
                 Some(other) => {
-                    return Err(self.trouble(format!("it has version {other}, and this program knows {VERSION}")));
+                    return Err(self.trouble(format!("it has version {other}, and this binary supports {VERSION}")));
                 }
                 None => return Err(self.trouble("it does not exist: run meridian schema setup --store URL")),
             }
@@ -115,7 +115,7 @@ impl SearchIndex {
             let answer = self.accepted(answer)?;
             let sent = actions.len();
             let items = answer["items"].as_array().filter(|items| items.len() == sent);
-            let items = items.ok_or_else(|| self.trouble("it answers a part of a bulk"))?;
+            let items = items.ok_or_else(|| self.trouble("its bulk response is incomplete"))?;
             let outcome = |at: usize| items[at].get("index").unwrap_or(&items[at]["delete"]);
             // Deleting a missing document is not an error.
             let is_done =
@@ -187,7 +187,7 @@ impl SearchIndex {
     }
 
     fn understood<T>(&self, answer: Option<T>) -> Result<T, VisibilityError> {
-        answer.ok_or_else(|| VisibilityError::Unavailable(self.trouble("its answer cannot be read")))
+        answer.ok_or_else(|| VisibilityError::Unavailable(self.trouble("its response cannot be read")))
     }
 }
 

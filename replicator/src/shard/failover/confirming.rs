@@ -178,15 +178,18 @@ impl Shard {
     /// once.
     pub(in crate::shard) fn end_overdue_confirmations(&mut self, now: Timestamp) {
         for request in self.failover.confirmations.take_due(now) {
-            self.refuse_unconfirmed(request, "the other cluster that has to confirm it does not answer");
+            self.refuse_unconfirmed(request, "the synchronous replica did not confirm it in time");
         }
     }
 
     fn refuse_unconfirmed(&mut self, request: RequestId, why: &str) {
-        self.storage.refuse(request, Failure::Unavailable(format!("it is written here, but {why}; try again")));
+        self.storage.refuse(
+            request,
+            Failure::Unavailable(format!("the write is durable in this cluster, but {why}; try again")),
+        );
     }
 }
 
-const TAKEN_OVER: &str = "another cluster took over meanwhile";
+const TAKEN_OVER: &str = "another cluster has taken over the namespace";
 /// How long a reply is held for a synchronous replica. Callers' deadlines are usually at least as long.
 const PATIENCE: Duration = Duration::from_secs(5);

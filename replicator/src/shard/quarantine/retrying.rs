@@ -59,7 +59,7 @@ impl Shard {
     /// is sent once they are removed, and lists those that were found.
     pub fn skip_quarantined(&mut self, id: RequestId, tasks: &[TaskId]) {
         if !self.is_ready() {
-            let failure = Failure::Unavailable("the shard is being taken over; try again".into());
+            let failure = Failure::Unavailable("the shard is being acquired; try again".into());
             return self.storage.refuse(id, failure);
         }
         let named: BTreeSet<TaskKey> = tasks.iter().map(|task| quarantine_key(*task)).collect();
@@ -157,7 +157,7 @@ impl Shard {
     pub(in crate::shard) fn on_quarantined(&mut self, task: HistoryTask) {
         let TaskKind::Quarantined(quarantined) = task.kind else { return };
         self.quarantine.writing.remove(&task.key);
-        let waits = || "it waits behind another task of its run".to_string();
+        let waits = || "blocked behind an earlier task of its run".to_string();
         let reason = if quarantined.reason.is_empty() { waits() } else { quarantined.reason };
         let run = (task.run != unknown_run()).then_some(task.run);
         self.report(Report::Refused { from: quarantined.cluster, task: quarantined.source, run, reason });

@@ -194,7 +194,7 @@ impl Turn {
             Admission::Apply => self.decide(draft, Work::Incoming(arrival)),
             Admission::Skipped => {}
             Admission::Wait(Earlier::Fetch(run)) => {
-                fetching.get_mut(&run).expect("the fetch is under way").waiting.push_back(*arrival);
+                fetching.get_mut(&run).expect("the fetch is in flight").waiting.push_back(*arrival);
             }
             Admission::Wait(Earlier::Quarantine) => self.behind.push(*arrival),
             Admission::Late => {

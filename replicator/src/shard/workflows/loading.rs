@@ -51,7 +51,7 @@ impl Shard {
                 Ok(run)
                     if run.state.execution.phase == RunPhase::Running && slot.current != Some(run.state.run.run) =>
                 {
-                    Some(alloc::format!("run {} runs and is not the current one", run.state.run.run))
+                    Some(alloc::format!("run {} is running but is not the current run", run.state.run.run))
                 }
                 Ok(run) => {
                     slot.runs.insert(run.state.run.run, Box::new(run));
@@ -75,7 +75,7 @@ impl Shard {
             | Loaded::Runs(_)
             | Loaded::Backlog(_)
             | Loaded::PeerHistory(_)
-            | Loaded::PeerNotFound => Some("an answer to another question".into()),
+            | Loaded::PeerNotFound => Some("the result does not match the read".into()),
         };
         match problem {
             None => {

@@ -143,7 +143,7 @@ impl Slot {
             }
             _ if end != reading.stretch.end => Err(format!("events from {end} are missing")),
             _ => {
-                let Reading { stretch, batches, .. } = self.reading.take().expect("looked at above");
+                let Reading { stretch, batches, .. } = self.reading.take().expect("checked above");
                 self.read.insert(stretch, batches);
                 Ok(None)
             }

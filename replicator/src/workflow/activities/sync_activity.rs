@@ -37,7 +37,7 @@ pub fn apply(state: &mut MutableState, sync: &SyncActivityTaskAttributes, change
     if theirs.age(known).is_lt() && !prevails || theirs.matches(known) {
         return false;
     }
-    let activity = state.activities.table.get_mut(&scheduled).expect("it was there");
+    let activity = state.activities.table.get_mut(&scheduled).expect("the activity was found above");
     activity.version = theirs.version;
     activity.attempt = theirs.attempt;
     activity.scheduled_time = theirs.scheduled_time;

@@ -201,7 +201,7 @@ fn is_shared(draft: &Draft<'_>, id: RunId, shared: &BTreeSet<EventId>, origin: O
 
 /// Reapply another workflow's response, or the close of a child, to the new run.
 fn give_news(draft: &mut Draft<'_>, id: RunId, begun: EventId, news: TieNews, event: HistoryEvent) {
-    let mut transition = draft.transition(id).expect("the reset has made it");
+    let mut transition = draft.transition(id).expect("the reset created the run");
     let Some(tie) = transition.run.state.ties.table.get(&begun) else { return };
     let started = match &tie.what {
         What::Child(child) => child.started,
@@ -217,7 +217,7 @@ fn give_news(draft: &mut Draft<'_>, id: RunId, begun: EventId, news: TieNews, ev
 fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &HistoryEvent) {
     let Some(attributes) = event.attributes.clone() else { return };
     if event::of_operation(&attributes).is_some() {
-        draft.transition(id).expect("the reset has made it").hear_again(event);
+        draft.transition(id).expect("the reset created the run").hear_again(event);
         return;
     }
     let kind = event_type(&attributes).unwrap_or_default();
@@ -227,7 +227,7 @@ fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &Histor
         links.push(origin.link(&draft.namespace.name, draft.key.workflow.as_str(), kind));
     }
     let meta = EventMeta { user_metadata: event.user_metadata.clone(), links };
-    let mut transition = draft.transition(id).expect("the reset has made it");
+    let mut transition = draft.transition(id).expect("the reset created the run");
     // The input may have been accepted before the reset point, or delivered to two runs of the chain.
     let is_known = match &attributes {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {
@@ -266,7 +266,8 @@ fn fail_workflow_task(
     if !is_started(transition) {
         start_pending(transition, NO_REQUEST, SERVER);
     }
-    let task = transition.run.state.workflow_task.pending.clone().expect("it was looked at before");
+    let task =
+        transition.run.state.workflow_task.pending.clone().expect("the reset checked that a workflow task is pending");
     record_transient(transition, &task);
     let started = task.started.map_or(EventId::NONE, |start| start.event);
     let failure = FailureMessage {

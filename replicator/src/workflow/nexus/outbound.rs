@@ -75,7 +75,7 @@ fn receiver(callback: &Callback) -> Option<&callback::Nexus> {
 /// Build a request that [`wanted`] lists.
 #[must_use]
 pub fn request(state: &MutableState, namespace: &Namespace, purpose: Purpose, now: Timestamp) -> Outbound {
-    let pending = |scheduled| state.operations.get(scheduled).expect("it is wanted");
+    let pending = |scheduled| state.operations.get(scheduled).expect("the request is pending");
     match purpose {
         Purpose::Start(scheduled) => {
             let pending = pending(scheduled);
@@ -102,7 +102,7 @@ pub fn request(state: &MutableState, namespace: &Namespace, purpose: Purpose, no
             Outbound::Cancel { operation: pending.scheduled.clone(), token: pending.token().unwrap_or_default().into() }
         }
         Purpose::Callback(number) => {
-            let callback = state.callbacks.table.get(&number).expect("it is wanted");
+            let callback = state.callbacks.table.get(&number).expect("the request is pending");
             let to = receiver(callback).cloned().unwrap_or_default();
             let began = match callback.request_id.as_str() {
                 "" => event(EventId::FIRST, EventType::WorkflowExecutionStarted),

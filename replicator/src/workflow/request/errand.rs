@@ -102,7 +102,7 @@ fn meant(draft: &Draft<'_>, request: &Request, from: &Sender, child_only: bool) 
     }
     let run = find::run(draft, request)?;
     if child_only && !is_parent(&draft.runs[&run].state, from) {
-        return Err(Failure::NotFound("the workflow is no child of the sender".into()));
+        return Err(Failure::NotFound("the workflow is not a child of the sender".into()));
     }
     Ok(run)
 }
@@ -185,7 +185,7 @@ fn tell_again(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result
         }
         last = next;
     };
-    let run = draft.runs.get_mut(&last).expect("it was looked at");
+    let run = draft.runs.get_mut(&last).expect("the run was just read");
     if close.lost {
         // The winning run was removed, or has not reached this cluster yet.
         let is_coming = *draft.current == Some(last) && run.state.local.gave_way.is_none();
@@ -221,7 +221,7 @@ fn child_closed(
     };
     // The parent ran in a cluster that this cluster does not yet know to be active. The child must retry.
     if draft.namespace.failover_version < begun.version {
-        return Err(Failure::Unavailable("this cluster has not heard of the namespace's last failover".into()));
+        return Err(Failure::Unavailable("this cluster has not yet received the namespace's latest failover".into()));
     }
     let is_sender =
         |child: &Child| from.execution.as_ref().is_some_and(|it| it.workflow_id == child.attributes.workflow_id);

@@ -204,7 +204,7 @@ fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Han
         | Call::DescribeActivityExecution
         | Call::DescribeOperation
         | Call::Divergence
-        | Call::Fates(_) => unreachable!("they were answered above"),
+        | Call::Fates(_) => unreachable!("these calls were handled above"),
     };
     response.map(Handled::Answered)
 }

@@ -156,7 +156,9 @@ pub fn check(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
     let kind = ExecutionKind::of_id(&request.workflow_id);
     if kind != ExecutionKind::Workflow {
         let (prefix, whose) = (kind.prefix(), kind.plural());
-        return Err(Failure::InvalidArgument(format!("workflow ids that begin with {prefix} are those of {whose}")));
+        return Err(Failure::InvalidArgument(format!(
+            "workflow ids that begin with {prefix} are reserved for {whose}"
+        )));
     }
     let times = [
         ("WorkflowExecutionTimeoutSeconds", &request.workflow_execution_timeout),

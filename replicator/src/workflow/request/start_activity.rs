@@ -45,7 +45,7 @@ pub(super) fn handle(
         None => {
             if transition.follow_rules(scheduled) {
                 return Err(match transition.activity(scheduled).is_some_and(Activity::waits_for_worker) {
-                    true => Failure::Unavailable("a workflow rule holds the activity back".into()),
+                    true => Failure::Unavailable("a workflow rule is blocking the activity".into()),
                     false => find::no_activity(),
                 });
             }

@@ -73,7 +73,7 @@ fn message(update: &Request, started: EventId) -> Message {
     Message {
         id: format!("{id}/request"),
         protocol_instance_id: id.into(),
-        body: Some(Any::from_msg(update).expect("a buffer grows")),
+        body: Some(Any::from_msg(update).expect("encoding into a growable buffer cannot fail")),
         sequencing_id: Some(SequencingId::EventId(started.previous().0)),
     }
 }

@@ -156,7 +156,8 @@ impl Draft<'_> {
         };
         let attributes = Attributes::WorkflowExecutionStartedEventAttributes(started);
         let event = born(at, self.task_ids.next(), attributes, meta);
-        let state = MutableState::begin(key, branch, request_id, &event).expect("the start that we wrote is a start");
+        let state =
+            MutableState::begin(key, branch, request_id, &event).expect("a locally written start event is valid");
         let changes = Changes {
             events: [event].into(),
             created: true,

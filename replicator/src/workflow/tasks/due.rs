@@ -114,7 +114,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
         }
         TimerTask::RunTimeout => time_out_run(draft, run),
         TimerTask::ExecutionTimeout => time_out_chain(&mut transition),
-        TimerTask::Retention | TimerTask::Archive => unreachable!("answered above"),
+        TimerTask::Retention | TimerTask::Archive => unreachable!("handled above"),
     };
     if changed && let Some(guarded) = guarded {
         // There is no caller to reply to. Anything watching the run sees that it closed.

@@ -106,7 +106,7 @@ impl Draft<'_> {
         for (id, run) in self.runs.iter() {
             let is_current = *self.current == Some(*id);
             match run.state.execution.phase {
-                Phase::Running => assert!(is_current, "run {id} runs and is not current"),
+                Phase::Running => assert!(is_current, "run {id} is running but not current"),
                 Phase::Zombie => assert!(!is_current, "run {id} is current and a zombie"),
                 Phase::Closed(_) => {}
             }

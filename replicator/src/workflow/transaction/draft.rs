@@ -286,7 +286,7 @@ impl Draft<'_> {
     /// [`Failure::FailedPrecondition`], naming a cluster that does not.
     pub fn require_known(&self, feature: Feature) -> Result<(), Failure> {
         let Some(cluster) = lacks(self.namespace, self.topology, self.announced, feature) else { return Ok(()) };
-        let text = format!("cluster {cluster} of the namespace does not know {feature} yet: upgrade it");
+        let text = format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it");
         Err(Failure::FailedPrecondition(text))
     }
 

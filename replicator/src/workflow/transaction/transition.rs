@@ -71,7 +71,7 @@ impl Transition<'_> {
         let batch = changes.events.first().map_or(id, event::id);
         let event = born(At { event: id, batch, time, version: self.version }, self.task_ids.next(), attributes, meta);
         if let Err(error) = state.apply(&event, batch) {
-            panic!("an event of ours does not apply: {error}: {event:?}");
+            panic!("a locally written event does not apply: {error}: {event:?}");
         }
         changes.note(&event);
         changes.changed = true;
@@ -136,7 +136,7 @@ impl Transition<'_> {
         }
         let (mut started, mut children) = (BTreeMap::new(), BTreeMap::new());
         for mut event in in_order_of_flush(core::mem::take(&mut self.run.state.local.buffered)) {
-            let attributes = event.attributes.as_mut().expect("what we buffered has attributes");
+            let attributes = event.attributes.as_mut().expect("a buffered event has attributes");
             // The caller sent the same update to both clusters, and the worker has already accepted the copy sent here.
             if event::brings_update(attributes).is_some_and(|id| self.update_known(id)) {
                 continue;
@@ -151,7 +151,7 @@ impl Transition<'_> {
             let starts = event::starts_activity(attributes);
             let time = event.event_time.map_or(self.now, Timestamp::from);
             let meta = EventMeta { user_metadata: event.user_metadata, links: event.links };
-            let attributes = event.attributes.expect("what we buffered has attributes");
+            let attributes = event.attributes.expect("a buffered event has attributes");
             let id = self.record_event(time, attributes, meta);
             if let Some(scheduled) = starts {
                 started.insert(scheduled, id);
@@ -344,7 +344,7 @@ impl Changes {
 
 /// Build an event that this cluster writes.
 pub(in crate::workflow) fn born(at: At, task_id: TaskId, attributes: Attributes, meta: EventMeta) -> HistoryEvent {
-    let kind = event::event_type(&attributes).expect("we write no events that we cannot apply");
+    let kind = event::event_type(&attributes).expect("only supported event types are written");
     HistoryEvent {
         event_id: at.event.0,
         event_time: Some(at.time.into()),

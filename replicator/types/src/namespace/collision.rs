@@ -139,7 +139,7 @@ impl fmt::Display for Collision {
         if self.is_active_there {
             write!(f, "make {from} the active cluster of the one in {from}, by force; then ")?;
         }
-        write!(f, "leave {to} out of its clusters, and use another name for what both are to have")
+        write!(f, "remove {to} from its clusters, and use another name for the namespace that both should share")
     }
 }
 

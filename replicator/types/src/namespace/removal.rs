@@ -34,7 +34,7 @@ pub fn remove(
     }
     if !old.is_active_in(federation.topology.current()) {
         return Err(Refusal::FailedPrecondition(format!(
-            "namespace {} is active in cluster {}: delete it there, or move it here first",
+            "namespace {} is active in cluster {}: delete it there, or fail it over to this cluster first",
             old.name, old.active
         )));
     }

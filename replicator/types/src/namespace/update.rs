@@ -210,7 +210,7 @@ fn set_clusters(namespace: &mut Namespace, config: &NamespaceReplicationConfig) 
         return Ok(false);
     }
     if config.clusters.iter().any(|cluster| cluster.replication_ramp_duration.is_some()) {
-        let text = "replication_config.clusters.replication_ramp_duration: connecting gradually is not built";
+        let text = "replication_config.clusters.replication_ramp_duration: gradual connection is not implemented";
         return Err(Refusal::Unimplemented(text.to_string()));
     }
     namespace.clusters = distinct(config.clusters.iter().map(|cluster| cluster.cluster_name.as_str()));
@@ -409,7 +409,7 @@ mod tests {
                     clusters(r).clusters = cluster_list(&["a"]);
                     clusters(r).clusters[0].replication_ramp_duration = Some(seconds(1));
                 },
-                "replication_config.clusters.replication_ramp_duration: connecting gradually is not built",
+                "replication_config.clusters.replication_ramp_duration: gradual connection is not implemented",
             ),
         ];
         for (title, edit, refusal) in cases {

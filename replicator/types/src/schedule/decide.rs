@@ -244,7 +244,7 @@ impl Decision<'_> {
                     self.state.refused += 1;
                     let nominal = action.nominal.map_or(Timestamp::ZERO, Timestamp::from);
                     let time = text_of(nominal);
-                    #[allow(deprecated, reason = "it is where callers look for what went wrong")]
+                    #[allow(deprecated, reason = "callers read errors from this field")]
                     let problem = &mut self.info().invalid_schedule_error;
                     *problem =
                         format!("the action of {time} was not started: {workflow} is in use, or cannot be started");

@@ -36,7 +36,7 @@ fn play(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usize> {
             break;
         }
     }
-    writeln!(out, "{played} seeds of {} conversations, {} went otherwise", all.len(), wrong.len())?;
+    writeln!(out, "{played} seeds of {} conversations, {} differed from the recording", all.len(), wrong.len())?;
     Ok(wrong.len())
 }
 
@@ -52,7 +52,7 @@ fn play_drawn(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usiz
             break;
         }
     }
-    writeln!(out, "{played} drawn conversations, {wrong} broke a promise")?;
+    writeln!(out, "{played} generated conversations, {wrong} violated an invariant")?;
     Ok(wrong)
 }
 

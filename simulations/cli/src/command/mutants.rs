@@ -60,7 +60,7 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     let all = sites(&root, &folders, args.changed.as_deref())?;
     let seed = args.draw.unwrap_or_else(super::run::seed_of_now);
     let (count, sample) = (all.len(), draw(all, seed, args.sample));
-    writeln!(out, "{count} places for a mistake, of which seed {seed} draws {}", sample.len().min(args.sample))?;
+    writeln!(out, "{count} mutation sites, of which seed {seed} samples {}", sample.len().min(args.sample))?;
     out.flush()?;
     if sample.is_empty() {
         return Ok(Verdict::Kept);
@@ -97,7 +97,7 @@ pub(crate) fn mutants(args: &Mutants, out: &mut impl Write) -> anyhow::Result<Ve
     }
     report(&mutants, &found, out)?;
     let program = worlds.program.strip_prefix(&root).unwrap_or(&worlds.program);
-    writeln!(out, "\nTo play one of them: {}=NUMBER {} run", mutants::CHOSEN, program.display())?;
+    writeln!(out, "\nTo run one of them: {}=NUMBER {} run", mutants::CHOSEN, program.display())?;
     Ok(Verdict::Kept)
 }
 
@@ -160,7 +160,10 @@ impl Worlds {
         let printed = trials("--keep-going")?.run(0)?.printed;
         let mut except = String::new();
         for (seed, _) in printed.lines().filter_map(|line| line.strip_prefix("seed ")?.split_once(':')) {
-            writeln!(out, "the drawn conversation of seed {seed} is left out, because it breaks a promise anyway")?;
+            writeln!(
+                out,
+                "skipping the generated conversation of seed {seed}: it violates an invariant without a mutant"
+            )?;
             except += &format!(" --except={seed}");
         }
         trials(&except)
@@ -170,7 +173,7 @@ impl Worlds {
     /// them, and their baseline result.
     fn sound(&self, jobs: usize, first: u64, out: &mut impl Write) -> anyhow::Result<(Trials, Trial)> {
         let mut seeds: Vec<String> = (first..first.saturating_add(self.seeds)).map(|seed| seed.to_string()).collect();
-        writeln!(out, "each plays {} seeds from {first}", self.seeds)?;
+        writeln!(out, "each mutant runs {} seeds from {first}", self.seeds)?;
         let all = self.trials(&format!("--jobs {jobs} --keep-going"))?;
         loop {
             fs::write(self.folder.join(SEEDS), seeds.iter().flat_map(|seed| [seed, " nothing\n"]).collect::<String>())?;
@@ -180,7 +183,7 @@ impl Worlds {
             }
             let count = seeds.len();
             for broken in document(&trial)["broken"].as_array().into_iter().flatten() {
-                writeln!(out, "seed {} is left out, because it breaks {} anyway", broken["name"], broken["promise"])?;
+                writeln!(out, "skipping seed {}: it violates {} without a mutant", broken["name"], broken["promise"])?;
                 seeds.retain(|seed| broken["name"] != *seed);
             }
             ensure!(!seeds.is_empty() && seeds.len() < count, "the simulator fails without any mutant");
@@ -194,15 +197,15 @@ fn all_at_once(numbers: &[u32], trials: &Trials, jobs: usize) -> anyhow::Result<
     let work = || -> anyhow::Result<()> {
         while let Some(number) = numbers.get(next.fetch_add(1, Ordering::Relaxed)) {
             let trial = trials.run(*number)?;
-            ended.lock().expect("nobody panics with it").push((*number, trial));
+            ended.lock().expect("the lock is not poisoned").push((*number, trial));
         }
         Ok(())
     };
     thread::scope(|scope| {
         let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().expect("it does not panic"))
+        workers.into_iter().try_for_each(|worker| worker.join().expect("the worker does not panic"))
     })?;
-    Ok(ended.into_inner().expect("nobody panics with it"))
+    Ok(ended.into_inner().expect("the lock is not poisoned"))
 }
 
 fn of_worlds(trial: &Trial, sound: &Trial) -> Finder {
@@ -210,8 +213,8 @@ fn of_worlds(trial: &Trial, sound: &Trial) -> Finder {
         End::Well if document(trial)["trace"] == document(sound)["trace"] => Finder::Nobody(Effect::SameCourse),
         End::Well => Finder::Nobody(Effect::OtherCourse),
         End::Complains => Finder::Worlds(promise(trial)),
-        End::Crashes => Finder::Worlds("the simulator broke down".into()),
-        End::NeverEnds => Finder::Worlds("a world never ended".into()),
+        End::Crashes => Finder::Worlds("the simulator crashed".into()),
+        End::NeverEnds => Finder::Worlds("a world timed out".into()),
     }
 }
 
@@ -222,7 +225,7 @@ fn document(trial: &Trial) -> Value {
 
 /// The first violated invariant.
 fn promise(trial: &Trial) -> String {
-    document(trial)["broken"][0]["promise"].as_str().unwrap_or("something that it does not say").into()
+    document(trial)["broken"][0]["promise"].as_str().unwrap_or("an unnamed invariant").into()
 }
 
 fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mut impl Write) -> anyhow::Result<()> {
@@ -233,9 +236,9 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
     let percent = |part: usize| part * 100 / all;
     writeln!(
         out,
-        "\n{} mutants: drawn conversations find {drawn}, drawn worlds {worlds} more ({} % without written answers), \
-         written conversations {talks} more, their costs {costs} more ({} % by the simulator), \
-         unit tests {tests} more ({} % in all)",
+        "\n{} mutants: generated conversations find {drawn}, generated worlds {worlds} more ({} % without \
+             recorded responses), written conversations {talks} more, their costs {costs} more ({} % by the \
+             simulator), unit tests {tests} more ({} % in all)",
         mutants.len(),
         percent(worlds + drawn),
         percent(worlds + drawn + talks + costs),
@@ -251,12 +254,12 @@ fn report(mutants: &BTreeMap<u32, Site>, found: &BTreeMap<u32, Finder>, out: &mu
         writeln!(out, "{count:>5}  {promise}")?;
     }
     for (title, is_meant) in [
-        ("Found by written conversations, and by nothing that is drawn", Finder::Conversations),
-        ("Found by the costs of written conversations, and by no answer", Finder::Costs),
+        ("Found by written conversations, but by nothing generated", Finder::Conversations),
+        ("Found by the costs of written conversations, but by no response", Finder::Costs),
         ("Found by unit tests alone", Finder::Tests),
-        ("No promise broken, though worlds took another course", Finder::Nobody(Effect::OtherCourse)),
-        ("No promise broken, and every world took the same course", Finder::Nobody(Effect::SameCourse)),
-        ("No drawn world reached it", Finder::Nobody(Effect::Unreached)),
+        ("No invariant violated, but the traces differ", Finder::Nobody(Effect::OtherCourse)),
+        ("No invariant violated, and the traces are the same", Finder::Nobody(Effect::SameCourse)),
+        ("Not reached by any generated world", Finder::Nobody(Effect::Unreached)),
     ] {
         let here = mutants.iter().filter(|(number, _)| found.get(number) == Some(&is_meant));
         let mut lines: Vec<_> =

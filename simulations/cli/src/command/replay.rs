@@ -33,7 +33,7 @@ pub(crate) fn replay(args: &Replay, out: &mut impl Write) -> anyhow::Result<Verd
     let Some(violation) = &outcome.violation else {
         writeln!(
             out,
-            "{name} kept every promise for {:.6} s; {} happenings, trace {:016x}",
+            "{name}: no invariant violated in {:.6} s; {} events, trace {:016x}",
             outcome.elapsed.as_secs_f64(),
             text::number(outcome.happenings),
             outcome.hash,
@@ -50,7 +50,7 @@ pub(crate) fn which(which: &Which) -> anyhow::Result<Case> {
         let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
         return match Plans::read(&text) {
             Ok(plan) => Ok(Case::Plan(file.clone(), Box::new(plan))),
-            Err(problem) => bail!("{} is no plan: {problem}", file.display()),
+            Err(problem) => bail!("{} is not a valid plan: {problem}", file.display()),
         };
     }
     if let Some(name) = &which.scenario {

@@ -79,7 +79,7 @@ fn first_broken(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
         writeln!(out)?;
     }
     if let Some(showed) = first.case.note() {
-        writeln!(out, "{} failed before. It broke this promise: {showed}", first.case.title())?;
+        writeln!(out, "{} failed before. It violated this invariant: {showed}", first.case.title())?;
     }
     let outcome = first.case.run(true);
     text::broken(&first.case.name(), violation, &outcome, out)

@@ -34,18 +34,19 @@ pub(crate) fn shrink(args: &Shrink, out: &mut impl Write) -> anyhow::Result<Verd
             && let Some(outcome) = broken_conversation(seed, true)
             && let Some(violation) = &outcome.violation
         {
-            writeln!(out, "A conversation of {name} breaks a promise. It has no plan to shrink.\n")?;
+            writeln!(out, "A conversation of {name} violates an invariant. It has no plan to shrink.\n")?;
             text::broken(&name, violation, &outcome, out)?;
             return Ok(Verdict::Broken);
         }
-        writeln!(out, "{name} kept every promise: there is nothing to shrink")?;
+        writeln!(out, "{name} violated no invariant: there is nothing to shrink")?;
         return Ok(Verdict::Kept);
     };
     let file = args.out.clone().unwrap_or_else(|| file_of(&case));
     write(&file, &written::write(&shrunk.plan))?;
     writeln!(
         out,
-        "{name} breaks the same promise with {} of {} steps, {} of {} clusters and {} of {} s; {} worlds in {:.1} s",
+        "{name} violates the same invariant with {} of {} steps, {} of {} clusters and {} of {} s; {} worlds in \
+             {:.1} s",
         shrunk.plan.steps.len(),
         plan.steps.len(),
         shrunk.plan.clusters(),

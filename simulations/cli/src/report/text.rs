@@ -11,21 +11,21 @@ use crate::tally::Tally;
 pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     let (count, broken) = (tally.worlds.len() as u64, tally.broken().count() as u64);
     let kept = match broken {
-        0 => "every promise kept".to_owned(),
-        broken => format!("{} broke a promise", number(broken)),
+        0 => "no invariant violated".to_owned(),
+        broken => format!("{} violated an invariant", number(broken)),
     };
     writeln!(out, "{} worlds in {:.1} s, {kept}", number(count), tally.took.as_secs_f64())?;
     let (median, pace) = (tally.median(), tally.pace());
     writeln!(
         out,
-        "{} seeds/min; {} simulated s, {} a second of each core",
+        "{} seeds/min; {} simulated s, {} per core-second",
         number(pace.seeds_per_minute as u64),
         number(tally.simulated().as_secs()),
         number(pace.simulated_per_core_second as u64),
     )?;
     writeln!(
         out,
-        "median world: {} happenings, {} failovers, {} kinds of fault; trace {:016x}",
+        "median world: {} events, {} failovers, {} kinds of fault; trace {:016x}",
         number(median.happenings),
         median.failovers,
         median.faults,
@@ -37,7 +37,7 @@ pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     }
     let never = tally.never();
     if !never.is_empty() {
-        writeln!(out, "\nnever happened, and must")?;
+        writeln!(out, "\nrequired but never exercised")?;
         never.iter().try_for_each(|what| writeln!(out, "  {what}"))?;
     }
     writeln!(out)
@@ -45,7 +45,7 @@ pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
 
 /// Prints a violation. The name of the world is both the first and the last word.
 pub(crate) fn broken(name: &str, violation: &Violation, outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
-    writeln!(out, "{name} broke a promise after {:.6} s", violation.at.as_secs_f64())?;
+    writeln!(out, "{name} violated an invariant after {:.6} s", violation.at.as_secs_f64())?;
     writeln!(out, "  promise: {}", violation.promise)?;
     writeln!(out, "  found:   {}", violation.finding.text)?;
     if let Some(subject) = &violation.finding.subject {
@@ -53,7 +53,7 @@ pub(crate) fn broken(name: &str, violation: &Violation, outcome: &Outcome, out: 
     }
     let story = Story::of(outcome);
     let told = story.beginning.len() + story.end.len();
-    writeln!(out, "\n{told} of {} happenings tell the story:", number(outcome.happenings))?;
+    writeln!(out, "\n{told} of {} events are relevant:", number(outcome.happenings))?;
     for line in story.print() {
         writeln!(out, "{line}")?;
     }

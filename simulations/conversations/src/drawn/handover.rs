@@ -65,8 +65,8 @@ fn check(handover: &mut Handover, model: &mut Model, input: Input) -> Verdict {
     }
     let should = model.hear(input);
     same("its steps", steps(handover), Vec::from_iter(should))?;
-    same("where it stands", handover.stage(), model.stage())?;
-    same("when it wakes", handover.poll_timeout(), model.due())
+    same("its stage", handover.stage(), model.stage())?;
+    same("its next timeout", handover.poll_timeout(), model.due())
 }
 
 /// The expected state after the inputs so far.

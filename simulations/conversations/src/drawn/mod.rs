@@ -29,7 +29,7 @@ use crate::{
     steps::Speakers,
 };
 
-const PROMISE: &str = "no fault changes an answer, and clusters agree, whatever is said to them";
+const PROMISE: &str = "no fault changes a response, and clusters converge, whatever the steps";
 
 /// Parts of the reports that clusters make when replication between them fails.
 const COMPLAINTS: [&str; 3] = ["has another state", "quarantines", "cannot send"];
@@ -121,11 +121,11 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
             if let Some(complaint) = lines.iter().find(|line| COMPLAINTS.iter().any(|words| line.contains(words)))
                 && !may_complain(&speakers)
             {
-                return Err(format!("a cluster complains: {complaint}"));
+                return Err(format!("a cluster reports a replication failure: {complaint}"));
             }
             let seen = lines.join("\n");
             if seen.contains("an answer that nobody waits for") && !said.iter().any(|step| step.contains("hang-up")) {
-                return Err("a caller is answered twice".into());
+                return Err("a caller gets two responses".into());
             }
             has_admitted |= seen.contains("Admitted") || says.contains("hang-up");
             // Much state is local to a cluster, such as the attempts of a request to a handler. A restart reorders such
@@ -137,7 +137,7 @@ fn perform(turns: &[Turn], bears: Bears, calm: Option<&Transcript>) -> Result<Tr
             is_comparable &= calm.is_none_or(|calm| calm[number].1.matches("Initiated").count() < 3);
             let should = calm.filter(|_| is_comparable).map(|calm| &calm[number].1);
             if let Some(should) = should.filter(|should| steady(should) != steady(&seen)) {
-                return Err(format!("a fault changes an answer: it is\n{seen}\nand without faults\n{should}"));
+                return Err(format!("a fault changes a response: it is\n{seen}\nand without faults\n{should}"));
             }
             transcript.push((says.clone(), seen));
         }

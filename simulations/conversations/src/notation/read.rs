@@ -24,7 +24,7 @@ pub(crate) fn change<M: Name + Default>(message: &M, text: &str) -> Result<M> {
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration> {
-    parse_duration(text, true).with_context(|| format!("{text} is no duration"))
+    parse_duration(text, true).with_context(|| format!("{text} is not a duration"))
 }
 
 enum Node {
@@ -144,7 +144,9 @@ fn value(kind: &Kind, node: &Node) -> Result<Value> {
         }
         (Kind::Enum(all), Node::Word(word)) => {
             let named = all.values().find(|value| short_name(all, value) == *word).map(|value| value.number());
-            Value::EnumNumber(named.or(word.parse().ok()).with_context(|| format!("{word} is no {}", all.name()))?)
+            Value::EnumNumber(
+                named.or(word.parse().ok()).with_context(|| format!("{word} is not a value of {}", all.name()))?,
+            )
         }
         (Kind::String, Node::Word(word)) => Value::String(word.clone()),
         (Kind::Bytes, Node::Word(word)) => {
@@ -157,6 +159,6 @@ fn value(kind: &Kind, node: &Node) -> Result<Value> {
         (Kind::Uint64, Node::Word(word)) => Value::U64(word.parse()?),
         (Kind::Float, Node::Word(word)) => Value::F32(word.parse()?),
         (Kind::Double, Node::Word(word)) => Value::F64(word.parse()?),
-        _ => bail!("this is no {kind:?}"),
+        _ => bail!("this is not a {kind:?}"),
     })
 }

@@ -44,7 +44,7 @@ impl Rule for Backlogs {
                 Frame::Tasks(frame) if frame.meridian.as_ref().is_some_and(|more| more.gap) => {
                     let may_lack = self.gaps.contains(&(at, number_of(key.cluster)));
                     let is_unsure = scene.past.had(&[Trouble::Restore]) || scene.past.touched(&["acks"]);
-                    require(may_lack || is_unsure, "a gap is of tasks that the peer lacks")
+                    require(may_lack || is_unsure, "a gap is announced only for tasks that the peer lacks")
                 }
                 Frame::Tasks(_) => Ok(()),
             },

@@ -30,7 +30,7 @@ pub(super) struct Calls {
 
 impl Rule for Calls {
     fn promise(&self) -> &'static str {
-        "calls of other workflows are made until they are answered"
+        "external requests are retried until they get a response"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -43,7 +43,7 @@ impl Rule for Calls {
                 let last = self.lost.remove(&key);
                 let is_plain = !scene.past.had(&[Trouble::Change]) && !scene.past.touched(&OTHER_VALVES);
                 if let Some((time, tries)) = last.filter(|_| is_plain) {
-                    same("its rest", now.since(time), rest(tries))?;
+                    same("its backoff", now.since(time), rest(tries))?;
                 }
                 if scene.here().valves.get("calls").is_some_and(|it| it.fault.is_some() && it.held.is_none()) {
                     self.lost.insert(key, (now, last.map_or(0, |(_, tries)| tries + 1)));
@@ -70,7 +70,7 @@ impl Calls {
                 run.ties.wanting().any(|(event, tie)| (*event, tie.is_left) == (id.event, id.is_left))
             })
         };
-        require(!due.any(|((_, id), _)| is_wanted(id)), "a call is repeated when its rest is over")
+        require(!due.any(|((_, id), _)| is_wanted(id)), "a request is retried when its backoff has elapsed")
     }
 
     /// Checks that every pending request of a run was sent, within the concurrency limits of the run and the shard.
@@ -87,7 +87,7 @@ impl Calls {
             return Ok(());
         }
         let held = here.valves.get("calls").and_then(|valve| valve.held.as_ref()).map_or(0, Vec::len);
-        require(held <= MOST || scene.past.had(&[Trouble::Restart]), "only so many calls are under way")?;
+        require(held <= MOST || scene.past.had(&[Trouble::Restart]), "the requests in flight are within the limit")?;
         // Runs that found no capacity take turns as later responses arrive.
         let has_room = self.made.len() < MOST;
         for run in here.states().filter(|run| has_room && scene.is_active(run.run.workflow.namespace)) {
@@ -95,7 +95,7 @@ impl Calls {
                 |(event, tie): (&EventId, &Tie)| CallId { run: run.run.clone(), event: *event, is_left: tie.is_left };
             let wanted = Vec::from_iter(run.ties.wanting().map(id));
             let made = wanted.iter().filter(|id| self.made.contains(&(scene.at, (*id).clone()))).count();
-            require(wanted.len().min(MOST_OF_RUN) <= made, "a run makes the calls that it wants")?;
+            require(wanted.len().min(MOST_OF_RUN) <= made, "a run sends its pending external requests")?;
         }
         Ok(())
     }
@@ -116,7 +116,7 @@ fn check_kind(scene: Scene<'_>, id: &CallId, request: &Request) -> Verdict {
         Some(What::Cancel(_)) => event.event_type() == Kind::RequestCancelExternalWorkflowExecutionInitiated,
         _ => event.event_type() == Kind::StartChildWorkflowExecutionInitiated,
     };
-    require(is_meant, "a call is of the kind that its event names")
+    require(is_meant, "a request is of the kind that its event names")
 }
 
 /// The channels whose interception delays a request that is due.

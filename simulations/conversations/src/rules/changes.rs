@@ -22,7 +22,7 @@ pub(super) struct Changes;
 
 impl Rule for Changes {
     fn promise(&self) -> &'static str {
-        "a run changes only as it may"
+        "a run makes only valid transitions"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -64,15 +64,15 @@ fn check_end(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdic
 fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
     let own =
         |run: &MutableState| (run.reset_request_id.clone(), run.execution.start.request_id.clone(), run.local.born);
-    same("what it keeps on another branch", own(run), own(old))?;
+    same("the state kept across a branch switch", own(run), own(old))?;
     require(old.local.reset_run.is_none() || run.local.reset_run.is_some(), "it still names its reset")?;
     require(
         old.local.gave_way.is_none() || run.local.gave_way.is_some() || !run.local.owed.lost,
-        "a run that has lost still says to which",
+        "a suppressed run still names the winner",
     )?;
     require(
         old.local.fates.keys().all(|origin| run.local.fates.get(origin).is_some()),
-        "it still knows what became of its inputs",
+        "it still has the outcomes of its inputs",
     )
 }
 
@@ -83,7 +83,7 @@ fn check_buffered(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> V
     let task = run.workflow_task.pending.as_ref().filter(|_| has_grown);
     require(
         task.is_none_or(|task| version <= Some(task.version)),
-        "a failover ends a task before anything waits for it",
+        "a failover ends a task before any event is buffered behind it",
     )
 }
 
@@ -92,7 +92,7 @@ fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> Verdi
     let is_asked_to_stop = old.execution.cancel_requested.is_none() && run.execution.cancel_requested.is_some();
     require(
         !is_asked_to_stop || run.workflow_task.pending.is_some() || run.is_paused(),
-        "it hears of a request to stop",
+        "a cancellation request gets a workflow task",
     )?;
     let Some(task) = run.workflow_task.pending.as_ref().filter(|task| old.next_event_id() <= task.scheduled) else {
         return Ok(());
@@ -118,8 +118,14 @@ fn check_size(scene: Scene<'_>, transaction: &Transaction, old: &MutableState, r
     let is_new = |task: &&WorkflowTask| task.is_recorded && old.next_event_id() <= task.scheduled;
     // A workflow task timeout is written regardless of how many buffered events it flushes.
     let task = run.workflow_task.pending.as_ref().filter(is_new).filter(|_| old.local.buffered.is_empty());
-    require(task.is_none_or(|task| task.scheduled.0 <= limits.history_count.most), "it has few enough events")?;
-    require(task.is_none() || old.local.history_size <= limits.history_size.most, "it has few enough bytes")
+    require(
+        task.is_none_or(|task| task.scheduled.0 <= limits.history_count.most),
+        "its history is within the event limit",
+    )?;
+    require(
+        task.is_none() || old.local.history_size <= limits.history_size.most,
+        "its history is within the size limit",
+    )
 }
 
 /// A run sends requests only to namespaces that are not deleted and are in the same clusters as its own.
@@ -168,11 +174,13 @@ fn check_retention(
     // The retention may have changed while the write was held.
     let is_sure = !scene.past.had(&[super::Trouble::Valve]);
     match run.and_then(|run| run.execution.close()).map(|close| close.delete_after) {
-        None if now < kept && is_sure => require(old.local.is_deleted, "it is kept for the present retention"),
-        None => require(!waits || old.local.is_deleted, "it is kept while it has something to do"),
+        None if now < kept && is_sure => {
+            require(old.local.is_deleted, "it is retained for the current retention period")
+        }
+        None => require(!waits || old.local.is_deleted, "it is retained while it has pending work"),
         Some(later) if now < later && later == kept => Ok(()),
         Some(later) if now < later && run.is_some_and(|run| run.histories == old.histories) => {
-            same("until when it is kept", Some(later), waits.then_some(now + Duration::from_secs(60)))
+            same("its deletion time", Some(later), waits.then_some(now + Duration::from_secs(60)))
         }
         Some(_) => Ok(()),
     }

@@ -15,7 +15,7 @@ impl Checked {
 
 impl Rule for Checked {
     fn promise(&self) -> &'static str {
-        "what holds in worlds"
+        "the invariants of worlds"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {

@@ -22,7 +22,7 @@ static REQUIRED: LazyLock<BTreeMap<&str, Vec<&str>>> = LazyLock::new(|| {
 
 impl Rule for Complete {
     fn promise(&self) -> &'static str {
-        "a message has the fields that its reader counts on"
+        "a message has the fields that its reader relies on"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {

@@ -12,7 +12,7 @@ pub(super) struct Conflicts;
 
 impl Rule for Conflicts {
     fn promise(&self) -> &'static str {
-        "the winner of a conflict gets what the other side was given"
+        "the winner of a conflict gets the loser's inputs"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -69,7 +69,7 @@ fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
             match &event.attributes {
                 Some(E::WorkflowExecutionCancelRequestedEventAttributes(_)) if current.is_open() => {
                     let mut all = scene.events(current, EventId::FIRST).chain(&current.local.buffered);
-                    require(all.any(|it| it.event_type == event.event_type), "it is asked to stop")?;
+                    require(all.any(|it| it.event_type == event.event_type), "it has the cancellation request")?;
                 }
                 Some(E::WorkflowExecutionTerminatedEventAttributes(it)) if !it.identity.starts_with("history-") => {
                     require(!current.is_open(), "it is terminated")?;
@@ -79,7 +79,7 @@ fn check(scene: Scene<'_>, loser: &MutableState) -> Verdict {
             let Some(E::NexusOperationCompletedEventAttributes(it)) = &event.attributes else { continue };
             require(
                 current.operations.of_request(EventId(it.scheduled_event_id), &it.request_id).is_none(),
-                "it has heard of every operation's end",
+                "it has every operation's completion",
             )?;
         }
     }

@@ -23,7 +23,7 @@ pub(super) struct Couriers {
 
 impl Rule for Couriers {
     fn promise(&self) -> &'static str {
-        "handlers get as many requests as they should"
+        "outbound requests use and respect the concurrency limit"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -34,7 +34,7 @@ impl Rule for Couriers {
                 self.answered.clear();
             }
             Moment::Said(Output::Outbound(id, _)) => {
-                require(!self.answered.contains(&(at, id.clone())), "a request that was answered is not repeated")?;
+                require(!self.answered.contains(&(at, id.clone())), "a request that got its response is not repeated")?;
                 require(here.state(&id.run).is_none_or(|run| !run.execution.is_zombie()), "a zombie sends nothing")?;
             }
             Moment::Delivered(id, delivery) if !scene.past.had(&[Trouble::Cut, Trouble::Change]) => {
@@ -45,7 +45,11 @@ impl Rule for Couriers {
             Moment::Delivered(id, _) => self.note_late(scene, id),
             Moment::Settled => {
                 if let Some((_, run, then)) = self.late.take_if(|(of, ..)| *of == at) {
-                    same("a run after a late answer", here.state(&run).map_or(then, |run| length(run)), then)?;
+                    same(
+                        "a run's history length after a late response",
+                        here.state(&run).map_or(then, |run| length(run)),
+                        then,
+                    )?;
                 }
                 if !here.outbound.is_empty() && !scene.past.had(&[Trouble::Valve, Trouble::Restart]) {
                     check_room(scene)?;
@@ -78,13 +82,16 @@ fn check_room(scene: Scene<'_>) -> Verdict {
         };
         *under_way.entry((id.run.workflow.namespace, destination)).or_default() += 1;
     }
-    require(under_way.values().all(|count| *count <= MOST), "only so many go to one destination")?;
+    require(
+        under_way.values().all(|count| *count <= MOST),
+        "the requests in flight to one destination are within the limit",
+    )?;
     // A shard checks ten times a second for capacity that a run has not used.
     for run in scene.decided().filter(|_| scene.is_calm(&[Trouble::Write], 200)) {
         for request in wanted(run).filter(|request| request.due <= scene.stage.now) {
             let is_full = under_way.get(&(run.run.workflow.namespace, request.destination)) == Some(&MOST);
             let is_out = || scene.here().outbound.keys().any(|id| (&id.run, id.purpose) == (&run.run, request.purpose));
-            require(is_full || is_out(), "a request waits only for room")?;
+            require(is_full || is_out(), "a request waits only for capacity")?;
         }
     }
     Ok(())

@@ -32,7 +32,7 @@ impl Rule for Dissolved {
             Call::Delete if scene.is_active(record.id) && before.newest_version() <= record.failover_version => {
                 same("whether it succeeds", reply.is_ok(), true)?;
                 same("whether the run stays", after.is_some(), is_needed(scene, before))?;
-                require(after.is_none_or(|after| !after.is_open()), "the run is over")
+                require(after.is_none_or(|after| !after.is_open()), "the run is closed")
             }
             Call::Delete => require(reply.is_ok() && after.is_none(), "a standby deletes its own runs"),
             Call::Start(_) | Call::Signal(_) | Call::RequestCancel(_) | Call::Terminate(_) | Call::Reset(_) => {

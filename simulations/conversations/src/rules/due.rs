@@ -14,14 +14,14 @@ pub(super) struct Due;
 
 impl Rule for Due {
     fn promise(&self) -> &'static str {
-        "what is due is done at once"
+        "work that is due is done immediately"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
         match *moment {
             Moment::Settled if scene.is_well() => {
                 let left = scene.here().store.tasks().map(|(_, task)| task).find(|task| is_overdue(scene, task));
-                same("a task that is left", left.map(|task| &task.kind), None)?;
+                same("an overdue task", left.map(|task| &task.kind), None)?;
                 scene.here().states().try_for_each(|run| check_kept(scene, run))?;
                 scene.decided().try_for_each(|run| check_run(scene, run))
             }
@@ -29,7 +29,7 @@ impl Rule for Due {
                 let is_usual = !scene.past.had(&[Trouble::Cut, Trouble::Valve, Trouble::Change, Trouble::Restore])
                     && scene.past.deleted.is_empty();
                 let leaves_row = transaction.tasks.iter().any(|task| matches!(task.kind, TaskKind::Tombstone(_)));
-                require(!is_usual || !leaves_row, "retention leaves no row while all peers are there")?;
+                require(!is_usual || !leaves_row, "retention leaves no tombstone row while all peers are connected")?;
                 let closed = transaction.runs.iter().filter_map(|write| scene.here().state(&write.run));
                 let mut closed =
                     closed.filter(|run| !run.is_open() && before.iter().all(|old| old.run != run.run || old.is_open()));
@@ -81,14 +81,14 @@ fn check_run(scene: Scene<'_>, run: &MutableState) -> Verdict {
         })
     });
     let unanswered = run.ties.table.iter().find(|(_, tie)| tie.wants_call()).map(|(event, _)| event);
-    same("a call that is not made", unanswered.filter(|_| is_free && is_one), None)?;
+    same("an external request that is not sent", unanswered.filter(|_| is_free && is_one), None)?;
     let (tasks, end) =
         (&run.local.outstanding, run.run_expiration().into_iter().chain(run.execution_expiration()).min());
     let is_in_life = [tasks.user_timer, tasks.activity_timeout]
         .iter()
         .flatten()
         .all(|task| end.is_none_or(|end| task.fire_time <= end));
-    require(is_in_life, "it has no timer behind its own end")?;
+    require(is_in_life, "it has no timer after its own expiration")?;
     let first = run.timers.table.iter().filter(|(_, timer)| !timer.is_firing).map(|(_, timer)| timer.expiry).min();
     require(first.is_none_or(|due| scene.stage.now < due), "its timers have fired")
 }
@@ -110,7 +110,7 @@ fn check_kept(scene: Scene<'_>, run: &MutableState) -> Verdict {
         !run.callbacks.table.is_empty() || run.execution.start.attributes.parent_workflow_execution.is_some();
     let has_reason = (is_busy || was_busy) && may_be_busy || tasks.archive.is_some() || tasks.reapply.is_some();
     let has_had_time = close.delete_after + Duration::from_secs(61) <= now && !scene.past.had(&[Trouble::Change]);
-    require(!has_had_time || has_reason || is_held, "a run whose retention is over is removed")
+    require(!has_had_time || has_reason || is_held, "a run whose retention has ended is removed")
 }
 
 /// A run that has just closed is kept for its namespace's retention period, and archived if the namespace enables

@@ -61,7 +61,10 @@ fn check_event(scene: Scene<'_>, old: Option<&MutableState>, event: &HistoryEven
         }
         Some(E::WorkflowExecutionContinuedAsNewEventAttributes(it)) => &it.task_queue,
         Some(E::WorkflowExecutionCancelRequestedEventAttributes(it)) => {
-            return require(it.external_workflow_execution.is_none() || !it.identity.is_empty(), "it says who asks");
+            return require(
+                it.external_workflow_execution.is_none() || !it.identity.is_empty(),
+                "it has the requester's identity",
+            );
         }
         Some(E::ActivityTaskTimedOutEventAttributes(it)) if !scene.past.had(&[Trouble::Valve]) => {
             let pending = old.and_then(|old| old.activities.table.get(&EventId(it.scheduled_event_id)));
@@ -74,7 +77,11 @@ fn check_event(scene: Scene<'_>, old: Option<&MutableState>, event: &HistoryEven
                 return Err("a timeout has another failure".into());
             };
             let progress = pending.heartbeat.as_ref().and_then(|beat| beat.details.as_ref());
-            return same("the progress of an activity that timed out", told.last_heartbeat_details.as_ref(), progress);
+            return same(
+                "the heartbeat details of an activity that timed out",
+                told.last_heartbeat_details.as_ref(),
+                progress,
+            );
         }
         _ => return Ok(()),
     };
@@ -90,7 +97,10 @@ fn check_flushed(old: &MutableState, news: &[&HistoryEvent]) -> Verdict {
         waited.iter().any(|it| it.event_type == event.event_type && (!is_signal || it.attributes == event.attributes))
     };
     let order = Vec::from_iter(news.iter().filter(has_waited).map(|event| is_end(event)));
-    require(order.len() != waited.len() || order.is_sorted(), "signals come before the ends that waited with them")
+    require(
+        order.len() != waited.len() || order.is_sorted(),
+        "signals precede the completions that were buffered with them",
+    )
 }
 
 fn is_end(event: &HistoryEvent) -> bool {
@@ -103,11 +113,14 @@ fn is_end(event: &HistoryEvent) -> bool {
 /// Checks a write whose last event is a signal.
 fn check_signal(scene: Scene<'_>, old: &MutableState, run: &MutableState, signal: &HistoryEvent) -> Verdict {
     let has_task = run.workflow_task.pending.as_ref().is_some_and(|task| !task.is_speculative());
-    require(has_task, "a signal gets a task that peers know of")?;
+    require(has_task, "a signal gets a workflow task that is replicated")?;
     // One external event may exceed the limit. Reapplied inputs arrive together, and count as one.
     let most = scene.stage.settings.limits.usual.history_count.most + 1;
     let is_plain = old.local.buffered.is_empty() && old.next_event_id().0 <= most;
-    require(!is_plain || Origin::named_by(signal).is_some() || signal.event_id <= most, "signals count one by one")
+    require(
+        !is_plain || Origin::named_by(signal).is_some() || signal.event_id <= most,
+        "each signal counts against the history limit",
+    )
 }
 
 /// Workflow task heartbeats are allowed only for a limited time. So a task that immediately follows a completion keeps
@@ -118,12 +131,12 @@ fn check_task(scene: Scene<'_>, old: &MutableState, run: &MutableState, news: &[
     let (since, completed) = (task.original_scheduled_time, old.workflow_task.last_completed_time);
     let Some(before) = &old.workflow_task.pending else {
         let began = news.first().and_then(|event| event.event_time).map(Timestamp::from);
-        return require(began <= Some(completed) || completed < since, "its time is new");
+        return require(began <= Some(completed) || completed < since, "its original scheduled time is new");
     };
     let last = news.iter().find(|event| event.event_id == task.scheduled.0 - 1);
     let follows = last.is_some_and(|event| event.event_type() == Kind::WorkflowTaskCompleted);
     let goes_on = follows && before.is_recorded && !scene.past.had(&[Trouble::Valve]);
-    require(!goes_on || since == before.original_scheduled_time, "its time goes on")
+    require(!goes_on || since == before.original_scheduled_time, "it keeps the original scheduled time")
 }
 
 /// An SDK that does not know these events can replay without them.

@@ -19,7 +19,7 @@ pub(super) struct Family;
 
 impl Rule for Family {
     fn promise(&self) -> &'static str {
-        "parents and children hear of each other's end"
+        "parents and children are notified when the other closes"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -55,7 +55,7 @@ fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
                     let had_conflict = scene.past.had(&[Trouble::Change, Trouble::Restore]);
                     require(
                         had_conflict || !scene.here().states().any(is_running),
-                        "a child is over when its parent hears so",
+                        "a child is closed when its parent is notified so",
                     )?;
                 }
             }
@@ -84,12 +84,17 @@ fn check(scene: Scene<'_>, parent: &MutableState) -> Verdict {
             if it.identity == "history-resetter")
         });
         match (parent.is_open(), wanted.parent_close_policy()) {
-            (true, _) => require(child.is_open(), "a parent knows that its child is over")?,
-            (false, Policy::Terminate) => require(!child.is_open() || was_reset, "a child ends with its parent")?,
+            (true, _) => require(child.is_open(), "a parent knows that its child has closed")?,
+            (false, Policy::Terminate) => {
+                require(!child.is_open() || was_reset, "a child is terminated when its parent closes")?
+            }
             (false, Policy::RequestCancel) => {
                 let is_asked =
                     child.execution.cancel_requested.is_some() || child.run.run != child.execution.start.first_run;
-                require(!child.is_open() || is_asked || was_reset, "a child is asked to stop when its parent ends")?
+                require(
+                    !child.is_open() || is_asked || was_reset,
+                    "a child gets a cancellation request when its parent closes",
+                )?
             }
             (false, _) => {}
         }

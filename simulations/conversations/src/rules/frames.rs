@@ -23,7 +23,7 @@ pub(super) struct Frames {
 
 impl Rule for Frames {
     fn promise(&self) -> &'static str {
-        "tasks leave in full frames, and in an order that the peer takes"
+        "tasks are sent in full frames, in an order that the peer accepts"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -69,7 +69,7 @@ impl Frames {
         let is_repeated = scene.past.had(&[Trouble::Restart]) || scene.past.touched(&["writes"]);
         require(
             is_repeated || BTreeSet::from_iter(tasks.iter().map(|it| it.source_task_id)).len() == tasks.len(),
-            "each is there once",
+            "a frame has each task once",
         )?;
         let takes_turns = self.last.get(&stream) == Some(&None);
         if takes_turns && !scene.past.had(&[Trouble::Restart, Trouble::Cut, Trouble::Forgery]) {
@@ -79,7 +79,7 @@ impl Frames {
             return Ok(());
         };
         let mut ids = tasks.iter().map(|task| task.source_task_id);
-        require(ids.all(|id| std::mem::replace(last, id) < id), "their ids rise")
+        require(ids.all(|id| std::mem::replace(last, id) < id), "task ids increase")
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) struct HandedOver {
 
 impl Rule for HandedOver {
     fn promise(&self) -> &'static str {
-        "a handover and a partner hold back what they should"
+        "handovers and synchronous replication hold back what they should"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -46,9 +46,9 @@ impl Rule for HandedOver {
                     .records
                     .get(id)
                     .and_then(|record| scene.pause(record.id)?.to.as_ref())
-                    .ok_or("no handover is under way")?;
+                    .ok_or("no handover is in progress")?;
                 let mut runs = here.states().filter(|run| run.run.workflow.namespace == *id);
-                require(runs.all(|run| has(scene, to, run)), "the new side has everything")?;
+                require(runs.all(|run| has(scene, to, run)), "the target cluster has everything")?;
             }
             Moment::Said(Output::Report(report)) => {
                 let (Report::Promoted { namespace: FIRST, version, unheard }, Some(from)) =
@@ -67,12 +67,12 @@ impl Rule for HandedOver {
                     let (other, me) = (Scene { at: *from, ..scene }, here.federation.topology.current());
                     require(
                         other.here().records.get(&FIRST).is_some_and(|it| *version <= it.failover_version),
-                        "it waits until the old side has stopped",
+                        "it waits until the previously active cluster has stopped",
                     )?;
                     let mut runs = other.here().states().filter(|run| run.run.workflow.namespace == FIRST);
                     require(
                         here.shard.quarantined().next().is_some() || runs.all(|run| has(other, me, run)),
-                        "it waits for what the old side wrote",
+                        "it waits for the writes of the previously active cluster",
                     )?;
                 }
             }
@@ -102,12 +102,12 @@ impl Rule for HandedOver {
                         scene.pause(record.id).and_then(|pause| pause.to.as_ref()).filter(|to| is_there(record, to));
                     require(
                         to.is_none() || self.drained.contains(&(at, record.id)),
-                        "it says when the new side has everything",
+                        "it reports when the target cluster has everything",
                     )?;
                     let is_watched = record.id == FIRST && record.active == *here.federation.topology.current();
                     require(
                         !is_watched || self.watched.get(&at).is_none_or(|to| !is_there(record, to)),
-                        "it says when the new side is near",
+                        "it reports when the target cluster has nearly caught up",
                     )?;
                     if record.partner.as_ref().is_some_and(|to| is_there(record, to))
                         && scene.pause(record.id).is_none()
@@ -119,7 +119,7 @@ impl Rule for HandedOver {
                         let is_buffering = here.states().any(|run| !run.local.buffered.is_empty());
                         require(
                             is_buffering || waiting.all(|it| it.request.call.may_wait()),
-                            "a caller is answered when the partner has its write",
+                            "a caller gets its response when the synchronous replica has the write",
                         )?;
                     }
                 }
@@ -160,6 +160,6 @@ fn check_answer(scene: Scene<'_>, Asked { request, time: asked, commits, .. }: &
         !is_last
             || has(scene, partner, run)
             || !run.local.buffered.is_empty() && !matches!(request.call, Call::Signal(_)),
-        "the partner has what a caller is told",
+        "the synchronous replica has every acknowledged write",
     )
 }

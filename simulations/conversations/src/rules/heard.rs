@@ -35,7 +35,7 @@ pub(super) struct Heard {
 
 impl Rule for Heard {
     fn promise(&self) -> &'static str {
-        "operators hear what a cluster cannot follow"
+        "a cluster reports the replication tasks that it cannot follow"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -64,7 +64,10 @@ impl Rule for Heard {
                 let version = |cluster: &Cluster| cluster.records.get(namespace).map(|record| record.failover_version);
                 let is_behind = scene.stage.clusters.iter().any(|other| version(scene.here()) < version(other));
                 let may_err = scene.past.had(&[Trouble::Damage, Trouble::Hearsay, Trouble::Restore]);
-                require(is_behind || may_err || version(scene.here()).is_none(), "it asks only for a newer record")?;
+                require(
+                    is_behind || may_err || version(scene.here()).is_none(),
+                    "it requests a namespace record only if a newer one exists",
+                )?;
             }
             // A task that has waited for missing events is applied without its digest.
             Moment::Said(Output::Load(_, Load::PeerHistory { .. })) => self.has_fetched = true,
@@ -74,9 +77,12 @@ impl Rule for Heard {
                 let [differing, reported] = [&mut self.differing, &mut self.reported].map(std::mem::take);
                 let is_sure = !std::mem::take(&mut self.has_fetched) && !scene.past.touched(&["writes"]);
                 let unreported = differing.difference(&reported).next().filter(|_| is_sure);
-                same("a difference that is not reported", unreported, None)?;
+                same("an unreported digest mismatch", unreported, None)?;
                 self.unknown.retain(|(of, id), _| !scene.stage.clusters[*of].records.contains_key(id));
-                require(self.unknown.values().all(|since| now < *since + 2 * PATIENCE), "tasks wait only for a while")?;
+                require(
+                    self.unknown.values().all(|since| now < *since + 2 * PATIENCE),
+                    "tasks wait for their namespace only for a limited time",
+                )?;
             }
             _ => {}
         }

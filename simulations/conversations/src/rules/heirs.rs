@@ -29,7 +29,7 @@ pub(super) struct Heirs;
 
 impl Rule for Heirs {
     fn promise(&self) -> &'static str {
-        "a run inherits from the one that began it"
+        "a run inherits from the run that started it"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -40,7 +40,10 @@ impl Rule for Heirs {
             }
             let next = run.execution.close().and_then(|close| close.next_run);
             if next.is_some() && old.is_none_or(MutableState::is_open) {
-                let next = scene.here().run(&run.run.workflow, next).ok_or("the run that it names has not begun")?;
+                let next = scene
+                    .here()
+                    .run(&run.run.workflow, next)
+                    .ok_or("the successor run that it names has not started")?;
                 check_next(scene, run, next)?;
             }
             if old.is_none() && run.lineage.resets().is_empty() {
@@ -90,7 +93,7 @@ fn check_child(scene: Scene<'_>, parent: &MutableState, child: &MutableState) ->
 
 fn check_next(scene: Scene<'_>, run: &MutableState, next: &MutableState) -> Verdict {
     let (old, start) = (&run.execution.start.attributes, &next.execution.start.attributes);
-    same("the run before it", &start.continued_execution_run_id, &run.run.run.to_string())?;
+    same("its previous run", &start.continued_execution_run_id, &run.run.run.to_string())?;
     if !is_ordinary(run) {
         let options = |it: &Started| (it.workflow_type.clone(), it.task_queue.clone(), it.workflow_task_timeout);
         return same("its options", (options(start), start.attempt), (options(old), 1));
@@ -100,7 +103,7 @@ fn check_next(scene: Scene<'_>, run: &MutableState, next: &MutableState) -> Verd
         let end = Some((now + record.retention).into());
         let passed = |point: ResetPointInfo| ResetPointInfo { expire_time: point.expire_time.or(end), ..point };
         same(
-            "its points to be reset to",
+            "its auto-reset points",
             start.prev_auto_reset_points.clone().unwrap_or_default().points,
             run.reset_points().into_iter().map(passed).collect(),
         )?;

@@ -36,7 +36,7 @@ pub(super) struct Kept;
 
 impl Rule for Kept {
     fn promise(&self) -> &'static str {
-        "what a caller gives is kept"
+        "the fields of a request are preserved"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {

@@ -55,13 +55,13 @@ impl Rule for Namespaces {
                 old.id == new.id
                     && old.failover_version <= new.failover_version
                     && old.config_version <= new.config_version,
-                "its versions only rise",
+                "its versions never decrease",
             )?;
             require(
                 old.active == new.active || old.failover_version < new.failover_version,
-                "it moves under a new version",
+                "it fails over under a new version",
             )?;
-            require(new.failover_history.len() <= 10, "it remembers ten failovers")?;
+            require(new.failover_history.len() <= 10, "it keeps at most ten failovers")?;
             require(old.state != NamespaceState::Deleted || new.state == old.state, "it stays deleted")?;
         }
         change.map_or(Ok(()), |change| check_names(scene, *old, &change.namespace))?;
@@ -72,10 +72,10 @@ impl Rule for Namespaces {
             (Wanted::Merge(theirs), Some(old)) if !scene.past.had(&[Trouble::Hearsay]) => {
                 let info = theirs.info.clone().unwrap_or_default();
                 let is_removed = old.is_removed() || info.state().as_str_name().ends_with("DELETED");
-                require(info.name != old.name && !is_removed, "a peer's record of the same namespace is taken")
+                require(info.name != old.name && !is_removed, "a peer's record of the same namespace is accepted")
             }
             (Wanted::Merge(_), None) => {
-                require(change.is_none_or(|it| it.publish.is_none()), "a new one is not passed on")
+                require(change.is_none_or(|it| it.publish.is_none()), "a newly received namespace is not forwarded")
             }
             (Wanted::Other(verb, rest), Some(old)) => check_other(scene, old, verb, rest, change),
             _ => Ok(()),
@@ -110,7 +110,7 @@ fn check_agreed(scene: Scene<'_>) -> Verdict {
                     it.clusters.clone(),
                 )
             };
-            same("its record elsewhere", told(theirs), told(ours))?;
+            same("its record in another cluster", told(theirs), told(ours))?;
         }
     }
     Ok(())
@@ -124,7 +124,7 @@ fn check_names(scene: Scene<'_>, old: Option<&Namespace>, new: &Namespace) -> Ve
     let takes_over = |cluster: &ClusterName| new.active == *cluster && old.is_some_and(|old| old.active != *cluster);
     let asked =
         new.members().filter(|cluster| new.is_global && *cluster != me && (!had(cluster) || takes_over(cluster)));
-    same("the clusters that are asked", collision::concerned(old, new, me), asked.cloned().collect())?;
+    same("the clusters that are consulted", collision::concerned(old, new, me), asked.cloned().collect())?;
     for other in &scene.stage.clusters {
         let by = other.federation.topology.current();
         let Some(theirs) = other.records.values().find(|it| it.name == new.name && by != me) else { continue };
@@ -213,7 +213,7 @@ fn check_register(scene: Scene<'_>, wanted: &RegisterNamespaceRequest, change: O
         federation.topology.owner(new.failover_version).filter(|_| 0 < new.failover_version.0),
         federation.topology.id_of(&new.active).filter(|_| new.is_global),
     )?;
-    same("whether peers are told", change.publish.is_some(), new.is_global && 1 < new.clusters.len())?;
+    same("whether it is replicated to peers", change.publish.is_some(), new.is_global && 1 < new.clusters.len())?;
     same(
         "its record",
         new,
@@ -270,10 +270,10 @@ fn check_update(
                 || !is_plain
                 || is_mixed
                 || places.clusters.iter().any(|it| it.replication_ramp_duration.is_some()),
-            "a proper change is made",
+            "a valid change is applied",
         );
     };
-    require(is_right, "a wrong change is refused")?;
+    require(is_right, "an invalid change is refused")?;
     let told = describe(new);
     Fields::of(&info).are_in(&Fields::of(&told.info.unwrap_or_default()), "", Default::default())?;
     let settings = |it: &Namespace| {
@@ -288,12 +288,12 @@ fn check_update(
         )
     };
     same(
-        "what it has",
+        "its data, retention and clusters",
         (&new.data, new.retention, &new.clusters, &new.active, new.is_global),
         (&should.data, should.retention, &should.clusters, &should.active, should.is_global),
     )?;
     same(
-        "its archives",
+        "its archival configuration",
         Some((new.carried.history_archival.clone(), new.carried.visibility_archival.clone())),
         archives,
     )?;
@@ -307,7 +307,7 @@ fn check_update(
     )?;
     require(
         !new.carried.bad_binaries.contains_key(&wanted.delete_bad_binary) && old.state <= new.state,
-        "it goes on, and not back",
+        "the deleted bad binary is gone, and its state does not regress",
     )?;
     require(
         settings(old) == settings(new) || old.config_version < new.config_version,
@@ -324,17 +324,17 @@ fn check_update(
             || !new.is_global
             || settings(old) == settings(new)
                 && new.failover_history.last() == Some(&(scene.stage.now, new.failover_version)),
-        "a failover is on record, and changes nothing else",
+        "a failover is recorded, and changes nothing else",
     )?;
     require(!moves || new.replication_state.pause().is_none(), "a failover ends a handover")?;
     require(
         wanted.replication_config.is_some() || new.failover_history == old.failover_history,
-        "settings are no failover",
+        "a configuration change is not recorded as a failover",
     )?;
     let is_known = new.is_global
         && (1 < new.clusters.len() || !places.clusters.is_empty())
         && new.state != NamespaceState::Deleted;
-    same("whether peers are told", publish.is_some(), is_known)
+    same("whether it is replicated to peers", publish.is_some(), is_known)
 }
 
 /// For both the configuration and the active cluster, the higher version wins.
@@ -345,7 +345,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
     let is_whole = !info.name.is_empty() && !places.active_cluster_name.is_empty() && !places.clusters.is_empty();
     let has_numbers =
         0 <= theirs.config_version && 0 < theirs.failover_version && !duration(retention.as_ref()).is_zero();
-    require(is_whole && has_numbers, "a record that lacks something is refused")?;
+    require(is_whole && has_numbers, "an incomplete record is refused")?;
     let new = change.map_or(old, |change| &change.namespace);
     same(
         "its versions",
@@ -396,7 +396,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
                 || old.clusters != new.clusters
                 || old.config_version < new.config_version)
             || new.state == NamespaceState::Deleted && (!new.is_removed() || old.config_version == new.config_version),
-        "new settings are passed on",
+        "new settings are forwarded",
     )
 }
 
@@ -433,14 +433,14 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
                 && old.resumed_in != Some(scene.here().store.life());
             require(
                 change.is_none_or(|it| (old.failover_version < it.namespace.failover_version) == is_active),
-                "it goes on under a new version",
+                "it resumes under a new version",
             )?;
             (is_new, old.active.as_str(), old.is_replicated())
         }
         ("pair", partner) => {
             let partner = partner.first().map(|name| ClusterName::from(*name));
             let new = change.map(|it| (it.namespace.partner.clone(), it.publish.is_some()));
-            return same("its new partner", new, (old.partner != partner).then_some((partner, false)));
+            return same("its new synchronous replica", new, (old.partner != partner).then_some((partner, false)));
         }
         ("deprecate", _) => {
             let federation = &scene.here().federation;
@@ -465,7 +465,7 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
                         .any(|it| it == name)
             };
             let is_failover = change.is_some_and(|it| it.namespace.failover_history != old.failover_history);
-            require(!is_failover, "settings are no failover")?;
+            require(!is_failover, "a configuration change is not recorded as a failover")?;
             return require(change.is_none() || names.into_iter().all(has), "it has the search attributes");
         }
         _ => return Ok(()),
@@ -477,7 +477,7 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
     )?;
     let Some(new) = change.map(|change| &change.namespace) else { return Ok(()) };
     same(
-        "whether writes wait, and whether it is removed",
+        "whether writes are paused, and whether it is removed",
         (new.replication_state.pause().is_some(), new.is_removed()),
         (verb == "stop", verb == "remove" || old.is_removed()),
     )?;
@@ -486,7 +486,7 @@ fn check_other(scene: Scene<'_>, old: &Namespace, verb: &str, rest: &str, change
         !moves
             || new.failover_history.last() == Some(&(scene.stage.now, new.failover_version))
                 && old.failover_version < new.failover_version,
-        "a failover is on record",
+        "a failover is recorded",
     )
 }
 

@@ -31,7 +31,7 @@ pub(super) struct Offers {
 
 impl Rule for Offers {
     fn promise(&self) -> &'static str {
-        "what waits for a worker is offered"
+        "a task that waits for a worker is offered to matching"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -53,7 +53,7 @@ impl Rule for Offers {
                         || scene.events(run, first).any(|event| event.event_type() == EventType::WorkflowTaskStarted);
                     require(
                         run.local.sticky.is_none() || !is_elsewhere || !was_worked_on(),
-                        "a worker's cache ends when another cluster goes on",
+                        "the sticky queue is cleared when another cluster starts a workflow task",
                     )?;
                     let told = Notification {
                         run: run.run.clone(),
@@ -64,7 +64,7 @@ impl Rule for Offers {
                 }
             }
             Moment::Settled => {
-                same("a write that nobody hears of", self.untold.pop().map(|(_, it)| it), None)?;
+                same("a write without a notification", self.untold.pop().map(|(_, it)| it), None)?;
                 let mut going = scene.decided().filter(|run| run.is_open() && run.execution.options.pause.is_none());
                 going.try_for_each(|run| self.check_made(scene, run))?;
                 // After a conflict, a worker that takes a stale offer is rejected.
@@ -89,7 +89,10 @@ impl Offers {
             && let Some(sticky) = run.local.sticky.as_ref().filter(|_| !scene.past.had(&[Trouble::Valve]))
         {
             let end = offer.scheduled_time + sticky.schedule_to_start;
-            require(scene.stage.now < end, "a task waits for one worker only as long as that has asked")?;
+            require(
+                scene.stage.now < end,
+                "a task stays on a sticky queue no longer than its schedule-to-start timeout",
+            )?;
         }
         let check = |scheduled, attempt, queue, own: Option<&Activity>| {
             let offer = self
@@ -98,7 +101,7 @@ impl Offers {
                 .ok_or(format!("task {scheduled} is not offered"))?;
             same("its attempt", offer.attempt, attempt)?;
             let since = run.lineage.begin(run.run.run).map(|reset| reset.time);
-            require(since.is_none_or(|since| since <= offer.scheduled_time), "a reset schedules it anew")?;
+            require(since.is_none_or(|since| since <= offer.scheduled_time), "a reset reschedules it")?;
             // A worker that has reset its sticky queue may still be offered the run's task.
             require(
                 offer.queue == queue
@@ -116,7 +119,7 @@ impl Offers {
                 Affinity::Target if has_begun => Affinity::Build(None),
                 other => other,
             };
-            same("its workers", &offer.directions.affinity, &affinity)
+            same("its worker affinity", &offer.directions.affinity, &affinity)
         };
         if let Some(task) =
             run.workflow_task.pending.as_ref().filter(|task| task.started.is_none() && !task.is_speculative())

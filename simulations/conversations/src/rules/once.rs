@@ -37,7 +37,7 @@ pub(super) struct Once {
 
 impl Rule for Once {
     fn promise(&self) -> &'static str {
-        "an input counts once"
+        "an input takes effect once"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -68,7 +68,7 @@ impl Rule for Once {
             Moment::Settled => {
                 let is_sure = !scene.past.touched(&["writes"]) && scene.past.deleted.is_empty();
                 let [given, reported] = std::mem::take(&mut self.given);
-                require(!is_sure || reported <= given, "it reports only inputs that it has given")?;
+                require(!is_sure || reported <= given, "it reports only inputs that it has reapplied")?;
                 let mut counts = std::mem::take(&mut self.lost).into_values().filter(|_| is_sure);
                 counts.try_for_each(|[lost, reported]| same("the events that are reported as lost", reported, lost))?;
             }
@@ -124,7 +124,10 @@ fn check_run(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) -
                 require(requests.insert(&it.request_id), "a run has a signal once")?;
             }
             Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => {
-                require(*it != Default::default() || !event.links.is_empty(), "an event of options changes something")?;
+                require(
+                    *it != Default::default() || !event.links.is_empty(),
+                    "an options-updated event changes something",
+                )?;
             }
             _ => {}
         }
@@ -151,7 +154,7 @@ fn check_given(scene: Scene<'_>, run: &MutableState, origin: Origin) -> Verdict 
         here.states().filter(|other| other.run.workflow == *workflow && other.run != run.run).filter(has_won);
     require(
         !earlier.any(|other| all_events(scene, other).any(|event| Origin::named_by(event) == Some(origin))),
-        "no earlier run has had it",
+        "no earlier run has had the input",
     )?;
     let before = |run: &&MutableState| {
         let id = RunId::parse(&run.execution.start.attributes.continued_execution_run_id).ok()?;
@@ -161,12 +164,12 @@ fn check_given(scene: Scene<'_>, run: &MutableState, origin: Origin) -> Verdict 
     let Some(source) = here.run(workflow, Some(origin.run)) else { return Ok(()) };
     let stops = all_events(scene, run).filter(|event| Origin::named_by(event) == Some(origin)).any(is_stop);
     let is_later = RunClock::of_start(source) < RunClock::of_start(run) && run.lineage.resets().is_empty();
-    require(!stops || !is_later, "a request to stop is not meant for a run that began later")?;
+    require(!stops || !is_later, "a cancellation or termination is not reapplied to a run that started later")?;
     let mut branches = source.histories.all().iter().filter(|history| history.versions.contains(origin.item()));
     let has_led_here = branches.any(|history| {
         let events = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());
         let last = events.flat_map(|batch| batch.iter()).last().and_then(|last| last.attributes.as_ref());
         last.and_then(next_run).is_some_and(|next| chain.iter().any(|run| run == next))
     });
-    require(!has_led_here, "it was not used on the branch that this run follows")
+    require(!has_led_here, "the input was not consumed on the branch that led to this run")
 }

@@ -36,7 +36,7 @@ pub(super) struct Operations {
 
 impl Rule for Operations {
     fn promise(&self) -> &'static str {
-        "handlers are asked on time, and their answers count"
+        "handlers are called on time, and their responses are applied"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -70,7 +70,7 @@ impl Rule for Operations {
                 }
                 let pending = before.operations.get(EventId(named.event_id));
                 same(
-                    "whether a callback is taken",
+                    "whether a completion callback is accepted",
                     exchange.reply.is_ok(),
                     pending.is_some_and(|it| it.scheduled.request_id == named.request_id),
                 )?;
@@ -111,7 +111,7 @@ fn check_refusal(scene: Scene<'_>, named: &Reference, told: &Completion, exchang
         run.is_some_and(|run| !run.execution.is_zombie() && run.histories.current().versions.contains(scheduled));
     let is_recent = told.close_time.is_none_or(|end| scene.stage.now < Timestamp::from(end) + Duration::from_hours(72));
     let may_come = scheduled.version != record.failover_version && !is_here && is_recent;
-    same("whether it is to call again", matches!(exchange.reply, Err(Refusal::WorkflowNotReady(_))), may_come)
+    same("whether the handler is told to retry", matches!(exchange.reply, Err(Refusal::WorkflowNotReady(_))), may_come)
 }
 
 /// The requests that a run has to send, each with its attempts so far.
@@ -147,7 +147,7 @@ fn check_sent(scene: Scene<'_>, run: &MutableState) -> Verdict {
     for (purpose, attempts) in wanted(run) {
         let is_due = attempts.next.is_none_or(|next| Timestamp::from(next) <= now);
         let is_out = here.outbound.keys().any(|id| (&id.run, id.purpose) == (&run.run, purpose));
-        require(is_out || !is_due || CROWD <= here.outbound.len(), "a request that is due is under way")?;
+        require(is_out || !is_due || CROWD <= here.outbound.len(), "a request that is due is in flight")?;
         told.iter().try_for_each(|told| check_described(told, now, purpose, &attempts))?;
     }
     // The last run of a chain invokes its callbacks. Another run takes over those of a run that was reset or lost a
@@ -158,7 +158,7 @@ fn check_sent(scene: Scene<'_>, run: &MutableState) -> Verdict {
     require(close.next_run.is_none() || of_updates.all(|(_, it)| it.progress.is_some()), "updates end with their run")?;
     require(
         !is_last || run.callbacks.table.iter().all(|(_, it)| it.progress.is_some()),
-        "the end of a run makes its callbacks due",
+        "closing a run makes its callbacks due",
     )
 }
 
@@ -180,7 +180,7 @@ fn check_described(told: &Description, now: Timestamp, purpose: Purpose, attempt
     let (state, fields, next) = shown.ok_or("a request is not described")?;
     let rests = attempts.next.filter(|next| now < Timestamp::from(*next));
     let should = rests.map_or("SCHEDULED", |_| if attempts.blocked.is_empty() { "BACKING_OFF" } else { "BLOCKED" });
-    require(state.ends_with(should) && next == rests, "the description says when a request goes out")?;
+    require(state.ends_with(should) && next == rests, "the description shows when a request is sent")?;
     let names = "count>attempt last_end>last_attempt_complete_time last_failure>last_attempt_failure";
     Fields::of(attempts).are_in(
         &fields,
@@ -191,9 +191,12 @@ fn check_described(told: &Description, now: Timestamp, purpose: Purpose, attempt
 
 fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request: &Outbound) -> Verdict {
     let Some((_, attempts)) = wanted(run).find(|(purpose, _)| *purpose == id.purpose) else {
-        return Err("nobody wants a request".into());
+        return Err("a request is sent that is not pending".into());
     };
-    require(attempts.next.is_none_or(|next| Timestamp::from(next) <= scene.stage.now), "a request waits for its time")?;
+    require(
+        attempts.next.is_none_or(|next| Timestamp::from(next) <= scene.stage.now),
+        "a request is not sent before it is due",
+    )?;
     match (id.purpose, request) {
         (Purpose::Start(scheduled), Outbound::Start { operation, reference, timeout, .. }) => {
             let event = scene.event(run, scheduled.0).ok_or("it has no event")?;
@@ -212,7 +215,7 @@ fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request:
             let should = left.into_iter().chain(span(operation.start_to_close_timeout)).min();
             // The request was built before a write that was held.
             let is_older = scene.past.had(&[Trouble::Valve]) && should < *timeout;
-            if is_older { Ok(()) } else { same("the time of the handler", *timeout, should) }
+            if is_older { Ok(()) } else { same("the handler's timeout", *timeout, should) }
         }
         (Purpose::Cancel(scheduled), Outbound::Cancel { token, .. }) => {
             same("its token", Some(token.as_str()), run.operations.get(scheduled).and_then(|it| it.token()))
@@ -233,7 +236,7 @@ fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request:
                 Some(E::WorkflowExecutionUpdateAcceptedEventAttributes(_)) => failure.is_some() && !run.is_open(),
                 _ => failure.is_some(),
             };
-            require(is_told, "a callback says how its update ended")
+            require(is_told, "a callback carries its update's outcome")
         }
         (Purpose::Callback(_), Outbound::Callback { completion, .. }) if !run.is_activity() && !run.is_operation() => {
             let end =
@@ -257,7 +260,7 @@ fn check_request(scene: Scene<'_>, run: &MutableState, id: &OutboundId, request:
             };
             require(
                 is_told && is_canceled == (end.event_type() == Kind::WorkflowExecutionCanceled),
-                "a callback says how the run ended",
+                "a callback carries the run's outcome",
             )
         }
         _ => Ok(()),
@@ -299,9 +302,9 @@ fn check_answer(scene: Scene<'_>, run: &MutableState, purpose: Purpose, delivery
             return check_end(scene, run, id.0, &Outcome { failure: Some(failure.clone()), ..Outcome::default() }, &[]);
         }
     };
-    let (left, now) = (left.ok_or("a request that failed is not repeated")?, scene.stage.now);
+    let (left, now) = (left.ok_or("a failed request is not retried")?, scene.stage.now);
     let is_timely = left.next.is_some_and(|next| (now + rest..=now + rest + rest / 4).contains(&next.into()));
-    require(is_timely, "a request rests for as long as it should, and up to a quarter more")?;
+    require(is_timely, "a request backs off for the expected time, plus at most a quarter")?;
     match delivery {
         Delivery::Blocked(why, _) => same("its attempts", (left.count, &left.blocked), (count, why)),
         _ => same(
@@ -341,7 +344,7 @@ fn check_end(scene: Scene<'_>, run: &MutableState, scheduled: i64, outcome: &Out
         Some(E::NexusOperationFailedEventAttributes(it)) => same("its failure", cause(it.failure), given),
         Some(E::NexusOperationCanceledEventAttributes(it)) => require(
             matches!(cause(it.failure), Some((_, Some(FailureInfo::CanceledFailureInfo(_))))),
-            "SDKs know it for a cancellation",
+            "SDKs recognize it as a cancellation",
         ),
         _ => Ok(()),
     }

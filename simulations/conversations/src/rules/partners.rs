@@ -28,7 +28,7 @@ pub(super) struct Partners {
 
 impl Rule for Partners {
     fn promise(&self) -> &'static str {
-        "a partner has what callers were told"
+        "a synchronous replica has every acknowledged signal"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -39,7 +39,7 @@ impl Rule for Partners {
                 let signal = (request.workflow.clone(), signal.request_id.clone());
                 let has = partner(scene, request.workflow.namespace).is_none_or(|to| has_signal(scene, to, &signal));
                 self.thanked.insert(signal);
-                require(has, "the partner has a signal before its sender is thanked")
+                require(has, "the synchronous replica has a signal before it is acknowledged")
             }
             Moment::Confirms(namespace, told) => {
                 let looked = self.looked.replace((scene.at, scene.stage.now)).filter(|(at, _)| *at == scene.at);
@@ -63,27 +63,32 @@ impl Partners {
         looked: Option<Timestamp>,
     ) -> Verdict {
         let (to, now) = (partner(scene, namespace), scene.stage.now);
-        same("its partner", told.partner.as_ref(), to)?;
+        same("its synchronous replica", told.partner.as_ref(), to)?;
         // For a run that is not in memory, a shard knows only that its workflow task is started.
         let is_buffering = scene.here().states().any(super::is_worked_on);
         if !scene.past.touched(&["writes", "workflows"]) && !is_buffering {
             let waiting = scene.past.asked.values().filter(|it| it.at == scene.at);
             let (patient, others): (Vec<_>, Vec<_>) = waiting.partition(|it| it.request.call.may_wait());
             let longest = others.iter().map(|it| now.since(it.time)).max().unwrap_or(Duration::ZERO);
-            require(!patient.is_empty() || to.is_none() || told.waits == longest, "it says how long answers wait")?;
+            require(
+                !patient.is_empty() || to.is_none() || told.waits == longest,
+                "it reports how long responses have waited",
+            )?;
         }
-        let Some(to) = to else { return require(!told.is_complete, "nothing is confirmed without a partner") };
+        let Some(to) = to else {
+            return require(!told.is_complete, "nothing is confirmed without a synchronous replica");
+        };
         let mut thanked = self.thanked.iter().filter(|(workflow, _)| workflow.namespace == namespace);
         require(
             !told.is_complete || thanked.all(|signal| has_signal(scene, to, signal)),
-            "a partner that is complete has every earlier signal",
+            "a complete synchronous replica has every earlier signal",
         )?;
         let has_had_time = looked.is_some_and(|time| time + Duration::from_millis(100) <= now) && is_level(scene, 100);
         let is_member = scene.here().records.get(&namespace).is_some_and(|record| record.is_on(to));
         let is_peer = number(to.as_str()).is_some_and(|to| scene.stage.are_linked(scene.at, to));
         require(
             !(has_had_time && is_member && is_peer) || is_buffering || told.is_complete && told.near.contains(to),
-            "a partner that has everything is complete, and near",
+            "a synchronous replica that has everything is reported as complete and nearly caught up",
         )
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Peers {
 
 impl Rule for Peers {
     fn promise(&self) -> &'static str {
-        "a write reaches peers soon, and without a detour"
+        "a write reaches peers promptly, without redundant work"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -63,7 +63,7 @@ impl Rule for Peers {
                 ),
                 Load::PeerHistory { .. } => require(had(&[Cut, Change]), "a peer has sent all events"),
                 Load::Backlog { .. } => require(had(&[Restart, Change]), "new tasks are in memory"),
-                Load::Runs { .. } => require(had(&[Change]), "no peer needs a full resend"),
+                Load::Runs { .. } => require(had(&[Change]), "no peer needs a resync"),
                 _ => Ok(()),
             },
             Moment::Said(Output::Frame(_, frame)) if matches!(**frame, Frame::Ack(_)) => {
@@ -80,7 +80,7 @@ impl Rule for Peers {
                     require(old.local.state_transitions <= new.local.state_transitions, "its changes are counted")?;
                     require(
                         attempts(old) == attempts(new) || old.digest() != new.digest(),
-                        "peers can tell its attempts apart",
+                        "its digest changes when its attempts do",
                     )
                 })
             }
@@ -97,18 +97,18 @@ impl Rule for Peers {
                             || had(&[Setting])
                             || self.is_after_ack
                             || LONGEST < frame.replication_tasks.len() + sent.len(),
-                        "the writes of one beat share a frame",
+                        "the writes of one send interval share a frame",
                     )?;
                 }
                 let next = scene.here().shard.standings().map(|it| it.next.0).next().unwrap_or_default();
-                require(frame.exclusive_high_watermark <= next, "it promises no task that is not written")?;
+                require(frame.exclusive_high_watermark <= next, "its watermark covers no unwritten task")?;
                 for task in &frame.replication_tasks {
                     require(sent.insert(task.source_task_id), "a task is sent once")?;
                     let is_deletion = task.attributes.is_none();
                     same("whether it names a removal", is_deletion, task.raw_task_info.is_some())?;
                     require(
                         !is_deletion || task.meridian.as_ref().is_some_and(|it| it.removed.is_some()),
-                        "a removal says how far its run came",
+                        "a removal carries its run's last position",
                     )?;
                     if let Some(Attributes::HistoryTaskAttributes(it)) = &task.attributes {
                         let last = it.version_history_items.last().map_or(0, |item| item.event_id);
@@ -152,7 +152,10 @@ fn check_backlog(scene: Scene<'_>, older: u64) -> Verdict {
     let (here, rows) = (scene.here(), rows(scene));
     let has_had_time = scene.is_well() && scene.is_calm(&[Write, Restart, Valve], 2_100);
     // Under a larger limit, rows are counted in segments.
-    require(!has_had_time || 32 < here.backlog.rows || rows <= here.backlog.rows + older, "it keeps only so many tasks")
+    require(
+        !has_had_time || 32 < here.backlog.rows || rows <= here.backlog.rows + older,
+        "its backlog is within the limit",
+    )
 }
 
 fn check_level(scene: Scene<'_>) -> Verdict {
@@ -176,7 +179,7 @@ fn check_level(scene: Scene<'_>) -> Verdict {
             };
             if ours.local.buffered.is_empty() && theirs.local.buffered.is_empty() {
                 same("its events", &theirs.histories.current().versions, &ours.histories.current().versions)?;
-                same("what they hold", content(theirs), content(ours))?;
+                same("the checksum of its events", content(theirs), content(ours))?;
                 same("the request of its reset", &theirs.reset_request_id, &ours.reset_request_id)?;
                 // An attempt whose completion lost a conflict is restarted. Until then the standby still has its old
                 // start.

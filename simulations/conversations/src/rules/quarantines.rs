@@ -47,7 +47,10 @@ impl Rule for Quarantines {
                     check_tries(scene)?;
                 }
                 let mut tasks = BTreeSet::new();
-                require(here.shard.quarantined().all(|it| tasks.insert((it.from, it.source))), "a task is there once")?;
+                require(
+                    here.shard.quarantined().all(|it| tasks.insert((it.from, it.source))),
+                    "a task is quarantined only once",
+                )?;
                 check_released(scene)?;
             }
             _ => {}

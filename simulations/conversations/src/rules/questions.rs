@@ -33,7 +33,7 @@ pub(super) struct Questions {
 
 impl Rule for Questions {
     fn promise(&self) -> &'static str {
-        "a full resend takes no more than it needs"
+        "a resync does no more work than it needs"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -50,14 +50,17 @@ impl Rule for Questions {
             Moment::Said(Output::Load(_, Load::Runs { namespace, after: Some(after), .. })) => {
                 let runs = here.states().filter(|run| run.run.workflow.namespace == *namespace);
                 let passed = runs.filter(|run| (&run.run.workflow.workflow, run.run.run) <= (&after.0, after.1));
-                require(PAGE <= passed.count() || scene.past.has_removed(at), "a page has many runs")?;
+                require(PAGE <= passed.count() || scene.past.has_removed(at), "a page of runs is full")?;
             }
             Moment::Said(Output::Report(report)) if matches!(**report, Report::Untold { .. }) => {
                 let has_waited = scene.past.has_long_outage() || scene.past.had(&[Trouble::Damage]);
-                require(has_waited, "it passes over a run only after half a minute")?;
+                require(has_waited, "it skips a run only after half a minute")?;
             }
             Moment::Settled => {
-                require(here.shard.seeding().all(|(id, _)| !here.shard.is_seeded(id)), "it is complete only after it")?;
+                require(
+                    here.shard.seeding().all(|(id, _)| !here.shard.is_seeded(id)),
+                    "a namespace is complete only after its resync",
+                )?;
             }
             Moment::Changed => self.note_members(scene),
             _ => {}
@@ -85,8 +88,11 @@ impl Questions {
             return Ok(());
         }
         let mut wanted = ack.meridian.iter().flat_map(|more| &more.wanted);
-        require(wanted.all(|it| self.open.insert((stream, it.namespace_id.clone()))), "it asks once")?;
-        require(self.last.insert(stream, ack.clone()).as_ref() != Some(ack), "an acknowledgement has news")
+        require(wanted.all(|it| self.open.insert((stream, it.namespace_id.clone()))), "it requests a resync once")?;
+        require(
+            self.last.insert(stream, ack.clone()).as_ref() != Some(ack),
+            "an acknowledgement differs from the previous one",
+        )
     }
 
     fn check_frame(&mut self, scene: Scene<'_>, to: usize, frame: &WorkflowReplicationMessages) -> Verdict {
@@ -98,7 +104,7 @@ impl Questions {
         for id in more.rejoined_namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok()) {
             let has_left = [at, to].into_iter().any(|member| self.members.get(&((at, member), id)) == Some(&true));
             let may_err = scene.past.had(&[Trouble::Restore, Trouble::Forgery, Trouble::Hearsay]);
-            require(has_left || may_err, "only a cluster that had left is told that it is back")?;
+            require(has_left || may_err, "a rejoin is announced only to a cluster that had left")?;
         }
         let held = scene.here().valves.get("writes").into_iter().flat_map(|valve| valve.held.iter().flatten());
         let mut tasks = held.flat_map(|write| if let Output::Commit(it) = write { &it.tasks[..] } else { &[] });
@@ -110,7 +116,7 @@ impl Questions {
             is_its
                 && matches!(&task.kind, TaskKind::Replication(ReplicationTask::History(it)) if it.to == Some(id_of(to)))
         });
-        require(!is_unwritten, "it is complete only when its tasks are written")
+        require(!is_unwritten, "a resync completes only when its tasks are written")
     }
 }
 

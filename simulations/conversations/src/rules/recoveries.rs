@@ -31,7 +31,7 @@ impl Rule for Recoveries {
             Moment::Said(Output::Reply(id, reply)) if says_something(reply) && here.shard.is_recovering() => {
                 let record =
                     scene.past.asked.get(id).and_then(|asked| here.records.get(&asked.request.workflow.namespace));
-                require(!record.is_some_and(waits), "it answers no caller")
+                require(!record.is_some_and(waits), "it responds to no caller")
             }
             Moment::Committed(transaction, _)
                 if !transaction.history.is_empty() && !scene.past.had(&[Trouble::Change]) =>

@@ -22,7 +22,7 @@ pub(super) struct Refusals;
 
 impl Rule for Refusals {
     fn promise(&self) -> &'static str {
-        "a refusal gives a true reason"
+        "an error gives a true reason"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -33,7 +33,10 @@ impl Rule for Refusals {
                     "a store was restored",
                 )?;
                 let runs = scene.here().states().count();
-                require(!is_refused_for(reply, "runs followed") || LONGEST_CHAIN <= runs, "so many runs followed")
+                require(
+                    !is_refused_for(reply, "runs followed") || LONGEST_CHAIN <= runs,
+                    "the chain has that many runs",
+                )
             }
             Moment::Answered(exchange) if exchange.is_alone => {
                 exchange.before.map_or(Ok(()), |before| check(exchange, before))
@@ -53,7 +56,11 @@ fn check(exchange: &Exchange<'_>, before: &MutableState) -> Verdict {
             let task = before.workflow_task.pending.as_ref().filter(|_| is_pending_task(before, claim));
             if let Some(task) = task.filter(|_| is_heartbeat(completion) && !has_moved) {
                 let is_overdue = LONGEST_HEARTBEAT < exchange.now.since(task.original_scheduled_time);
-                same("whether its time is over", is_refused_for(exchange.reply, "task not found"), is_overdue)?;
+                same(
+                    "whether its heartbeat time limit is exceeded",
+                    is_refused_for(exchange.reply, "task not found"),
+                    is_overdue,
+                )?;
             }
             return check_memo(exchange, before, completion);
         }

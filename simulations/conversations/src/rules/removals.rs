@@ -69,7 +69,7 @@ impl Removals {
             let is_open = other.state(&old.run).is_some_and(|run| run.is_open());
             let is_removed = here.federation.topology.name_of(id_of(peer)).is_none();
             if is_open && is_ours && !self.has_skipped && (is_removed || !scene.past.had(&[Trouble::Loss])) {
-                require(awaits.contains(&id_of(peer)), "a cluster that has the run open will be told")?;
+                require(awaits.contains(&id_of(peer)), "a cluster that has the run open will be notified")?;
             }
             let is_later = self.met.get(&(scene.at, peer)).is_some_and(|met| *met < old.execution.start.time);
             if is_later && !scene.past.had(&[Trouble::Change, Trouble::Restart, Trouble::Valve, Trouble::Forgery]) {
@@ -78,7 +78,7 @@ impl Removals {
         }
         let is_connected = |cluster| scene.stage.are_linked(scene.at, number_of(cluster));
         let has_moved = writers.iter().any(|writer| *writer != writers[0]);
-        require(tombstone.is_some() || !has_moved, "a cluster that sends its part again begins no run")?;
+        require(tombstone.is_some() || !has_moved, "a run that several clusters wrote leaves a tombstone")?;
         let may_come_late = has_moved
             || here.shard.seeding().any(|(_, from)| is_connected(from.cluster))
             || here.shard.quarantined().any(|task| task.run.workflow == old.run.workflow)
@@ -117,5 +117,5 @@ fn check_return(scene: Scene<'_>, old: &MutableState) -> Verdict {
     let others = scene.stage.clusters.iter().enumerate().filter(|(at, _)| *at != scene.at);
     let went_on = others.filter_map(|(_, other)| other.state(&old.run)).any(|run| place(old) < place(run));
     let is_resent = has_expired(scene, old) && scene.here().shard.seeding().next().is_some();
-    require(went_on || is_resent, "a late task begins no run again")
+    require(went_on || is_resent, "a late task does not recreate a removed run")
 }

@@ -24,7 +24,7 @@ pub(super) struct Repeats {
 
 impl Rule for Repeats {
     fn promise(&self) -> &'static str {
-        "a call counts once, and at once"
+        "a call takes effect once, and immediately"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -39,7 +39,7 @@ impl Rule for Repeats {
                     Call::StartActivity { request_id, .. } if self.polls.insert(request_id.clone()) => {
                         let run = scene.here().run(&request.workflow, request.run);
                         let is_paused = self.paused.contains(&key) && run.is_some_and(|run| run.is_paused());
-                        require(!is_paused, "no attempt starts behind a pause")?;
+                        require(!is_paused, "no attempt starts after a pause")?;
                     }
                     _ => {}
                 }
@@ -87,7 +87,10 @@ fn check_later(exchange: &Exchange<'_>, before: &MutableState, after: &MutableSt
         Call::StartWorkflowTask { .. } if is_same_version => {
             let task = before.workflow_task.pending.as_ref();
             let is_unwritten = task.is_some_and(|task| 1 < task.attempt && task.scheduled == before.next_event_id());
-            require(!is_unwritten || before.next_event_id() == after.next_event_id(), "a repeated task has no events")
+            require(
+                !is_unwritten || before.next_event_id() == after.next_event_id(),
+                "a retried workflow task has no events",
+            )
         }
         Call::PauseActivity(_) => before.activities.table.iter().try_for_each(|(id, old)| {
             let new = after.activities.table.get(id).filter(|_| old.control.pause.is_some());

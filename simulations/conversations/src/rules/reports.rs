@@ -44,7 +44,7 @@ impl Rule for Reports {
                 self.acquiring.remove(&at);
             }
             Moment::Settled if scene.here().shard.is_ready() && self.acquiring.contains(&at) => {
-                return Err("it does not say that it is ready".into());
+                return Err("it does not report that it is ready".into());
             }
             Moment::Said(Output::Report(report)) => self.reported.extend(match &**report {
                 Report::Conflict { run, .. } => Some(format!("{at} switches the branch of {}", run.run)),

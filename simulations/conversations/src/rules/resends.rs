@@ -48,7 +48,7 @@ impl Rule for Resends {
                 }
             }
             Moment::Said(Output::Handover(FIRST, HandoverProgress::Near)) => {
-                let to = self.watched.remove(&at).ok_or("nobody watches a cluster come near")?;
+                let to = self.watched.remove(&at).ok_or("no cluster's catch-up is being watched")?;
                 let other = number(to.as_str()).and_then(|to| scene.stage.clusters.get(to));
                 let is_resent = here
                     .shard
@@ -57,12 +57,12 @@ impl Rule for Resends {
                 let is_read = here.valves.get("backlog").is_some_and(|it| it.held.iter().flatten().next().is_some());
                 require(
                     !is_read || 2 < scene.stage.clusters.len(),
-                    "a cluster is not near while tasks are read for it",
+                    "a cluster has not nearly caught up while its backlog is being read",
                 )?;
                 let is_known = here.federation.topology.id_of(&to).is_some();
                 let is_linked = number(to.as_str()).is_some_and(|to| scene.stage.are_linked(at, to));
-                require(is_known && is_linked, "only a connected cluster is near")?;
-                require(other.is_some() && !is_resent, "a cluster is not near during its full resend")?;
+                require(is_known && is_linked, "only a connected cluster has nearly caught up")?;
+                require(other.is_some() && !is_resent, "a cluster has not nearly caught up during its resync")?;
             }
             Moment::Said(Output::Report(report)) => {
                 if let Report::Promoted { namespace: FIRST, unheard: 0, .. } = **report
@@ -72,7 +72,7 @@ impl Rule for Resends {
                     let mut wanted = here.shard.seeding().filter(|(id, _)| *id == FIRST);
                     require(
                         !wanted.any(|(_, stream)| number_of(stream.cluster) == *from),
-                        "a promoted cluster waits for the full resend from the old one",
+                        "a promoted cluster waits for the resync from the previously active one",
                     )?;
                 }
             }
@@ -104,7 +104,10 @@ impl Resends {
             let said = self.settled.get(&(peer, at, record.id)).copied();
             let has_said =
                 Some(record.failover_version) <= said.max((record.id == FIRST).then_some(FailoverVersion(1)));
-            require(has_said || *member == record.active || unheard.contains(member), "it names who may still write")?;
+            require(
+                has_said || *member == record.active || unheard.contains(member),
+                "it names the clusters that may still write",
+            )?;
             if self.unmet.contains(&(at, peer)) && topology.is_connected(member) && !is_resumed {
                 require(here.shard.is_recovering(), "a restored cluster waits for every other one")?;
             }
@@ -122,6 +125,6 @@ fn check_wanted(scene: Scene<'_>) -> Verdict {
     let mut wanted = here.shard.seeding().filter(|(id, from)| here.records.contains_key(id) && !is_heard(from.cluster));
     require(
         wanted.all(|(id, from)| has(id, topology.name_of(from.cluster))),
-        "it wants full resends only from clusters that have the namespace",
+        "it requests resyncs only from clusters that have the namespace",
     )
 }

@@ -29,7 +29,7 @@ pub(super) struct Resets {
 
 impl Rule for Resets {
     fn promise(&self) -> &'static str {
-        "a reset happens once, and brings along what came since"
+        "a reset happens once, and reapplies later inputs"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -48,7 +48,7 @@ impl Rule for Resets {
                     return Ok(());
                 };
                 if let Some(made) = self.repeated.take() {
-                    return same("the run of a reset that is repeated", &told.run_id, &made.to_string());
+                    return same("the run of a retried reset", &told.run_id, &made.to_string());
                 }
                 let is_made_now = exchange.before.is_some_and(|it| it.local.reset_run != base.local.reset_run);
                 if is_made_now && told.run_id == new.run.run.to_string() {
@@ -86,7 +86,7 @@ fn check_reason(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &Mut
     let sender = sender.last().filter(|_| matches!(added, Some(Variant::SignalWorkflow(_))));
     require(sender.is_none_or(|it| *it == wanted.identity), "its own signal is from its caller")?;
     same(
-        "what the failure says",
+        "the failure's identity, reason and runs",
         (&*failed.identity, failed.failure.as_ref().map(|it| &it.message), &failed.base_run_id, &failed.new_run_id),
         ("history-service", Some(&wanted.reason), &base.run.run.to_string(), &new.run.run.to_string()),
     )

@@ -19,7 +19,7 @@ pub(super) struct Rest {
 
 impl Rule for Rest {
     fn promise(&self) -> &'static str {
-        "a shard at rest is like a restarted one"
+        "a quiescent shard is like a restarted one"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -37,7 +37,7 @@ impl Rule for Rest {
                 };
                 let now = empty_parts(scene).into_iter().filter(|(name, _)| !may_keep(scene, name));
                 return same(
-                    "what it keeps",
+                    "the fields that it retains",
                     Vec::from_iter(
                         now.filter(|(name, count)| before.get(name).unwrap_or(&0) < count).map(|(name, _)| name),
                     )
@@ -51,7 +51,7 @@ impl Rule for Rest {
                     if matches!(&**frame, Frame::Tasks(it) if !it.replication_tasks.is_empty()));
                 return require(
                     !repeats && !matches!(output, Output::Load(_, Load::Runs { .. })),
-                    "it has stored what its peers have",
+                    "it has persisted what its peers have acknowledged",
                 );
             }
             _ => {}

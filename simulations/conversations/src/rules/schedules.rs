@@ -20,7 +20,7 @@ pub(super) struct Schedules;
 
 impl Rule for Schedules {
     fn promise(&self) -> &'static str {
-        "a schedule does what it is told"
+        "a schedule follows its requests"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -80,7 +80,7 @@ fn check_update(wanted: &UpdateScheduleRequest, before: &MutableState, after: &M
 }
 
 fn check(scene: Scene<'_>, run: &MutableState) -> Verdict {
-    let SchedulerState { state, .. } = run.kind_state().ok_or("it has forgotten what it is")?;
+    let SchedulerState { state, .. } = run.kind_state().ok_or("it has no scheduler state")?;
     require(
         0 < state.version || scene.stage.clusters.iter().any(|it| it.records.values().any(|it| !it.is_global)),
         "it has decided",
@@ -88,7 +88,7 @@ fn check(scene: Scene<'_>, run: &MutableState) -> Verdict {
     require(run.workflow_task.pending.is_none(), "it needs no worker")?;
     let is_paused = state.state.as_ref().is_some_and(|state| state.paused);
     let has_work = state.info.iter().any(|info| !info.running_workflows.is_empty()) || !run.ties.table.is_empty();
-    require(is_paused || has_work || !run.timers.table.is_empty(), "it will wake, if only to end")?;
+    require(is_paused || has_work || !run.timers.table.is_empty(), "it has a timer, if only to close")?;
     let is_busy = scene.here().states().any(|run| run.ties.wanting().next().is_some());
     if is_busy
         || !is_level(scene, 0)
@@ -101,5 +101,5 @@ fn check(scene: Scene<'_>, run: &MutableState) -> Verdict {
     let open = scene.here().states().filter(|other| other.is_open()).filter(is_its);
     let known = state.info.iter().flat_map(|info| &info.running_workflows).map(|it| it.workflow_id.as_str());
     let open: BTreeSet<_> = open.map(|other| other.run.workflow.workflow.as_str()).collect();
-    same("a workflow that it takes for running", known.into_iter().find(|id| !open.contains(id)), None)
+    same("a workflow that it wrongly considers running", known.into_iter().find(|id| !open.contains(id)), None)
 }

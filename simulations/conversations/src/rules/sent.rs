@@ -57,7 +57,7 @@ impl Rule for Sent {
                 let lacks = |peer: &usize| self.unsent.iter().any(|(at, to, _)| (*at, *to) == (scene.at, id_of(*peer)));
                 require(
                     !scene.stage.peers(scene.at).iter().all(lacks),
-                    "a peer is near only when it was sent everything",
+                    "a peer has nearly caught up only when it was sent everything",
                 )
             }
             Moment::Restored => {
@@ -91,7 +91,7 @@ impl Sent {
     fn check_frame(&mut self, scene: Scene<'_>, to: ClusterId, frame: &WorkflowReplicationMessages) -> Verdict {
         let (at, more) = (scene.at, frame.meridian.clone().unwrap_or_default());
         let has_news = more.gap || 0 < more.settled.len() + more.seeded.len() + more.rejoined_namespace_ids.len();
-        require(has_news || !frame.replication_tasks.is_empty(), "a frame says something")?;
+        require(has_news || !frame.replication_tasks.is_empty(), "a frame is not empty")?;
         for task in &frame.replication_tasks {
             let id = TaskId(task.source_task_id);
             self.unsent.remove(&(at, to, id));
@@ -106,11 +106,11 @@ impl Sent {
         }
         let passed = (at, to, TaskId(0))..(at, to, TaskId(frame.exclusive_high_watermark));
         let left_out = self.unsent.extract_if(passed, |_| true).last().filter(|_| !more.gap);
-        same("a task that it passes over", left_out.map(|(.., id)| &self.rows[&(at, id)].kind), None)?;
+        same("a task that it skips", left_out.map(|(.., id)| &self.rows[&(at, id)].kind), None)?;
         // A frame that waits for capacity in the stream may be stale when it is sent.
         let may_be_late = scene.past.touched(&["acks", "backlog", "frames"]) || scene.past.had(&[Trouble::Setting]);
         let mut settled = more.settled.iter().filter_map(|it| NamespaceId::parse(&it.namespace_id).ok());
-        require(may_be_late || !settled.any(|id| scene.is_active(id)), "only a standby says that it writes no more")
+        require(may_be_late || !settled.any(|id| scene.is_active(id)), "only a standby announces that it has quiesced")
     }
 
     /// While a handover waits for a peer, no task waits for the next send interval.
@@ -120,7 +120,7 @@ impl Sent {
             let new_side = scene.pause(namespace).and_then(|pause| number(pause.to.as_ref()?.as_str()));
             *at == scene.at && new_side == Some(number_of(*to)) && scene.stage.are_linked(*at, number_of(*to))
         };
-        same("a task that the new side waits for", self.unsent.iter().find(is_awaited), None)
+        same("an unsent task that the target cluster waits for", self.unsent.iter().find(is_awaited), None)
     }
 }
 
@@ -166,7 +166,7 @@ fn check_rows(scene: Scene<'_>, transaction: &Transaction, old: Option<&MutableS
     let mut begun = activities.iter().filter(|(_, activity)| 1 < activity.attempt || activity.started.is_some());
     require(
         !is_taken_over || begun.all(|(scheduled, _)| attempts.contains_key(scheduled)),
-        "its first write under a version tells all attempts",
+        "its first write under a version replicates all attempts",
     )
 }
 
@@ -191,13 +191,13 @@ fn check_resent(scene: Scene<'_>, transaction: &Transaction) -> Verdict {
         let all = BTreeSet::from_iter(branches.flat_map(|it| of(it, 1..it.last().event_id.0 + 1)));
         // A peer may have requested the resync twice.
         let rounds = batches.iter().filter(|it| it.first == EventId::FIRST && it.branch == batches[0].branch).count();
-        same("the events of a full resend", (sent.len(), BTreeSet::from_iter(sent)), (rounds * all.len(), all))?;
+        same("the events of a resync", (sent.len(), BTreeSet::from_iter(sent)), (rounds * all.len(), all))?;
         let activities = &run.activities.table;
         let is_comparable = activities.is_empty()
             || run.histories.all().len() == 1 && activities.iter().all(|(_, it)| it.changed_at.is_none());
         for batch in batches {
             let is_last = batch.versions == run.histories.current().versions;
-            same("the digest of a full resend", batch.digest, (is_last && is_comparable).then(|| run.digest()))?;
+            same("the digest of a resync", batch.digest, (is_last && is_comparable).then(|| run.digest()))?;
         }
     }
     Ok(())
@@ -236,22 +236,22 @@ fn check_attempt(activity: &Activity, told: &SyncActivityTaskAttributes) -> Verd
         (start.is_some(), start.map_or(0, |start| start.version.0), &activity.last_worker_identity),
     )?;
     same(
-        "its progress",
+        "its heartbeat and last failure",
         (told.last_heartbeat_time, told.details.as_ref(), told.last_failure.as_ref()),
         (beat.map(|it| it.time.into()), beat.and_then(|it| it.details.as_ref()), activity.last_failure.as_deref()),
     )?;
     same(
-        "what operators did",
+        "its stamp and pause state",
         (told.stamp, told.paused),
         (activity.control.changes, activity.control.pause.is_some()),
     )?;
     let retry = activity.attributes.retry_policy.clone().unwrap_or_default();
     same(
-        "its policy",
+        "its retry policy",
         (told.retry_initial_interval, told.retry_maximum_interval, told.retry_maximum_attempts),
         (retry.initial_interval, retry.maximum_interval, retry.maximum_attempts),
     )?;
-    same("how its waits grow", told.retry_backoff_coefficient, retry.backoff_coefficient)
+    same("its backoff coefficient", told.retry_backoff_coefficient, retry.backoff_coefficient)
 }
 
 /// Compares a task on the wire with its row.

@@ -27,7 +27,7 @@ pub(super) struct Settings;
 
 impl Rule for Settings {
     fn promise(&self) -> &'static str {
-        "what operators have set holds"
+        "operators' settings are enforced"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -57,7 +57,10 @@ impl Rule for Settings {
                     .filter_map(|task| run.activities.table.get(&task.scheduled));
                 let configs = eager.filter_map(|it| routing.config(TaskQueueType::Activity, it.task_queue()));
                 let mut rates = configs.flat_map(|it| [&it.queue_rate_limit, &it.fairness_keys_rate_limit_default]);
-                require(rates.all(|it| it.as_ref().is_none_or(|it| it.rate_limit.is_none())), "a rate is kept")
+                require(
+                    rates.all(|it| it.as_ref().is_none_or(|it| it.rate_limit.is_none())),
+                    "an activity on a rate-limited queue is not dispatched eagerly",
+                )
             }
             _ => Ok(()),
         }

@@ -24,7 +24,7 @@ pub(super) struct Shown;
 
 impl Rule for Shown {
     fn promise(&self) -> &'static str {
-        "callers are shown what a run has"
+        "what callers are shown matches the run"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -48,7 +48,7 @@ impl Rule for Shown {
                 let noted = scene.here().state(from).map(|run| run.local.fates.keys().count());
                 require(
                     noted.is_none_or(|noted| 0 < noted || given + known + lost == 0),
-                    "it notes what became of inputs",
+                    "it records the outcomes of inputs",
                 )
             }
             _ => Ok(()),
@@ -77,7 +77,11 @@ fn check_description(scene: Scene<'_>, run: &MutableState, told: &Description) -
         }
     }
     let joined = more.request_id_infos.iter().filter(|(_, it)| it.event_type() != Kind::WorkflowExecutionStarted);
-    same("the requests that joined it", joined.map(|(id, it)| (id, (it.event_id, it.buffered))).collect(), requests)?;
+    same(
+        "the requests that attached to it",
+        joined.map(|(id, it)| (id, (it.event_id, it.buffered))).collect(),
+        requests,
+    )?;
     let shown = more.pause_info.as_ref().map(|it| (&it.identity, &it.reason));
     same("who paused it", shown, pause.filter(|_| shown.is_some()))?;
     // A speculative task exists only in memory.

@@ -32,7 +32,7 @@ pub(super) struct Standalone {
 
 impl Rule for Standalone {
     fn promise(&self) -> &'static str {
-        "what has no workflow is described as it went"
+        "a standalone execution is described accurately"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -74,7 +74,10 @@ impl Standalone {
     fn check_run(&self, scene: Scene<'_>, run: &MutableState) -> Verdict {
         let (Some(start), now) = (self.starts.get(&run.run.run), scene.stage.now) else { return Ok(()) };
         let close = run.execution.close();
-        require(scene.here().lists.get(&run.run).is_some_and(|it| it.memo.is_empty()), "lists show no memo of it")?;
+        require(
+            scene.here().lists.get(&run.run).is_some_and(|it| it.memo.is_empty()),
+            "its visibility record has no memo",
+        )?;
         let is_alike = |status: &str| {
             run.execution.status().as_str_name().split("STATUS_").nth(1)
                 == status.replace("PAUSED", "RUNNING").split("STATUS_").nth(1)
@@ -196,21 +199,23 @@ impl Standalone {
         if was_asked {
             let is_same =
                 self.cancels.get(&run).map(|[first, ..]| first == id).filter(|_| !scene.past.had(&[Trouble::Cut]));
-            return is_same.map_or(Ok(()), |is_same| same("whether it may ask again", exchange.reply.is_ok(), is_same));
+            return is_same.map_or(Ok(()), |is_same| {
+                same("whether a repeated cancellation request succeeds", exchange.reply.is_ok(), is_same)
+            });
         }
         self.cancels.insert(run, [id, identity, reason].map(String::clone));
         let told = match after.is_activity() {
             true => after.describe_activity(now).info.map(|it| it.canceled_reason),
             false => after.describe_operation(now).info.and_then(|it| it.cancellation_info).map(|it| it.reason),
         };
-        same("why it is to stop", told.as_ref(), Some(reason))?;
+        same("its cancellation reason", told.as_ref(), Some(reason))?;
         // An activity that no worker has started is canceled immediately.
         let waited = before.activities.table.iter().any(|(_, it)| it.started.is_none());
         let details = failure.and_then(|it| match it.failure_info? {
             FailureInfo::CanceledFailureInfo(it) => it.details,
             _ => None,
         });
-        same("whether its failure says why", details.is_some(), waited)?;
+        same("whether its failure has details", details.is_some(), waited)?;
         same("its status", after.execution.status(), if waited { Status::Canceled } else { Status::Running })
     }
 
@@ -288,7 +293,7 @@ fn check_start(exchange: &Exchange<'_>) -> Verdict {
     let (request, attaches) = match exchange.call {
         Call::StartOperation(it) => {
             let is_unknown = matches!(exchange.reply, Err(Refusal::NotFound(_)));
-            require(!is_unknown || it.endpoint != ENDPOINT, "an endpoint that is there is found")?;
+            require(!is_unknown || it.endpoint != ENDPOINT, "an existing endpoint is found")?;
             require(exchange.reply.is_err() || it.endpoint == ENDPOINT, "it has an endpoint")?;
             (&it.request_id, it.on_conflict_options.is_some_and(|it| it.attach_request_id))
         }
@@ -301,5 +306,5 @@ fn check_start(exchange: &Exchange<'_>) -> Verdict {
     else {
         return Ok(());
     };
-    require(!attaches || run.execution.options.attached.contains_key(request), "the run stands for the request")
+    require(!attaches || run.execution.options.attached.contains_key(request), "the request id is attached to the run")
 }

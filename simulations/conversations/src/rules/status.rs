@@ -31,7 +31,7 @@ pub(super) struct Status {
 
 impl Rule for Status {
     fn promise(&self) -> &'static str {
-        "what a shard says of itself is true"
+        "a shard's status is accurate"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -75,7 +75,7 @@ impl Rule for Status {
                 let is_needed = scene.past.had(&[Trouble::Change]) && here.states().any(is_worked_on);
                 require(
                     !is_idle || is_needed || !self.cramped.contains(&scene.at) || cache.bytes == 0,
-                    "the cache keeps its limit",
+                    "the cache stays within its limit",
                 )?;
                 let rows = |kind: Category| {
                     here.store.tasks().map(|(_, task)| task).filter(move |task| task.kind.category() == kind)
@@ -93,13 +93,13 @@ impl Rule for Status {
                     let first =
                         here.shard.quarantined().filter(|it| it.from.cluster == *peer).map(|it| it.source.0).min();
                     same(
-                        "the first task in quarantine, as its sender is told",
+                        "the first quarantined task, as reported to its sender",
                         ack.held_task_id,
                         first.unwrap_or_default(),
                     )?;
                     let held = here.shard.quarantined().filter(|it| it.from.cluster == *peer);
                     same(
-                        "the namespaces in quarantine, as their sender is told",
+                        "the quarantined namespaces, as reported to their sender",
                         ack.held_namespace_ids.iter().cloned().collect::<BTreeSet<_>>(),
                         held.map(|it| it.run.workflow.namespace.to_string()).collect(),
                     )?;
@@ -127,7 +127,7 @@ impl Rule for Status {
                 if scene.is_calm(&kinds, 100) && !scene.past.had(&kinds[1..]) && !scene.past.had(&[Trouble::Forgery]) {
                     for ((_, peer), ack) in self.acks.iter().filter(|((at, _), _)| *at == scene.at) {
                         same(
-                            "the tasks that it says are done",
+                            "the tasks that it reports as done",
                             ack.done_tasks,
                             self.sent.get(&(number_of(*peer), scene.at)).copied().unwrap_or(0),
                         )?;
@@ -149,9 +149,16 @@ fn check<'a>(scene: Scene<'_>, standing: &Standing, rows: impl Iterator<Item = &
         return Ok(());
     }
     let is_linked = scene.stage.are_linked(scene.at, number_of(standing.peer));
-    same("whether the peer is there", [standing.is_open, standing.heard.is_some_and(|it| it.is_open)], [is_linked; 2])?;
+    same(
+        "whether the peer is connected",
+        [standing.is_open, standing.heard.is_some_and(|it| it.is_open)],
+        [is_linked; 2],
+    )?;
     require(standing.held_back.is_none() || scene.past.had(&[Trouble::Valve]), "nothing holds the stream back")?;
-    require(standing.held_back.is_none_or(|(_, since)| Timestamp::ZERO < since), "it says since when")?;
+    require(
+        standing.held_back.is_none_or(|(_, since)| Timestamp::ZERO < since),
+        "it reports since when the stream is held back",
+    )?;
     require(!standing.has_gap || scene.past.had(&[Trouble::Setting, Trouble::Restore]), "tasks are kept for a peer")?;
     require(
         standing.stored.is_none() || scene.past.had(&[Trouble::Setting, Trouble::Restart, Trouble::Valve]),
@@ -226,7 +233,7 @@ fn check_level(scene: Scene<'_>) -> Verdict {
         require(shard.is_seeded(record.id), "it has the whole namespace")?;
         require(
             shard.standings().all(|it| !it.seeding.contains(&record.id) && it.awaited.is_empty()),
-            "no full resend is under way",
+            "no resync is in progress",
         )?;
         same("the clusters that may still write", shard.unheard(record.id), BTreeSet::new())?;
     }

@@ -26,7 +26,7 @@ impl Rule for Stored {
 fn check_pointer(transaction: &Transaction) -> Verdict {
     let stays =
         transaction.current.as_ref().is_some_and(|pointer| pointer.next.is_some() && pointer.expected == pointer.next);
-    require(!stays, "the pointer to the current run is written only when it moves")
+    require(!stays, "the current-run pointer is written only when it changes")
 }
 
 fn check_children(run: &MutableState) -> Verdict {
@@ -38,7 +38,7 @@ fn check_children(run: &MutableState) -> Verdict {
         }
         _ => false,
     });
-    require(!has_input, "a parent forgets what it gave a child that has started")
+    require(!has_input, "a parent drops a child's input once the child has started")
 }
 
 fn check_summary(scene: Scene<'_>, run: &MutableState) -> Verdict {

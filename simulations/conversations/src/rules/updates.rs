@@ -47,7 +47,7 @@ struct Workflow {
 
 impl Rule for Updates {
     fn promise(&self) -> &'static str {
-        "an update gets its answer"
+        "an update gets its response"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -55,13 +55,16 @@ impl Rule for Updates {
             Moment::Step("evict" | "doubt", _) | Moment::Restarted => self.has_forgotten = true,
             Moment::Asked(id, request) => self.on_request(scene, id, request),
             Moment::Said(Output::Reply(id, reply)) => {
-                require(self.owed.remove(id) != Some(true) || reply.is_err(), "none begins while its run closes")?;
+                require(
+                    self.owed.remove(id) != Some(true) || reply.is_err(),
+                    "no update is admitted while its run is closing",
+                )?;
                 scene.past.asked.get(id).map_or(Ok(()), |asked| self.on_reply(scene, asked, reply))?;
             }
             Moment::Committed(transaction, before) if !transaction.history.is_empty() => {
                 scene.written(transaction, before).try_for_each(|(_, run)| check_known(scene, run))?;
             }
-            Moment::Settled => require(self.owed.is_empty(), "a caller is answered when its update is decided")?,
+            Moment::Settled => require(self.owed.is_empty(), "a caller gets a response when its update is decided")?,
             _ => {}
         }
         Ok(())
@@ -108,7 +111,7 @@ impl Updates {
             // A worker may reject an update that it was not sent.
             let is_answered = |update: &str| completion.messages.iter().any(|it| it.protocol_instance_id == update);
             let is_done = left.iter().all(|(_, update)| is_answered(update));
-            require(!(goes_on && wants_next && has_none) || is_done, "a worker that asks gets the next one")?;
+            require(!(goes_on && wants_next && has_none) || is_done, "a worker that requests the next task gets it")?;
         }
         if let Some(task) = reply.as_ref().ok().and_then(task_of) {
             if workflow.run.replace(task.view.run.run) != Some(task.view.run.run) {
@@ -129,7 +132,10 @@ impl Workflow {
         if is_refused_for(reply, "concurrent in-flight") {
             let all = BTreeSet::from_iter(self.sent.iter().chain(run.updates.open.values()));
             let is_open = |id: &&&String| **id != update && run.updates.get(id).is_none_or(|it| !it.is_completed());
-            return require(MOST_OPEN <= all.iter().filter(is_open).count(), "its run has no room for it");
+            return require(
+                MOST_OPEN <= all.iter().filter(is_open).count(),
+                "its run has reached the limit of in-flight updates",
+            );
         }
         let Ok(Response::Updated(told)) = reply else { return Ok(()) };
         if told.is_rejected {
@@ -139,7 +145,7 @@ impl Workflow {
         let Outcome { value: Some(Value::Failure(failure)) } = &**outcome else { return Ok(()) };
         let has_type = matches!(&failure.failure_info, Some(FailureInfo::ApplicationFailureInfo(it))
             if it.non_retryable && !it.r#type.is_empty());
-        require(has_type || failure.source != "Server", "SDKs know a failure of the server by its type")
+        require(has_type || failure.source != "Server", "SDKs recognize a server failure by its type")
     }
 
     /// Returns whether the completion decides the updates that were delivered with the task.

@@ -27,7 +27,7 @@ pub(super) struct Versions;
 
 impl Rule for Versions {
     fn promise(&self) -> &'static str {
-        "a run is on the version that it should"
+        "a run is on the expected worker version"
     }
 
     fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
@@ -82,8 +82,8 @@ fn check_call(scene: Scene<'_>, exchange: &Exchange<'_>, before: &MutableState, 
                 return Ok(());
             };
             let Some((is_proper, polls)) = judge(scene, given, queue) else { return Ok(()) };
-            same("whether it is wrong", matches!(reply, Err(Failure::InvalidArgument(_))), !is_proper)?;
-            let Ok(Response::Options(told)) = reply else { return require(!is_proper || !polls, "it is taken") };
+            same("whether it is invalid", matches!(reply, Err(Failure::InvalidArgument(_))), !is_proper)?;
+            let Ok(Response::Options(told)) = reply else { return require(!is_proper || !polls, "it is accepted") };
             let is_same = overridden(before).and_then(named) == named(given);
             require(polls || is_same, "its version polls")?;
             same("its version", told.versioning_override.as_ref().and_then(named), named(given))
@@ -167,12 +167,16 @@ fn check_news(scene: Scene<'_>, old: Option<&MutableState>, run: &MutableState) 
     if id + 1 < run.next_event_id().0 {
         return Ok(());
     }
-    same("whether it has heard of a newer version", has.is_notified, last.target_worker_deployment_version_changed)?;
+    same("whether it was notified of a newer version", has.is_notified, last.target_worker_deployment_version_changed)?;
     let workflow = run.run.workflow.workflow.as_str();
     let target = routing.version_for(TaskQueueType::Workflow, start.task_queue(), workflow, &Affinity::Target);
     let is_other = |version: Option<&WorkerDeploymentVersion>| version.map(Version::from) != target;
     let declined = start.attributes.declined_target_version_upgrade.as_ref();
     let is_behind = has.behavior() == Behavior::Pinned && has.overridden.is_none() && is_other(has.version.as_ref());
     let is_news = declined.is_none_or(|it| is_other(it.deployment_version.as_ref()));
-    same("whether its worker is told so", last.target_worker_deployment_version_changed, is_behind && is_news)
+    same(
+        "whether its worker is notified of a newer version",
+        last.target_worker_deployment_version_changed,
+        is_behind && is_news,
+    )
 }

@@ -42,7 +42,10 @@ impl Rule for Waiting {
                     if matches!(request.call, Call::PollUpdate(_)) =>
                 {
                     let is_here = scene.here().run(&request.workflow, request.run).is_some_and(|run| run.is_open());
-                    require(!is_here || scene.is_active(request.workflow.namespace), "a standby denies no update")
+                    require(
+                        !is_here || scene.is_active(request.workflow.namespace),
+                        "a standby does not report an update as not found",
+                    )
                 }
                 _ => Ok(()),
             },
@@ -95,18 +98,18 @@ impl Waiting {
             if let Some(update) = update_of(&asked.request.call).filter(|update| run.updates.get(update).is_none()) {
                 let is_it =
                     |message: &&proto::temporal::api::protocol::v1::Message| message.protocol_instance_id == update;
-                let message = task.messages.iter().find(is_it).ok_or("a task leaves an update behind")?;
+                let message = task.messages.iter().find(is_it).ok_or("a task omits a pending update")?;
                 let before_start =
                     proto::temporal::api::protocol::v1::message::SequencingId::EventId(task.claim.started.0 - 1);
                 require(
                     message.body.is_some() && message.sequencing_id == Some(before_start),
-                    "an update has its place in the task",
+                    "an update has its sequencing id in the task",
                 )?;
             }
             if let Call::Query { question, .. } = &asked.request.call {
                 require(
                     task.queries.values().any(|it| Some(it) == question.query.as_ref()),
-                    "a task takes a query along",
+                    "a task carries the pending query",
                 )?;
             }
         }
@@ -124,22 +127,22 @@ impl Waiting {
             let is_refused = matches!(call, Call::Signal(_)) && asked.before.is_none() && asked.commits == 0;
             let only_looks = matches!(call, Call::View | Call::Describe);
             let is_held = record.is_some_and(|record| record.replication_state.pause().is_some());
-            require(!is_refused && !only_looks || is_held, "only what has written waits for the partner")?;
+            require(!is_refused && !only_looks || is_held, "only a call that wrote waits for the synchronous replica")?;
             return require(
                 waited < Duration::from_secs(9) || call.may_wait(),
-                "a caller is told that the partner is silent",
+                "a caller is notified when the synchronous replica does not respond",
             );
         }
         if scene.deciding(workflow.namespace).is_none() {
             let is_held = record.is_some_and(|record| scene.pause(record.id).is_some() || record.is_removed());
             return require(
                 is_held && (waited <= Duration::from_secs(3) || call.may_wait()),
-                "a cluster that does not decide sends callers on",
+                "a cluster that is not active redirects callers",
             );
         }
         require(call.may_wait(), "only updates and queries wait")?;
         let Some(run) = here.run(workflow, named(&asked.request)).filter(|run| run.is_open()) else {
-            return Err("its run is over".into());
+            return Err("its run is closed".into());
         };
         check_query(scene, asked, run)?;
         let is_failing = asked.time == scene.stage.now
@@ -176,7 +179,7 @@ impl Waiting {
                         || is_stored
                         || self.was_held
                         || scene.stage.settings.routing != Default::default(),
-                    "a worker will hear of it",
+                    "a worker will receive it",
                 )
             }
         }
@@ -195,7 +198,7 @@ fn check_gate(scene: Scene<'_>) -> Verdict {
     let mut plain = records.filter(|it| it.partner.is_none() && it.replication_state.pause().is_none());
     require(
         plain.all(|record| scene.is_active(record.id) && !scene.stage.peers(scene.at).is_empty()),
-        "a caller waits only for a peer that can be heard",
+        "a caller waits only for a connected peer",
     )
 }
 

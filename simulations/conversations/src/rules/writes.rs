@@ -29,7 +29,7 @@ impl Rule for Writes {
         let Moment::Committed(transaction, before) = *moment else { return Ok(()) };
         // Where other hosts may acquire the shard, an empty write proves that none has.
         let is_empty = *transaction == Transaction::of(transaction.id, transaction.shard, transaction.range);
-        require(!is_empty || scene.stage.settings.has_rivals, "a write has something in it")?;
+        require(!is_empty || scene.stage.settings.has_rivals, "a write is not empty")?;
         for (old, run) in scene.written(transaction, before) {
             check_limits(run)?;
             let Some(old) = old else { continue };
@@ -42,7 +42,7 @@ impl Rule for Writes {
                 let is_flushed = !old.local.buffered.is_empty();
                 require(
                     is_ended_by_peer || is_flushed || !old.activities.table.iter().any(is_behind),
-                    "it does not write to a run that has heard of a later failover",
+                    "it does not write to a run that has seen a later failover",
                 )?;
             }
         }
@@ -64,7 +64,10 @@ fn check_record(scene: Scene<'_>, output: &Output) -> Verdict {
 fn check_limits(run: &MutableState) -> Verdict {
     let buffered = &run.local.buffered;
     let bytes: usize = buffered.iter().map(Message::encoded_len).sum();
-    require(buffered.len() <= MOST_BUFFERED && bytes <= MOST_BUFFERED_BYTES, "only so much waits for a workflow task")?;
+    require(
+        buffered.len() <= MOST_BUFFERED && bytes <= MOST_BUFFERED_BYTES,
+        "the buffered events are within their limits",
+    )?;
     let open = run.updates.table.iter().filter(|(_, update)| !update.is_completed());
     same(
         "its updates without an outcome",
@@ -83,7 +86,7 @@ fn check_callbacks(scene: Scene<'_>, old: &MutableState, run: &MutableState) -> 
         run.callbacks.table.len() + waiting.sum::<usize>()
     };
     let most = scene.stage.settings.limits.usual.callbacks.max(count(old));
-    require(count(run) <= most || scene.past.had(&[Trouble::Cut, Trouble::Valve]), "it has few enough callbacks")
+    require(count(run) <= most || scene.past.had(&[Trouble::Cut, Trouble::Valve]), "its callbacks are within the limit")
 }
 
 /// Checks the state transition count, which callers see.
@@ -107,7 +110,7 @@ fn check_counted(scene: Scene<'_>, transaction: &Transaction, old: &MutableState
         && scene.past.asked.values().all(|asked| !matches!(asked.request.call, Call::CompleteWorkflowTask(..)))
         && transaction.completed.is_empty()
         && !scene.past.had(&[Trouble::InnerValve, Trouble::Change]);
-    require(!is_for_update || for_timers != *old, "a task for an update needs no write")?;
+    require(!is_for_update || for_timers != *old, "a speculative task needs no write")?;
     // Local bookkeeping is not a transition: completed reapplications, a reset, an external request, a retry that is
     // due.
     let offers = |run: &MutableState| Vec::from_iter(run.activities.table.iter().map(|(_, it)| it.task));
@@ -127,7 +130,10 @@ fn check_counted(scene: Scene<'_>, transaction: &Transaction, old: &MutableState
         )
     };
     let is_same = || public(old) == public(run) && attempts(old) == attempts(run);
-    require(counted == 0 || !is_noted || scene.past.had(&[Trouble::Valve]) || !is_same(), "a note is no transition")
+    require(
+        counted == 0 || !is_noted || scene.past.had(&[Trouble::Valve]) || !is_same(),
+        "local bookkeeping is not a transition",
+    )
 }
 
 /// Only a failover, a handover or a conflict takes a workflow task away from its worker.

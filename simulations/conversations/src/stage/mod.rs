@@ -222,7 +222,7 @@ impl Stage {
                 return (0..self.clusters.len()).for_each(|at| self.witness(at, &Moment::Settled));
             }
         }
-        panic!("the same moment never ends");
+        panic!("the shards never become idle without time advancing");
     }
 
     pub(crate) fn wait(&mut self, time: Duration) {
@@ -236,7 +236,7 @@ impl Stage {
             self.nudge_before(next);
             self.now = next;
         }
-        panic!("the shards never rest");
+        panic!("the shards never become quiescent");
     }
 
     /// Passes an event in a cluster to the rules. A violation ends the conversation.
@@ -253,9 +253,9 @@ impl Stage {
 
 impl Cluster {
     fn new(number: usize, count: usize) -> Self {
-        let mut topology = Topology::new(10, name(number).into(), id_of(number)).expect("a proper cluster");
+        let mut topology = Topology::new(10, name(number).into(), id_of(number)).expect("a valid cluster");
         for other in 0..count {
-            topology.add(name(other).into(), id_of(other)).expect("a proper cluster");
+            topology.add(name(other).into(), id_of(other)).expect("a valid cluster");
             topology.set_shards(id_of(other), 1);
         }
         let all = (0..count).map(|cluster| name(cluster).into()).collect();

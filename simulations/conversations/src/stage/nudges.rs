@@ -23,19 +23,23 @@ impl Stage {
             let due = here.shard.poll_timeout();
             here.shard.handle_timeout(now);
             let output = here.shard.poll_output();
-            assert!(output.is_none(), "{PROMISE}: {} is woken early, and says {output:?}", name(at));
+            assert!(output.is_none(), "{PROMISE}: {} is woken early, and emits {output:?}", name(at));
             for record in here.records.values().filter(|_| has_slept) {
                 here.shard.handle_namespace(now, record.clone());
                 let output = here.shard.poll_output();
-                assert!(output.is_none(), "{PROMISE}: {} is told what it knows, and says {output:?}", name(at));
+                assert!(
+                    output.is_none(),
+                    "{PROMISE}: {} gets a namespace record that it already has, and emits {output:?}",
+                    name(at)
+                );
             }
             let sooner = here.shard.poll_timeout().filter(|time| due.is_none_or(|due| *time < due));
-            assert!(sooner.is_none(), "{PROMISE}: {} is nudged, and wants to wake sooner", name(at));
+            assert!(sooner.is_none(), "{PROMISE}: {} is woken early, and moves its timeout forward", name(at));
         }
     }
 }
 
-const PROMISE: &str = "a shard that sleeps has nothing to do";
+const PROMISE: &str = "a sleeping shard has no pending work";
 
 /// A write waits for the next send interval, unless something else is sent earlier.
 const LONGER_THAN_A_BEAT: Duration = Duration::from_millis(100);

@@ -37,7 +37,7 @@ impl Speakers {
             "schedule" => self.schedule(word, more)?,
             "batch" => self.batch(word, more)?,
             "hang-up" => {
-                let (id, (at, _)) = self.stage.callers.pop_last().context("nobody waits")?;
+                let (id, (at, _)) = self.stage.callers.pop_last().context("no caller is waiting")?;
                 self.stage.clusters[at].shard.handle_gone(&self.workflow, id);
                 return Ok(true);
             }
@@ -61,7 +61,7 @@ impl Speakers {
             "unpause" => Call::UnpauseActivity(with("", rest)?),
             "reset" => Call::ResetActivity(with("", rest)?),
             "options" => Call::UpdateActivityOptions(with("", rest)?),
-            _ => anyhow::bail!("nobody can {verb} an activity"),
+            _ => anyhow::bail!("unknown activity step {verb}"),
         })
     }
 
@@ -76,7 +76,7 @@ impl Speakers {
             "cancel" => Call::CancelOperation(self.once("", rest)?),
             "terminate" => Call::TerminateOperation(self.once("", rest)?),
             "describe" => Call::DescribeOperation,
-            _ => anyhow::bail!("nobody can {verb} an operation"),
+            _ => anyhow::bail!("unknown operation step {verb}"),
         })
     }
 
@@ -88,7 +88,7 @@ impl Speakers {
             "create" => Call::CreateSchedule(self.once(&format!("schedule_id={id} {USUAL}"), rest)?),
             "update" => Call::UpdateSchedule(self.once(USUAL, rest)?),
             "patch" => Call::PatchSchedule(self.once("", rest)?),
-            _ => anyhow::bail!("nobody can {verb} a schedule"),
+            _ => anyhow::bail!("unknown schedule step {verb}"),
         })
     }
 
@@ -97,7 +97,7 @@ impl Speakers {
         Ok(match verb {
             "start" => Call::StartBatch(with(&format!("job_id={id}"), "")?, message(rest)?),
             "advance" | "end" => Call::TellBatch { progress: message(rest)?, is_over: verb == "end" },
-            _ => anyhow::bail!("nobody can {verb} a batch job"),
+            _ => anyhow::bail!("unknown batch job step {verb}"),
         })
     }
 

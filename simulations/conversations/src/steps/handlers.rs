@@ -57,6 +57,6 @@ fn delivery((verb, rest): (&str, &str)) -> Result<Delivery> {
         "refuses" => Delivery::Refused(*with("message=never", rest)?),
         "fails" => Delivery::Failed(*with("message=later", rest)?),
         "is-blocked" => Delivery::Blocked("the circuit is open".into(), duration(rest)?),
-        _ => bail!("no handler {verb}"),
+        _ => bail!("unknown handler step {verb}"),
     })
 }

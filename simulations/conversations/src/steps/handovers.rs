@@ -41,7 +41,7 @@ impl Speakers {
                 self.stage.wait(duration(rest)?);
                 handover.handle_timeout(self.stage.now);
             }
-            _ => bail!("a handover knows no {verb}"),
+            _ => bail!("unknown handover step {verb}"),
         }
         let steps = std::iter::from_fn(|| handover.poll_step()).map(|step| match step {
             Step::Stop { until } => format!("Stop until {},", time(until)),

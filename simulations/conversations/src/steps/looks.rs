@@ -28,7 +28,7 @@ impl Speakers {
             "offers" => here.offers.values().map(offer).collect(),
             "requests" => vec![format!("{} requests", here.outbound.len())],
             "listed" => {
-                let record = here.lists.get(&self.state()?.run).context("it is not listed")?;
+                let record = here.lists.get(&self.state()?.run).context("it has no visibility record")?;
                 vec![self.stage.sights.news(&listed(record)?)]
             }
             "runs" => {
@@ -51,7 +51,7 @@ impl Speakers {
             "progress" => self.state()?.batch_progress().iter().map(show).collect(),
             "actions" => {
                 let info = self.state()?.kind_state::<SchedulerState>().and_then(|it| it.state.info);
-                vec![self.stage.sights.news(&info.context("it is no schedule")?)]
+                vec![self.stage.sights.news(&info.context("it is not a schedule")?)]
             }
             "fates" => return self.ask_for_fates(rest).map(|()| true),
             "status" => here.shard.standings().map(|one| standing(&one)).collect(),

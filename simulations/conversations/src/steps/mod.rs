@@ -134,7 +134,7 @@ impl Speakers {
                     step.replace("$i", &round.to_string()).split(" + ").try_for_each(|step| self.step(step))?;
                 }
             }
-            "again" => self.stage.ask(self.at, self.last.clone().context("nothing was asked")?, Caller::Step),
+            "again" => self.stage.ask(self.at, self.last.clone().context("there is no earlier request")?, Caller::Step),
             _ => return Ok(false),
         }
         Ok(true)

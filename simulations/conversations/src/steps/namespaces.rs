@@ -50,7 +50,7 @@ impl Speakers {
     }
 
     pub(super) fn record(&self) -> Result<&Namespace> {
-        self.stage.clusters[self.at].records.get(&self.workflow.namespace).context("the namespace is not there")
+        self.stage.clusters[self.at].records.get(&self.workflow.namespace).context("the namespace does not exist")
     }
 
     fn register(&mut self, (name, fields): (&str, &str)) -> Result<Decided> {
@@ -102,7 +102,7 @@ impl Speakers {
             ("pair", partner) => {
                 Ok(handover::paired(old, partner.first().map(|name| ClusterName::from(*name)).as_ref()))
             }
-            _ => bail!("nobody can {verb} a namespace so"),
+            _ => bail!("unknown namespace step {verb}, or wrong arguments"),
         };
         let what = request.as_ref().map_or(Wanted::Other(verb, rest), Wanted::Update);
         self.stage.witness(

@@ -154,7 +154,7 @@ fn clusters(count: usize) -> Vec<ClusterReplicationConfig> {
 }
 
 async fn ask<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Answer<T> {
-    let answer = timeout(PATIENCE, call).await.map_err(|_| "no answer".to_owned())?;
+    let answer = timeout(PATIENCE, call).await.map_err(|_| "no response".to_owned())?;
     answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 

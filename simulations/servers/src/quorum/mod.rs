@@ -87,7 +87,7 @@ impl World {
         let faults = join_all(self.plan.faults.iter().map(|(at, fault, time)| self.happen(*at, *fault, *time)));
         join(faults, self.operate()).await;
 
-        self.ledger.note("everything is mended".into());
+        self.ledger.note("all faults are repaired".into());
         self.machines
             .values()
             .for_each(|(_, disk)| disk.set_weather(Weather { refused: 0, doubtful: 0, ..self.plan.weather }));
@@ -226,15 +226,15 @@ impl World {
                 return Err(format!("{name} says {place:?}, and the quorum {decided:?}"));
             }
         }
-        let active = NAMES.iter().position(|name| *name == decided.0).ok_or("a stranger has the namespace")?;
+        let active = NAMES.iter().position(|name| *name == decided.0).ok_or("an unknown cluster is active")?;
         if !self.writers.write(active, self.calls.0[active].clone()).await {
-            return Err(format!("{} takes no write", decided.0));
+            return Err(format!("{} accepts no write", decided.0));
         }
         for moved in decisions.journal.iter().filter(|deed| deed.kind() == Kind::Moved) {
             self.ledger.count("quorum: moved");
             if moved.who != "the quorum" && !self.plan.has_moves() {
-                let text = format!("{} moved it to {}: {}", moved.who, moved.to, moved.why);
-                self.ledger.broken("only the quorum and operators move a namespace", text);
+                let text = format!("{} failed it over to {}: {}", moved.who, moved.to, moved.why);
+                self.ledger.broken("only the quorum and operators fail a namespace over", text);
             }
         }
         Ok(())

@@ -36,7 +36,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             };
             require(
                 waiting(after).is_none() || after.next_event_id() != before.next_event_id(),
-                "an attempt that waits is started",
+                "a waiting attempt is started",
             )?;
             let Ok(Response::ActivityTask(task)) = reply else { return Ok(()) };
             same(
@@ -44,7 +44,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 pending(after, scheduled).map(|activity| &activity.last_worker_identity),
                 Some(&poll.identity),
             )?;
-            check_task(task, before, waiting(before).ok_or("the attempt did not wait")?, exchange)
+            check_task(task, before, waiting(before).ok_or("the attempt was not waiting")?, exchange)
         }
         (
             Call::HeartbeatActivity { activity, .. }
@@ -89,18 +89,18 @@ pub(super) fn check_task(
     let (has, options) = (&task.poll, &old.attributes);
     same("its attempt", has.attempt, old.attempt - old.control.passed)?;
     same(
-        "its progress",
+        "its heartbeat details",
         has.heartbeat_details.as_ref(),
         old.heartbeat.as_ref().and_then(|beat| beat.details.as_ref()),
     )?;
     let start = &run.execution.start.attributes;
     same(
-        "what it is",
+        "its id, type and retry policy",
         (&has.activity_id, &has.activity_type, &has.retry_policy),
         (&options.activity_id, &options.activity_type, &options.retry_policy),
     )?;
     let given = if is_ordinary(run) { (&options.input, &options.header) } else { (&start.input, &start.header) };
-    same("what it is given", (&has.input, &has.header), given)?;
+    same("its input and header", (&has.input, &has.header), given)?;
     // An eager activity starts before a change of the run's priority that was buffered during the workflow task.
     let inherited = [run, exchange.before.unwrap_or(run)]
         .map(|run| filled::priority(options.priority.as_ref(), run.execution.priority()));
@@ -114,7 +114,7 @@ pub(super) fn check_task(
         has.workflow_execution.is_some()
             && !has.workflow_namespace.is_empty()
             && has.workflow_type.is_some() == has.activity_run_id.is_empty(),
-        "it says whose it is",
+        "the task names its namespace and execution",
     )?;
     let times = [has.scheduled_time, has.current_attempt_scheduled_time, has.started_time];
     same(
@@ -133,7 +133,10 @@ fn check_report<'a>(
 ) -> Verdict {
     let progress = new.and_then(|new| new.heartbeat.as_ref()).map(|beat| (beat.time, &beat.details));
     let ends = |is_it: &dyn Fn(&E) -> bool| {
-        require(new.is_none() && (!is_ordinary(after) || exchange.events(after).any(is_it)), "the activity ends so")
+        require(
+            new.is_none() && (!is_ordinary(after) || exchange.events(after).any(is_it)),
+            "the activity closes with the matching event",
+        )
     };
     let beats = |details| {
         require(
@@ -147,7 +150,7 @@ fn check_report<'a>(
             Ok(Response::Heartbeat { cancel_requested, is_paused, is_reset }),
         ) => {
             same(
-                "what the worker hears",
+                "the flags of the heartbeat response",
                 (*cancel_requested, *is_paused, *is_reset),
                 (
                     old.cancel_requested.is_some(),
@@ -169,11 +172,11 @@ fn check_report<'a>(
         (Call::FailActivity { failure, last_heartbeat, identity, .. }, _) => {
             match retry_state(old, failure.as_deref(), exchange.now) {
                 RetryState::InProgress => {
-                    let (new, failure) = (new.ok_or("it is not tried again")?, failure.clone().unwrap_or_default());
+                    let (new, failure) = (new.ok_or("it is not retried")?, failure.clone().unwrap_or_default());
                     same("its next attempt", (new.attempt, new.started.is_some()), (old.attempt + 1, false))?;
                     if begins_anew(old) {
                         let is_first = new.attempt_number() == 1 && new.last_failure.is_none();
-                        require(is_first, "after its reset it is as new")?;
+                        require(is_first, "a reset clears its attempt count and last failure")?;
                     } else {
                         let kept = new.last_failure.as_deref().ok_or("it has no failure")?;
                         let is_shortened = LONG < failure.encoded_len() && failure.message.starts_with(&kept.message);
@@ -184,7 +187,7 @@ fn check_report<'a>(
                         )?;
                     }
                     if old.control.reset.is_some_and(|reset| reset.forgets_progress) {
-                        return same("its progress", progress, None);
+                        return same("its heartbeat details", progress, None);
                     }
                     if last_heartbeat.is_some() { beats(last_heartbeat) } else { Ok(()) }
                 }

@@ -55,7 +55,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 after.workflow_task.pending.is_some()
                     || after.is_paused()
                     || before.execution.cancel_requested.is_some(),
-                "a worker will hear of it",
+                "a worker will see the cancellation request",
             )?;
             is_cancelled(exchange, after)
         }
@@ -64,7 +64,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             same("its status", after.execution.status(), Status::Terminated)
         }
         (Call::Delete, _) if exchange.succeeds(true)? => {
-            require(after.local.is_deleted && !runs(after), "it is to be removed")
+            require(after.local.is_deleted && !runs(after), "it is marked for deletion")
         }
         (Call::ResetSticky, Ok(_)) => require(after.local.sticky.is_none() || !runs(after), "it has no sticky queue"),
         (Call::Pause(wanted), _) => {
@@ -76,7 +76,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             require(is_paused(exchange, after), "it is paused")
         }
         (Call::Unpause(_), _) if exchange.succeeds(runs(before) && is_paused(exchange, before))? => {
-            require(!is_paused(exchange, after), "it goes on")
+            require(!is_paused(exchange, after), "it is unpaused")
         }
         (Call::UpdateOptions(wanted), reply) => {
             let (given, paths) =
@@ -90,7 +90,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             let Ok(Response::Options(told)) = reply else {
                 let kind = given.versioning_override.as_ref().map(|it| it.r#override.as_ref());
                 let is_plain = matches!(kind, None | Some(Some(Override::AutoUpgrade(true))));
-                return require(paths.iter().any(is_of_version) && !is_plain, "proper options are taken");
+                return require(paths.iter().any(is_of_version) && !is_plain, "valid options are accepted");
             };
             let priority = filled::masked(before.priority(), given.priority.as_ref(), paths);
             let has = [told.priority.as_ref(), after.priority()].map(|priority| priority.cloned().unwrap_or_default());
@@ -124,12 +124,12 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 // A workflow task that fails immediately fails the update, too.
                 _ => is_failing || exchange.is_refused_for("unexpected workflow task failure"),
             };
-            require(has_reason, "a run that workers can decide takes an update")
+            require(has_reason, "a run that can make progress accepts an update")
         }
         (Call::UpdateWithStart(_, wanted), Err(Failure::OfStart(failure))) => {
             let id = wanted.request.as_ref().and_then(|it| it.meta.as_ref()).map_or("", |meta| &meta.update_id);
             let is_taken = matches!(**failure, Failure::AlreadyStarted { .. });
-            require(!is_taken || before.updates.get(id).is_none(), "an update that a run has is answered")
+            require(!is_taken || before.updates.get(id).is_none(), "a duplicate of a known update gets its result")
         }
         (Call::View, Ok(Response::View(view))) => {
             let close = after.execution.close();
@@ -160,14 +160,17 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 is_rejected,
             )?;
             let is_direct = matches!(reply, Ok(Response::QueryDirectly(_)));
-            require(!is_direct || 0 < before.workflow_task.last_completed.0, "only a run that has begun is asked")?;
+            require(
+                !is_direct || 0 < before.workflow_task.last_completed.0,
+                "only a run with a completed workflow task is queried directly",
+            )?;
             let is_ready = 0 < before.workflow_task.last_completed.0
                 && before.workflow_task.pending.as_ref().is_none_or(|task| task.attempt < 3);
             let begins = runs(before)
                 && before.execution.backoff_pending
                 && before.execution_time() <= *deadline
                 && exchange.setting.is_surely_active;
-            require(reply.is_ok() || !is_ready && !begins, "a run that workers can decide is asked")
+            require(reply.is_ok() || !is_ready && !begins, "a run that can make progress accepts a query")
         }
         (Call::Errand(errand), Ok(_)) if runs(before) => check_errand(exchange, errand, after),
         _ => Ok(()),
@@ -176,7 +179,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
 
 fn is_of_chain(exchange: &Exchange<'_>, first_run: &str) -> Verdict {
     let is_meant = exchange.current.is_some_and(|current| current.execution.start.first_run.to_string() == first_run);
-    require(is_meant || exchange.reply.is_err(), "only a run of the chain is meant")
+    require(is_meant || exchange.reply.is_err(), "the request affects only a run of the named chain")
 }
 
 /// Whether a signal or cancellation request targets this run; `None` if that cannot be determined.
@@ -191,7 +194,8 @@ fn is_meant(errand: &Errand, run: &MutableState) -> Option<bool> {
 }
 
 fn check_errand<'a>(exchange: &Exchange<'a>, errand: &Errand, after: &'a MutableState) -> Verdict {
-    let (start, from) = (&after.execution.start.attributes, errand.from.as_ref().ok_or("it is from nobody")?);
+    let (start, from) =
+        (&after.execution.start.attributes, errand.from.as_ref().ok_or("the external request has no sender")?);
     let is_parent =
         (&start.parent_workflow_execution, start.parent_initiated_event_id) == (&from.execution, from.event_id);
     match &errand.what {
@@ -241,10 +245,13 @@ pub(super) fn check_waiting<'a>(exchange: &Exchange<'a>, after: &'a MutableState
                 errand.from.as_ref().filter(|from| from.namespace_id == before.run.workflow.namespace.to_string());
             let sender = from.and_then(|from| from.execution.as_ref());
             let is_own = sender.is_some_and(|it| it.workflow_id == before.run.workflow.workflow.as_str());
-            require(is_own || is_meant(errand, before) != Some(true), "a run takes what another workflow wants of it")
+            require(
+                is_own || is_meant(errand, before) != Some(true),
+                "a run accepts an external request that targets it",
+            )
         }
         (Call::Errand(errand), Ok(_)) if runs(before) && runs(after) => {
-            require(is_meant(errand, before) != Some(false), "what is only for a child reaches no other run")
+            require(is_meant(errand, before) != Some(false), "a child-only request reaches no other run")
         }
         (_, Ok(Response::Queried(told)))
             if told.query_rejected.is_none() && runs(after) && exchange.setting.has_programs =>
@@ -253,7 +260,7 @@ pub(super) fn check_waiting<'a>(exchange: &Exchange<'a>, after: &'a MutableState
                 .query_result
                 .as_ref()
                 .and_then(|result| std::str::from_utf8(&result.payloads.first()?.data).ok()?.parse().ok());
-            require(Some(exchange.signals(before).count()) <= answer, "the answer knows of every earlier signal")
+            require(Some(exchange.signals(before).count()) <= answer, "the query result reflects every earlier signal")
         }
         (Call::Update(wanted) | Call::UpdateWithStart(_, wanted), Ok(Response::Updated(told)))
             if told.run == after.run.run =>
@@ -276,7 +283,7 @@ fn check_update<'a>(
         Stage::Accepted => UpdateStage::Accepted,
         Stage::Admitted | Stage::Unspecified => UpdateStage::Admitted,
     };
-    require(awaited <= told.stage, "it has come far enough")?;
+    require(awaited <= told.stage, "the update has reached the awaited stage")?;
     if let (Call::UpdateWithStart(start, _), Some(found)) = (exchange.call, &told.start) {
         same("whether it names the first run", !found.first_execution_run_id.is_empty(), found.started)?;
         require(!found.started || after.execution.start.request_id == start.request_id, "it has started the run")?;

@@ -71,14 +71,14 @@ pub(super) struct Answers;
 
 impl Checker for Answers {
     fn promise(&self) -> &'static str {
-        "a call does what the API says"
+        "a call does what the API specifies"
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
         let Seen::Answered { exchange } = seen else { return Ok(()) };
         exchange.check().map_err(|text| {
             let name = variant(exchange.call);
-            let text = format!("{name}, answered {:?}: {text}", exchange.reply.as_ref().map(drop));
+            let text = format!("{name}, with reply {:?}: {text}", exchange.reply.as_ref().map(drop));
             exchange.after.map_or_else(|| Finding::of_all(text.clone()), |after| Finding::of(&after.run, text.clone()))
         })
     }

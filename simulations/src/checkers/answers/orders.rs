@@ -84,7 +84,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             check_order(exchange, before, old, new)?;
         } else {
             same(
-                "an activity that is not meant",
+                "an activity that the call does not target",
                 (&new.control, &new.attributes, new.attempt),
                 (&old.control, &old.attributes, old.attempt),
             )?;
@@ -92,7 +92,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
     }
     if let (Ok(Response::ActivityOptions(told)), Some(last)) = (exchange.reply, meant.last()) {
         let has = after.activities.table.get(&last.scheduled).map(|new| shown(&new.attributes));
-        same("the options that it answers", Some(&**told), has.as_ref())?;
+        same("the options in the response", Some(&**told), has.as_ref())?;
     }
     Ok(())
 }
@@ -110,11 +110,11 @@ fn check_order(exchange: &Exchange<'_>, run: &MutableState, old: &Activity, new:
     // An attempt that has not started is rescheduled.
     let is_ready = |forgets: bool, jitter| {
         let keeps_progress = old.started.is_some() || !forgets;
-        same("its progress", new.heartbeat.as_ref(), old.heartbeat.as_ref().filter(|_| keeps_progress))?;
+        same("its heartbeat details", new.heartbeat.as_ref(), old.heartbeat.as_ref().filter(|_| keeps_progress))?;
         // A cluster whose clock is ahead may have scheduled it.
         let [first, last] = [exchange.now, exchange.now + span(jitter)].map(|time| time.max(old.first_scheduled_time));
         let is_due = (first..=last).contains(&new.scheduled_time) && new.last_failure.is_none();
-        require(is_paused || old.started.is_some() || is_due, "it is due at once")
+        require(is_paused || old.started.is_some() || is_due, "it is due immediately")
     };
     match exchange.call {
         Call::PauseActivity(wanted) => {
@@ -123,7 +123,7 @@ fn check_order(exchange: &Exchange<'_>, run: &MutableState, old: &Activity, new:
             require(
                 was_paused
                     || (pause.time, &pause.identity, &pause.reason) == (exchange.now, &wanted.identity, &wanted.reason),
-                "the pause is this one",
+                "the pause has the request's time, identity and reason",
             )
         }
         Call::UnpauseActivity(wanted) if was_paused => {
@@ -151,7 +151,7 @@ fn check_order(exchange: &Exchange<'_>, run: &MutableState, old: &Activity, new:
             same("its options", Some(shown(&new.attributes)), original())
         }
         Call::UpdateActivityOptions(wanted) => {
-            let asked = changed(old, wanted).ok_or("the options are wrong")?;
+            let asked = changed(old, wanted).ok_or("the options are invalid")?;
             let times = [
                 asked.schedule_to_close_timeout,
                 asked.start_to_close_timeout,

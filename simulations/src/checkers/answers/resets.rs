@@ -31,7 +31,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
         && before.reset_request_id == wanted.request_id
         && runs(before)
     {
-        return same("the run of a reset that is repeated", &told.run_id, &before.run.run.to_string());
+        return same("the run id returned for a repeated reset", &told.run_id, &before.run.run.to_string());
     }
     if 1 < base.histories.all().len() {
         return Ok(());
@@ -62,16 +62,22 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
             "the base names the new run",
         );
     }
-    require(!runs(base) && shared(new).eq(shared(base)), "the new run takes over the beginning of the old one")?;
+    require(
+        !runs(base) && shared(new).eq(shared(base)),
+        "the new run shares the old run's history up to the reset point",
+    )?;
     let mut replay = Replay::default();
     shared(new).try_for_each(|event| replay.read(event))?;
     let is_repeated = replay.events.iter().any(|it| {
         replay.seen < it.event_id
             && matches!(it.event_type(), EventType::WorkflowTaskFailed | EventType::WorkflowTaskTimedOut)
     });
-    require(replay.task.is_some() || is_repeated, "a workflow task is pending where it begins")?;
+    require(replay.task.is_some() || is_repeated, "a workflow task is pending at the reset point")?;
     // Another call may have closed the run in the same write.
-    require(new.workflow_task.pending.is_some() || new.is_paused() || !runs(new), "a worker will go on with it")?;
+    require(
+        new.workflow_task.pending.is_some() || new.is_paused() || !runs(new),
+        "a worker will continue the new run",
+    )?;
     check_ties(exchange, wanted, base, new)?;
     check_inputs(exchange, wanted, base, new)
 }
@@ -83,7 +89,10 @@ fn check_ties<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableStat
         let later = exchange.events(state).skip(finish as usize - 1);
         Vec::from_iter(later.filter_map(of_tie).filter(|(begun, _)| begun.0 < finish))
     };
-    require(!exchange.is_alone || news(new).starts_with(&news(base)), "it hears what other workflows have answered")
+    require(
+        !exchange.is_alone || news(new).starts_with(&news(base)),
+        "the new run has the results that other workflows reported",
+    )
 }
 
 /// An input that a reset reapplies.
@@ -145,10 +154,10 @@ fn check_inputs<'a>(exchange: &Exchange<'a>, wanted: &Reset, base: &'a MutableSt
             })
             .count()
     };
-    require(excludes(Exclude::Nexus) || ends(base) <= ends(new), "it knows of the operations that have ended")?;
+    require(excludes(Exclude::Nexus) || ends(base) <= ends(new), "it has the completed operations")?;
     let late = exchange
         .events(new)
         .skip(wanted.workflow_task_finish_event_id as usize - 1)
         .any(|event| matches!(event, E::NexusOperationCompletedEventAttributes(_)));
-    require(!excludes(Exclude::Nexus) || !late, "it leaves out the ends of operations")
+    require(!excludes(Exclude::Nexus) || !late, "it excludes the completions of operations")
 }

@@ -111,7 +111,7 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
     }
     // The update may be a duplicate, and the call may wait.
     if matches!(exchange.call, Call::UpdateWithStart(..)) {
-        return require(begun.is_none() || is_proper(&start), "only a proper start begins a run");
+        return require(begun.is_none() || is_proper(&start), "only a valid start request starts a run");
     }
     if !is_rest_proper || !is_proper(&start) || exchange.setting.limits.callbacks < start.completion_callbacks.len() {
         return exchange.succeeds(false).map(drop);
@@ -123,7 +123,7 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
     }
     match exchange.before.filter(|before| !before.local.is_deleted).zip(exchange.after) {
         Some((before, after)) => check_taken(exchange, &start, before, after)?,
-        None => require(exchange.succeeds(true)? && exchange.current.is_some(), "a run begins")?,
+        None => require(exchange.succeeds(true)? && exchange.current.is_some(), "a run starts")?,
     }
     check_answer(exchange, &start)
 }
@@ -166,8 +166,8 @@ fn check_taken<'a>(
     if callbacks == 0 || before.local.buffered.is_empty() {
         exchange.succeeds(is_repeated || begins || may_join)?;
     }
-    same("whether a run begins", exchange.current.is_some_and(|current| current.run != before.run), begins)?;
-    same("whether the old run goes on", runs(after), runs(before) && !begins)?;
+    same("whether a run starts", exchange.current.is_some_and(|current| current.run != before.run), begins)?;
+    same("whether the old run keeps running", runs(after), runs(before) && !begins)?;
     let Err(failure) = exchange.reply else {
         let changes = |state| {
             exchange
@@ -176,7 +176,7 @@ fn check_taken<'a>(
                 .count()
         };
         let attaches = attach.attach_request_id || attach.attach_links && !start.links.is_empty();
-        same("the requests that joined it", changes(after) - changes(before), usize::from(attaches))?;
+        same("the requests that attached to it", changes(after) - changes(before), usize::from(attaches))?;
         let has_signal =
             !signals || begins || id.is_empty() || is_repeated || exchange.signals(after).any(|has| has == id);
         return require(
@@ -186,7 +186,7 @@ fn check_taken<'a>(
     };
     let names = matches!(failure, Failure::AlreadyStarted { run, first_run, .. }
         if (*run, *first_run) == (before.run.run, before.execution.start.first_run));
-    require(uses || names, "the refusal names the run")
+    require(uses || names, "the error names the run")
 }
 
 fn check_answer(exchange: &Exchange<'_>, start: &Start) -> Verdict {
@@ -205,7 +205,7 @@ fn check_answer(exchange: &Exchange<'_>, start: &Start) -> Verdict {
             )
         }
         Response::SignaledWithStart(told) => (&told.run_id, Some(&told.first_execution_run_id), told.started, is_new),
-        _ => return Err("the answer is that of another call".into()),
+        _ => return Err("the response belongs to a different call".into()),
     };
     require(first.is_none_or(|first| *first == run.execution.start.first_run.to_string()), "it names the first run")?;
     same("its run, and whether that is new", (id, has_started), (&run.run.run.to_string(), should))
@@ -222,7 +222,7 @@ fn check_new(exchange: &Exchange<'_>, wanted: &Start, state: &MutableState) -> V
             && has.versioning_override.is_none();
         require(
             has.eager_execution_accepted == is_eager || is_eager && !is_plain,
-            "a client that asks starts eagerly",
+            "a requested eager start is granted",
         )?;
         let is_taken = state.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some());
         require(
@@ -246,16 +246,16 @@ fn check_new(exchange: &Exchange<'_>, wanted: &Start, state: &MutableState) -> V
         (&wanted.input, &wanted.memo, 1, &wanted.retry_policy.as_ref().map(filled::policy)),
     )?;
     same(
-        "the end of its chain",
+        "its execution expiration time",
         has.workflow_execution_expiration_time.map(Timestamp::from),
         (times[0] != Duration::ZERO).then(|| start.time + times[0]),
     )?;
     require(
         has.workflow_type.is_some() && has.original_execution_run_id == state.run.run.to_string(),
-        "it has its names",
+        "it has its workflow type and original run id",
     )?;
     same(
-        "whether an operator chose its version",
+        "whether it has a versioning override",
         has.versioning_override.is_some() || has.parent_workflow_execution.is_some(),
         wanted.versioning_override.is_some() || has.parent_workflow_execution.is_some(),
     )?;
@@ -271,7 +271,7 @@ fn check_new(exchange: &Exchange<'_>, wanted: &Start, state: &MutableState) -> V
     if matches!(exchange.call, Call::Errand(_)) && state.scheduled_by().is_none() {
         require(
             has.root_workflow_execution.is_some() && !has.parent_workflow_namespace.is_empty(),
-            "it knows its family",
+            "it names its root and its parent's namespace",
         )?;
     }
     match Cron::read(&wanted.cron_schedule) {

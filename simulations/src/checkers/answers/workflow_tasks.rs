@@ -46,27 +46,27 @@ pub(super) fn check_given(exchange: &Exchange<'_>) -> Verdict {
     require(task.transient.iter().all(|event| event.version == task.claim.version.0), "its events have its version")?;
     same("its task", Some((task.claim.scheduled.0, task.claim.started.0)), replay.task)?;
     same("the last task that was completed", task.previous_started.0, replay.seen)?;
-    require(!replay.is_paused, "the run goes on")?;
-    require(!task.sticky || 0 < replay.seen, "a worker that gets a part of the history has had the rest")?;
+    require(!replay.is_paused, "the run is not paused")?;
+    require(!task.sticky || 0 < replay.seen, "a worker that gets a partial history has seen the earlier events")?;
     let Some((E::WorkflowTaskScheduledEventAttributes(scheduled), _)) = replay.event(task.claim.scheduled.0) else {
         return Ok(());
     };
     same("its attempt", task.claim.attempt, scheduled.attempt)?;
     let before = state.histories.current().versions.version_of(task.claim.scheduled.previous());
-    require(task.claim.attempt == 1 || before == Some(task.claim.version), "a failover ends a streak of failures")?;
+    require(task.claim.attempt == 1 || before == Some(task.claim.version), "a failover resets the attempt count")?;
     let Some((E::WorkflowTaskStartedEventAttributes(start), _)) = replay.event(task.claim.started.0) else {
         return Err("its task has not started".into());
     };
     let (limits, began) = (exchange.setting.limits, replay.start()?);
     same(
-        "its names",
+        "its workflow type and task queue",
         (Some(&task.workflow_type), Some(&task.task_queue)),
         (began.workflow_type.as_ref().map(|kind| &kind.name), began.task_queue.as_ref().map(|queue| &queue.name)),
     )?;
     let queue = scheduled.task_queue.clone().unwrap_or_default();
     require(queue.kind() != TaskQueueKind::Unspecified, "its queue has a kind")?;
     same(
-        "its usual queue",
+        "its normal queue",
         if queue.kind() == TaskQueueKind::Sticky { &queue.normal_name } else { &queue.name },
         &task.task_queue,
     )?;
@@ -86,7 +86,7 @@ pub(super) fn check_given(exchange: &Exchange<'_>) -> Verdict {
             start.suggest_continue_as_new_reasons.len(),
             reasons.into_iter().filter(|is| *is).count(),
         )?;
-        same("whether it should", start.suggest_continue_as_new, reasons.contains(&true))?;
+        same("whether continue-as-new is suggested", start.suggest_continue_as_new, reasons.contains(&true))?;
     }
     require(0 < start.history_size_bytes || task.previous_started.0 == 0, "it says how large the history is")?;
     match exchange.call {
@@ -106,7 +106,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
         return Ok(());
     };
     if matches!(exchange.reply, Err(Failure::NotFound(_))) {
-        return require(!has(after, claim), "the task is over");
+        return require(!has(after, claim), "the task has ended");
     }
     // A speculative task is not stored.
     require(
@@ -118,11 +118,11 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
     match exchange.call {
         Call::CompleteWorkflowTask(_, completion) => check_completion(exchange, claim, completion, before, after),
         Call::FailWorkflowTask(_, failed) if failed.cause() == WorkflowTaskFailedCause::GrpcMessageTooLarge => {
-            require(!runs(after), "a task that is too large ends the run")
+            require(!runs(after), "a task that is too large closes the run")
         }
         _ => {
             let is_next = after.workflow_task.pending.is_some() || after.is_paused();
-            require(exchange.reply.is_ok() && after.local.sticky.is_none() && is_next, "any worker may try again")
+            require(exchange.reply.is_ok() && after.local.sticky.is_none() && is_next, "any worker may retry the task")
         }
     }
 }
@@ -155,7 +155,10 @@ fn check_completion<'a>(
     let Ok(Response::WorkflowTaskCompleted { reset_to, next, activities }) = exchange.reply else {
         return check_refusal(exchange, &against, claim, before, after);
     };
-    require(!is_careless && against.sure.is_empty(), &format!("a mistake is refused: {:?}", against.sure))?;
+    require(
+        !is_careless && against.sure.is_empty(),
+        &format!("an invalid completion is rejected: {:?}", against.sure),
+    )?;
     check_eager(exchange, completion, activities, after)?;
     check_cancels(completion, before, after)?;
     let goes_on = runs(after) && after.execution.options.pause.is_none();
@@ -175,12 +178,12 @@ fn check_completion<'a>(
             (after.priority(), true),
         )?;
     }
-    same("whether the run goes on", runs(after), !closes)?;
+    same("whether the run keeps running", runs(after), !closes)?;
     same("its signals", exchange.signals(after).count(), exchange.signals(before).count())?;
     require(next.is_none() || completion.return_new_workflow_task, "only a worker that asks gets the next task")?;
-    same("whether the task is forgotten", reset_to.is_some(), leaves_nothing(claim, completion, before))?;
+    same("whether the task is discarded", reset_to.is_some(), leaves_nothing(claim, completion, before))?;
     if let Some(event) = reset_to {
-        return same("where the worker goes back to", *event, before.workflow_task.last_completed_started);
+        return same("the event to which the worker resets", *event, before.workflow_task.last_completed_started);
     }
     require(
         !goes_on || !completion.force_create_new_workflow_task || after.workflow_task.pending.is_some(),
@@ -242,13 +245,13 @@ fn check_refusal(
     let Err(Failure::InvalidArgument(why)) = exchange.reply else { return Ok(()) };
     require(
         against.sure.iter().chain(&against.possible).any(|cause| why.starts_with(cause)),
-        "a proper completion is taken",
+        "a valid completion is accepted",
     )?;
     if !why.starts_with(char::is_uppercase) {
         return Ok(());
     }
     if against.possible.is_empty() && (!against.is_large || against.sure.len() == 1) {
-        same("whether the run goes on", runs(after), !against.is_large)?;
+        same("whether the run keeps running", runs(after), !against.is_large)?;
     }
     // Later attempts are left to time out, so that a worker does not fail in a tight loop.
     let fails = claim.attempt == 1 || why.starts_with("UnhandledCommand") || !runs(after);
@@ -265,7 +268,7 @@ fn check_cancels(
         let Some(C::RequestCancelActivityTaskCommandAttributes(wanted)) = &command.attributes else { continue };
         let [old, new] = [before, after].map(|run| run.activities.table.get(&EventId(wanted.scheduled_event_id)));
         let is_at_work = old.is_some_and(|old| old.started.is_some() && !old.is_closing);
-        same("whether an activity that is asked to stop goes on", new.is_some(), is_at_work)?;
+        same("whether an activity stays pending after its cancellation request", new.is_some(), is_at_work)?;
     }
     Ok(())
 }

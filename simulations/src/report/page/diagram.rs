@@ -130,13 +130,13 @@ fn shown(line: &Line) -> String {
                 short = short.replace(long, brief);
             }
             let mut parts = short.split(", ").filter(|part| !part.ends_with(" tasks")).map(events).peekable();
-            if parts.peek().is_none() { "changes its state alone".into() } else { parts.collect::<Vec<_>>().join(", ") }
+            if parts.peek().is_none() { "changes only its state".into() } else { parts.collect::<Vec<_>>().join(", ") }
         }
         "sends" | "hears" if line.place != Place::World => {
             let mut words = text.split(' ');
             let (direction, peer) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
             let tasks = words.take_while(|word| *word != "below").filter(|word| *word != "settled").count();
-            let verb = if direction == "to" { "tells" } else { "hears from" };
+            let verb = if direction == "to" { "tells" } else { "receives from" };
             format!("{verb} {peer}: {tasks} task{}", if tasks == 1 { "" } else { "s" })
         }
         "VIOLATION" => format!("✕ {text}"),
@@ -147,7 +147,7 @@ fn shown(line: &Line) -> String {
             let (asked, what) = text.split_once(": client of ").unwrap_or(("", text));
             format!("a client asks {asked}: {}", what.split_once(' ').map_or(what, |(_, what)| what))
         }
-        "hears" => format!("hears {}", without_fields(text)),
+        "hears" => format!("receives {}", without_fields(text)),
         "reports" => format!("reports: {}", without_fields(text)),
         kind => format!("{kind} {text}"),
     }

@@ -18,13 +18,13 @@ use crate::{plan::Plan, trace::name, world::Outcome};
 #[must_use]
 pub fn page(title: &str, command: &str, plan: &Plan, outcome: &Outcome) -> String {
     let mut text = String::new();
-    write(&mut text, title, command, plan, outcome).expect("a string takes any text");
+    write(&mut text, title, command, plan, outcome).expect("writing to a string cannot fail");
     text
 }
 
 fn write(to: &mut String, title: &str, command: &str, plan: &Plan, outcome: &Outcome) -> fmt::Result {
     let subject = subject(outcome);
-    let verdict = if outcome.violation.is_some() { "broke a promise" } else { "kept every promise" };
+    let verdict = if outcome.violation.is_some() { "violated an invariant" } else { "upheld every invariant" };
     writeln!(to, "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">")?;
     writeln!(to, "<title>{} {verdict}</title>\n<style>\n{STYLE}</style></head><body>", Escaped(title))?;
     head(to, title, verdict, plan, outcome, subject.as_ref())?;
@@ -60,16 +60,16 @@ fn head(
     let shards: Vec<String> =
         plan.shards.iter().enumerate().map(|(cluster, count)| format!("{} {count}", name(cluster))).collect();
     let about = subject.map_or_else(|| "everything".into(), ToString::to_string);
-    writeln!(to, "<dl><div><dt>told here</dt><dd>what happened to <b>{}</b></dd></div>", Escaped(&about))?;
+    writeln!(to, "<dl><div><dt>shown here</dt><dd>what happened to <b>{}</b></dd></div>", Escaped(&about))?;
     writeln!(to, "<div><dt>clusters and their shards</dt><dd>{}</dd></div>", shards.join(", "))?;
     writeln!(to, "<div><dt>simulated</dt><dd>{:.1} s</dd></div>", outcome.elapsed.as_secs_f64())?;
     writeln!(to, "<div><dt>happenings</dt><dd>{}</dd></div>", outcome.happenings)?;
     writeln!(to, "<div><dt>trace</dt><dd><code>{:016x}</code></dd></div></dl>", outcome.hash)?;
     writeln!(
         to,
-        "<p class=\"legend\">Time goes down, a row for each happening. <i>4–6@2</i> are events 4 to 6 under failover \
-        version 2. Arrows are messages that tell another cluster of them; ✕ is one that never arrived. Point at a row for \
-        all of it.</p></header>"
+        "<p class=\"legend\">Time runs down, one row per event. <i>4–6@2</i> are history events 4 to 6 under \
+             failover version 2. Arrows are messages that replicate them to another cluster; ✕ is one that never \
+             arrived. Hover over a row for its details.</p></header>"
     )
 }
 

@@ -48,7 +48,7 @@ pub(super) async fn fill(client: &Client, address: &str, runs: usize) -> anyhow:
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    anyhow::bail!("lists do not have all {runs} runs after a minute")
+    anyhow::bail!("visibility does not have all {runs} runs after a minute")
 }
 
 /// Run `lists` queries sequentially.
@@ -60,7 +60,7 @@ pub(super) async fn run(client: &Client, lists: usize, runs: usize) -> anyhow::R
         let list = ListWorkflowExecutionsRequest { namespace: "default".to_owned(), query, ..Default::default() };
         let found = client.list_workflow_executions(list).await?.into_inner().executions.len();
         let expected = (0..runs).filter(|run| run % CUSTOMERS == customer && amount(*run) < HALF).count();
-        ensure!(found == expected, "{found} runs of customer {customer}, and not {expected}");
+        ensure!(found == expected, "found {found} runs of customer {customer}, expected {expected}");
     }
     Ok(())
 }

@@ -41,7 +41,7 @@ pub(super) async fn run(client: &Client, queue: &str, runs: usize) -> anyhow::Re
     while let Some(driven) = drivers.join_next().await {
         driven??;
     }
-    ensure!(workers.try_join_next().is_none(), "a worker gave up");
+    ensure!(workers.try_join_next().is_none(), "a worker failed");
     Ok(())
 }
 

@@ -174,7 +174,7 @@ impl Parser<'_> {
             return Err(format!("operation is not supported: more than {MAX_CONDITIONS} conditions"));
         }
         if let TokenKind::Text(_) | TokenKind::Number(_) = self.peek() {
-            return Err(format!("invalid expression: {} stands where a search attribute should", self.peek()));
+            return Err(format!("invalid expression: expected a search attribute, found {}", self.peek()));
         }
         let attribute = self.attribute()?;
         if self.accept("IS") {
@@ -271,7 +271,7 @@ impl Parser<'_> {
             }
             TokenKind::Word(word) if !["TRUE", "FALSE"].iter().any(|other| word.eq_ignore_ascii_case(other)) => {
                 Err(format!(
-                    "invalid expression: '{}' stands where a value of {} should: text goes in quotes",
+                    "invalid expression: '{}' is not a valid value for {}: text must be quoted",
                     Shortened(word),
                     attribute.name()
                 ))

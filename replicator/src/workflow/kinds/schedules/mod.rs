@@ -209,7 +209,7 @@ fn carry_out(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Plan, 
         .into_iter()
         .flat_map(|(workflows, reason, control)| workflows.iter().map(move |workflow| (workflow, reason, control)))
     {
-        #[allow(deprecated, reason = "no command of a worker has it, so it can say what the core wants")]
+        #[allow(deprecated, reason = "no worker command sets it, so the core can use it to mark its own requests")]
         let attributes = RequestCancelExternalWorkflowExecutionInitiatedEventAttributes {
             workflow_execution: Some(workflow.clone()),
             reason: reason.into(),
@@ -266,7 +266,7 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
         ),
         (SCHEDULED_BY.to_string(), value::keyword(&id[schedule::PREFIX.len()..])),
     ]);
-    #[allow(deprecated, reason = "no command of a worker has it, so it can name the request")]
+    #[allow(deprecated, reason = "no worker command sets it, so it can carry the request id")]
     let attributes = StartChildWorkflowExecutionInitiatedEventAttributes {
         namespace: transition.namespace.name.clone(),
         namespace_id: transition.namespace.id.to_string(),
@@ -294,7 +294,7 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
 
 /// Ask a workflow to report its close again, if it has closed.
 fn ask(transition: &mut Transition<'_>, workflow: &WorkflowExecution) {
-    #[allow(deprecated, reason = "no command of a worker has it, so it can say what the core wants")]
+    #[allow(deprecated, reason = "no worker command sets it, so the core can use it to mark its own requests")]
     let attributes = SignalExternalWorkflowExecutionInitiatedEventAttributes {
         workflow_execution: Some(workflow.clone()),
         control: ASK.into(),

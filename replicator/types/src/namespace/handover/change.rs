@@ -49,10 +49,10 @@ pub fn switch(
     check(old, to, federation)?;
     expect(old, version)?;
     if old.replication_state.pause().and_then(|pause| pause.to.as_ref()) != Some(to) {
-        return invalid("writes are not held back any more");
+        return invalid("writes are no longer paused");
     }
     if before <= now {
-        return invalid("it took too long");
+        return invalid("the deadline for the switch has passed");
     }
     Ok(moved(old, to, now, federation))
 }
@@ -120,7 +120,7 @@ pub fn paired(old: &Namespace, partner: Option<&ClusterName>) -> Option<Change> 
 pub fn check(namespace: &Namespace, to: &ClusterName, federation: &Federation) -> Result<(), Refusal> {
     let name = &namespace.name;
     if !namespace.is_global {
-        return invalid(format!("namespace {name} is local to its cluster and cannot be moved"));
+        return invalid(format!("namespace {name} is local to its cluster and cannot be failed over"));
     }
     if namespace.state == NamespaceState::Deleted {
         return invalid(format!("namespace {name} is being deleted"));
@@ -145,7 +145,7 @@ fn expect(namespace: &Namespace, version: FailoverVersion) -> Result<(), Refusal
         return Ok(());
     }
     let (active, now) = (&namespace.active, namespace.failover_version);
-    invalid(format!("it was failed over meanwhile, to {active} under version {now}"))
+    invalid(format!("the namespace was failed over in the meantime, to {active} under version {now}"))
 }
 
 fn moved(old: &Namespace, to: &ClusterName, now: Timestamp, federation: &Federation) -> Change {
@@ -215,8 +215,8 @@ mod tests {
     #[test]
     fn a_switch_comes_in_time_and_to_whom_writes_wait_for_or_not_at_all() {
         let switch = |old: &Namespace, now, before| switch(old, &"b".into(), V1, at(now), at(before), &abc());
-        check(switch(&global(&["a", "b"], 1), 9, 10), Err("writes are not held back any more"));
-        check(switch(&stopped(), 10, 10), Err("it took too long"));
+        check(switch(&global(&["a", "b"], 1), 9, 10), Err("writes are no longer paused"));
+        check(switch(&stopped(), 10, 10), Err("the deadline for the switch has passed"));
     }
 
     #[track_caller]

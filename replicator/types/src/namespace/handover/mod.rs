@@ -198,7 +198,7 @@ impl Handover {
     /// Starts a handover.
     #[must_use]
     pub fn new(now: Timestamp, terms: Terms) -> Self {
-        let lacks = Some("the new side does not answer".into());
+        let lacks = Some("the target cluster does not respond".into());
         let phase = Phase::CatchingUp { behind: all(terms.shards), lacks, until: now + terms.catch_up };
         Self { terms, phase, steps: [Step::Watch, Step::AskNewSide].into() }
     }

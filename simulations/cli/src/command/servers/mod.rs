@@ -71,7 +71,7 @@ fn many(args: &Servers, first: u64) -> anyhow::Result<Vec<Played>> {
             let (sender, seeds, is_enough) = (sender.clone(), &seeds, &is_enough);
             scope.spawn(move || {
                 while !is_enough.load(Ordering::Relaxed) {
-                    let Some(seed) = seeds.lock().expect("nobody panics with it").next() else { return };
+                    let Some(seed) = seeds.lock().expect("the lock is not poisoned").next() else { return };
                     // The receiver is gone if the main thread has failed.
                     if sender.send(Played::apart(seed, args.quorum)).is_err() {
                         return;

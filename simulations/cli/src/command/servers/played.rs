@@ -50,10 +50,10 @@ impl Played {
         let outcome = match outcome.recv_timeout(LONGEST) {
             Ok(outcome) => outcome,
             Err(RecvTimeoutError::Timeout) => {
-                return Ok(Self::lost(seed, has_quorum, "a world ends", format!("not in {LONGEST:?}")));
+                return Ok(Self::lost(seed, has_quorum, "a world ends", format!("not within {LONGEST:?}")));
             }
             Err(RecvTimeoutError::Disconnected) => {
-                return Ok(Self::lost(seed, has_quorum, "nothing panics", "the simulator itself did".to_owned()));
+                return Ok(Self::lost(seed, has_quorum, "nothing panics", "the simulator itself panicked".to_owned()));
             }
         };
         let broken = outcome.violation.map(|violation| Broken {
@@ -76,7 +76,7 @@ impl Played {
 
     /// Runs the world in a child process.
     pub(crate) fn apart(seed: u64, has_quorum: bool) -> anyhow::Result<Self> {
-        let this = env::current_exe().context("cannot find this program")?;
+        let this = env::current_exe().context("cannot find this binary")?;
         let mut command = Command::new(this);
         command.args(["servers", "--told-as-json", "--seed", &seed.to_string()]);
         command.args(has_quorum.then_some("--quorum"));
@@ -88,7 +88,7 @@ impl Played {
                 let text = format!("its process ended with {}", output.status);
                 Ok(Self::lost(seed, has_quorum, "nothing panics", text))
             }
-            Err(error) => bail!("seed {seed} told nothing that can be read: {error}"),
+            Err(error) => bail!("cannot parse the output of seed {seed}: {error}"),
         }
     }
 

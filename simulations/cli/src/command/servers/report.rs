@@ -24,8 +24,8 @@ pub(super) fn announce(first: u64, count: Option<u64>, out: &mut impl Write) -> 
 pub(super) fn summary(played: &[Played], took: Duration, out: &mut impl Write) -> io::Result<()> {
     let broken = played.iter().filter(|played| played.broken.is_some()).count() as u64;
     let kept = match broken {
-        0 => "every promise kept".to_owned(),
-        broken => format!("{} broke a promise", number(broken)),
+        0 => "no invariant violated".to_owned(),
+        broken => format!("{} violated an invariant", number(broken)),
     };
     let (count, seconds) = (played.len() as u64, took.as_secs_f64().max(0.001));
     writeln!(out, "{} worlds in {seconds:.1} s, {kept}", number(count))?;
@@ -54,7 +54,7 @@ pub(super) fn summary(played: &[Played], took: Duration, out: &mut impl Write) -
 
 /// Prints a one-line result of a world.
 pub(super) fn one(played: &Played, out: &mut impl Write) -> io::Result<()> {
-    let kept = if played.broken.is_none() { "kept every promise" } else { "broke a promise" };
+    let kept = if played.broken.is_none() { "violated no invariant" } else { "violated an invariant" };
     let Played { seed, trace, bytes, elapsed, .. } = played;
     let (seconds, bytes) = (elapsed.as_secs_f64(), number(*bytes));
     writeln!(out, "{seed} {kept}: {seconds:.3} simulated s, {bytes} bytes on the wire, trace {trace:016x}")
@@ -63,7 +63,7 @@ pub(super) fn one(played: &Played, out: &mut impl Write) -> io::Result<()> {
 /// Prints a violation. The seed is both the first and the last word.
 pub(super) fn broken(played: &Played, out: &mut impl Write) -> io::Result<()> {
     let Some(broken) = &played.broken else { return Ok(()) };
-    writeln!(out, "{} broke a promise after {:.3} s", played.seed, broken.at.as_secs_f64())?;
+    writeln!(out, "{} violated an invariant after {:.3} s", played.seed, broken.at.as_secs_f64())?;
     writeln!(out, "  promise: {}", broken.promise)?;
     writeln!(out, "  found:   {}", broken.text)?;
     if let Some(subject) = &broken.subject {
